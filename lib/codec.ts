@@ -19,8 +19,8 @@ const COMMAND_RULES: MsgpackRules = { maxDepth: 64, maxValues: 1_000_000, allowR
  * same limits, so every node can decode the bytes that `encode` returns.
  *
  * Several encoded values may share one `ArrayBuffer`, like small `Buffer`s do (`Buffer.poolSize`). Each value keeps the
- * whole `ArrayBuffer` in memory, so copy the bytes if you store only a few of many values. A decoded value shares no
- * memory with the bytes.
+ * whole `ArrayBuffer` in memory, so copy the bytes if you keep a few values and discard the rest. A decoded value
+ * shares no memory with the bytes.
  *
  * @example
  * const codec = msgpackCodec<{ add: number }>();
@@ -79,7 +79,7 @@ export interface WirePacker {
    */
   pack(value: unknown, reserveBytes?: number): Uint8Array;
   /**
-   * Byte values in the result are views of `bytes`.
+   * `Uint8Array`s in the result are views of `bytes`.
    * @throws {Error} if the bytes are not exactly one value within `rules`.
    */
   unpack(bytes: Uint8Array, rules: MsgpackRules): unknown;
@@ -107,9 +107,9 @@ function pooled(bytes: Uint8Array): Uint8Array {
 }
 
 /**
- * Returns a plain `Uint8Array` that shares the memory of `bytes`. If msgpackr gets a `Buffer`, the byte values in its
- * result are `Buffer`s too. msgpackr also sets a property on the array that it gets. With a new view, the caller's
- * array stays unchanged.
+ * Returns a plain `Uint8Array` that shares the memory of `bytes`. msgpackr needs such a view for two reasons. Given a
+ * `Buffer`, it would decode binary values as `Buffer`s. It also sets a property on its input, and the caller's array
+ * must stay unchanged.
  */
 function plainView(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);

@@ -115,8 +115,8 @@ export class OverloadedError extends RaftError {
 }
 
 /**
- * The encoded command is longer than `maxCommandBytes`. The command has no effect. A retry fails too, unless the
- * command is smaller.
+ * The encoded command is longer than `maxCommandBytes`. The command has no effect. A retry of the same command fails
+ * too.
  */
 export class CommandTooLargeError extends RaftError {
   /** @param bytes the length of the encoded command. */

@@ -9,7 +9,10 @@ import type { DurableWrite, HardState } from "./core/turn.js";
 export interface Clock {
   /** Monotonic milliseconds, with fractions. */
   now(): number;
-  /** Milliseconds since 1970. If this time jumps ahead of `now()`, a leader shortens its lease by the jump. */
+  /**
+   * Milliseconds since 1970. If this time advances further than `now()` does, the machine may have been suspended. A
+   * leader then shortens its lease by the difference.
+   */
   wallTime(): number;
   /** Calls `callback` once, after `delayMs` or later. Returns a function that cancels the call. */
   schedule(delayMs: number, callback: () => void): () => void;
@@ -39,8 +42,8 @@ export interface Codec<T> {
    */
   encode(value: T): Uint8Array;
   /**
-   * The value should not share memory with `bytes`. If it does, the value must not change, because the log still uses
-   * the bytes.
+   * The value should not share memory with `bytes`. If they share memory, nobody may change the value, because the log
+   * still uses the bytes.
    * @throws {Error} if the bytes are not a valid encoded value.
    */
   decode(bytes: Uint8Array): T;
@@ -173,8 +176,8 @@ export interface Storage {
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]>;
 
   /**
-   * Deletes every entry through `through`. May delete them in steps: after a crash, some of these entries may still
-   * exist.
+   * Deletes the entries up to and including `through`. May delete them in steps: after a crash, some of these entries
+   * may still exist.
    * @throws {StorageError} if no durable snapshot covers them.
    */
   compact(through: LogIndex): Promise<void>;
@@ -207,8 +210,8 @@ export interface Storage {
 }
 
 /**
- * A follower's request to the leader: to propose a command, to return the read index of a linearizable read, or (`admin`)
- * to change the membership or transfer leadership.
+ * A follower's request to the leader. `propose` proposes a command. `readIndex` asks for the read index of a
+ * linearizable read. `admin` changes the membership or transfers leadership.
  */
 export interface ForwardRequest extends MessageHeader {
   readonly type: "forwardRequest";
@@ -256,9 +259,7 @@ export interface ConnectionChange {
   readonly error: string;
 }
 
-/**
- * Input from the network that the transport refused. `from` is the sender that the input names; null if it names none.
- */
+/** Input from the network that the transport refused. `from` is the claimed sender; null if it is unknown. */
 export interface Rejection {
   readonly from: NodeId | null;
   readonly reason: string;

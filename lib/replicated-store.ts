@@ -83,8 +83,8 @@ export class ReplicatedStore<S, A> {
     this.requestTimeoutMs = requestTimeoutMs;
     this.session = new ReopeningSession(node, { clock, requestTimeoutMs });
     const shown = new BehaviorSubject(reduced.current.value);
-    // The node resets the state machine before it restores a snapshot. Subscribers must not see the initial state
-    // again.
+    // The node resets the state machine before it restores a snapshot. The filter hides this reset, because subscribers
+    // must not see the initial state again.
     reduced.current.pipe(filter(({ index }) => index > shown.value.index)).subscribe((current) => shown.next(current));
     this.shown = shown;
     this.state = new CurrentValue(
@@ -123,8 +123,8 @@ export class ReplicatedStore<S, A> {
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
    * Without `from`, emits only actions that `state` does not contain yet. Actions that the reducer refused are
    * included. The observable is cold. It completes when the node stops, and errors when the node fails. It errors with
-   * `StorageError` if the next entry is compacted away, or is so old that the node no longer knows whether it is a
-   * duplicate. (A retry can put an action into the log twice.)
+   * `StorageError` if the next entry is compacted away or too old. An entry is too old once the node has forgotten
+   * whether the entry is a retry of an earlier action.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
     const { machine, node, shown } = this;

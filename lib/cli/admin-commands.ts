@@ -205,8 +205,8 @@ function interrupted(id: string): never {
 }
 
 /**
- * Passes on how much of a snapshot the new node has received. Only the new node reports this. Returns null without
- * --http, because the address of the new node is then unknown.
+ * Reads the new node's event stream, and calls `onReceived` as parts of a snapshot arrive at that node. Returns null
+ * without --http, because the HTTP address of the new node is then unknown.
  */
 function followSnapshot(
   { flags }: ClientContext,

@@ -4,9 +4,9 @@ import { Agent, type IncomingHttpHeaders, request } from "node:http";
 
 const MAX_PAUSE_MS = 200;
 /**
- * The longest timeout of one request, even if `timeoutMs` is longer. So the client can still ask the other nodes if one
- * node hangs. A node limits most requests to 10 s and then answers with an error. The extra second lets this answer
- * arrive. Only a request of `node()` may take longer.
+ * The client waits at most this long for one node, so that it can ask the other nodes if this node hangs. A node gives
+ * up on most requests after 10 s and answers with an error. The client waits one second longer, to receive that error.
+ * The limit does not apply to `node()` and `download()`, which have no other node to ask.
  */
 const MAX_REQUEST_MS = 11_000;
 
@@ -51,8 +51,8 @@ export class ClusterClient {
    */
   anyNode(method: string, path: string, call: HttpCall = {}, mayRepeat = method === "GET"): Promise<HttpReply> {
     return this.#retry({ method, mayRepeat }, (endpoint, shareMs) => {
-      // If a request without `mayRepeat` times out, no other node is asked. So this node gets the whole timeout instead
-      // of a share.
+      // If a request without `mayRepeat` times out, no other node is asked. So no time needs to be saved for the other
+      // nodes, and `shareMs` is ignored.
       const timeoutMs = mayRepeat ? Math.min(shareMs, MAX_REQUEST_MS) : MAX_REQUEST_MS;
       return this.#send(endpoint, method, path, { ...call, timeoutMs });
     });
@@ -123,8 +123,8 @@ export class ClusterClient {
   }
 
   /**
-   * Finds the HTTP address of a node. Asks one endpoint after another, until an endpoint is this node or knows its
-   * address. Returns null if none does.
+   * Finds the HTTP address of a node. Asks one endpoint after another, until the answer comes from node `id` itself or
+   * lists its address. Returns null if no answer reveals the address.
    */
   async #find(id: string): Promise<string | null> {
     const known = [...this.endpoints];
@@ -279,7 +279,10 @@ export interface HttpCall {
   readonly body?: string | Uint8Array;
   /** Shortens the timeout of the client for this call. */
   readonly timeoutMs?: number;
-  /** True if the response may be too large for memory. The timeout then limits each pause, not the whole response. */
+  /**
+   * True if the response may be too large for memory. The timeout then limits the wait for each chunk, not the whole
+   * response.
+   */
   readonly isStreamed?: boolean;
 }
 

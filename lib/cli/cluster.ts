@@ -198,8 +198,8 @@ export async function requireFree(ports: readonly number[], protocol: string, op
 }
 
 /**
- * The range in which `findFree` searches. Linux uses higher ports for outgoing connections. So no connection can occupy
- * the port of a node while the node restarts.
+ * The range in which `findFree` searches. Linux uses higher ports for outgoing connections. So an outgoing connection
+ * can't occupy the port of a node while the node restarts.
  */
 const FIRST_PORT = 10_000;
 const LAST_PORT = 32_000;

@@ -7,7 +7,8 @@ import type { Style, Terminal, Tone } from "./terminal.js";
 
 /**
  * Prints the events of several nodes as they arrive. After `hold()`, the printer keeps the events back, until
- * `release()` prints them in the order of their time. So the first events of nodes that start together are in order.
+ * `release()` prints them in the order of their time. This is useful at the start, when each node sends all its past
+ * events at once.
  */
 export class EventPrinter {
   #held: { readonly wallTime: number; readonly text: string }[] | null = null;
@@ -52,7 +53,7 @@ export class EventPrinter {
   }
 }
 
-/** The width of the column with the kind of the event. The longest essential kind fits. */
+/** The width of the column with the kind of the event. Every name in `ESSENTIAL_EVENTS` fits. */
 const KIND_WIDTH = 25;
 const NODE_TONES: readonly Tone[] = ["cyan", "magenta", "blue"];
 

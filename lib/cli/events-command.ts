@@ -66,7 +66,10 @@ function addressOf(id: string, { answers, configuration }: Survey): string | nul
 
 interface FollowedNode {
   readonly tail: EventTail;
-  /** The HTTP address in the configuration. If the configuration has none, the address from which `tail` reads. */
+  /**
+   * The node's HTTP address, kept to notice when the node moves. It comes from the configuration if possible. Otherwise
+   * it is the address from which `tail` reads.
+   */
   readonly http: string;
   isMember: boolean;
   isConnected: boolean;
@@ -189,7 +192,7 @@ class FollowedNodes {
   }
 }
 
-/** The server sends a heartbeat every 15 s. After two missing heartbeats, the tail treats the connection as lost. */
+/** The server sends a heartbeat every 15 s. After two missing heartbeats, `EventTail` treats the connection as lost. */
 const SILENCE_MS = 40_000;
 const DEFAULT_RETRY_MS = 500;
 const MAX_RETRY_MS = 5000;
@@ -293,9 +296,9 @@ export interface SseMessage {
 const MAX_MESSAGE_CHARACTERS = 4 * 1024 * 1024;
 
 /**
- * Parses a stream of server-sent events from chunks of text. Lines must end in LF, as those of rxraft do. A heartbeat
- * is a block with an id and without data. The client needs this id to resume the stream at the right place. Other
- * parsers report only blocks with data, so rxraft has a parser of its own.
+ * Parses a stream of server-sent events from chunks of text. Lines must end in LF. An empty line ends a block. A
+ * heartbeat is a block with an id and without data. The client needs this id to resume the stream at the right place.
+ * Other parsers report only blocks with data, so rxraft has a parser of its own.
  */
 export class SseParser {
   /** How long the server asks the client to wait before it connects again; null if the server has not said. */

@@ -82,7 +82,8 @@ export const backupCommand: ClientCommand = {
 };
 
 /**
- * Returns a `confirm` that prints what may be lost and asks whether to continue. It throws unless the answer is yes.
+ * Returns options whose `confirm` prints what may be lost and asks whether to continue. `confirm` throws unless the
+ * answer is yes.
  */
 function asking(io: Dialogue, yes = false): Required<RecoveryOptions> {
   return {

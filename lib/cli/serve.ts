@@ -71,7 +71,10 @@ export async function serve(
   return typeof end === "string" ? EXIT.ok : EXIT.failed;
 }
 
-/** Returns the Raft address of this node. @throws {CliError} when the flags lack it, or `peers` lacks this node. */
+/**
+ * Returns the Raft address of this node.
+ * @throws {CliError} when no flag gives the address, or this node is missing from `peers`.
+ */
 function listenAddressOf({ id, peers, listen }: ServeFlags): string {
   if (peers !== undefined && !Object.hasOwn(peers, id))
     throw new CliError(`--peers does not name this node, ${id}; add ${id}=host:port`, EXIT.usage);

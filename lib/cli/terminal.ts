@@ -59,7 +59,7 @@ export const colourStyle: Style = (tone, text) => {
   return `\u001b[${on}m${text}\u001b[${off}m`;
 };
 
-/** Uses colours on a terminal. NO_COLOR (no-color.org) and FORCE_COLOR take precedence, in this order. */
+/** Uses colours on a terminal. FORCE_COLOR overrides this default, and NO_COLOR (no-color.org) overrides both. */
 export function styleFor(isTerminal: boolean, env: Environment): Style {
   if ((env["NO_COLOR"] ?? "") !== "") return plainStyle;
   const forced = env["FORCE_COLOR"] ?? "";
@@ -102,7 +102,7 @@ export function messageOf(error: unknown): string {
   return message === "" ? (code ?? name) : message;
 }
 
-/** The reason of the abort signal when the program that reads the output has ended, as in `rxraft events | head`. */
+/** The `reason` of the abort signal if standard output was closed, for example by `head` in `rxraft events | head`. */
 export const OUTPUT_CLOSED = "the output is closed";
 
 /** The exit code of a command that runs until it is interrupted: 130 after a signal, 0 when the output was closed. */

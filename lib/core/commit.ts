@@ -18,7 +18,7 @@ export function commitByCounting(raft: RaftState, leadership: LeaderState): void
     id === raft.id ? raft.durability.persistedIndex : (leadership.peers.get(id)?.match ?? 0),
   );
   if (index > raft.commitIndex && raft.log.termAt(index) === raft.term) {
-    // Subscribers see the acknowledgements before the commit that rests on them.
+    // Subscribers see the acknowledgements before the commit that they cause.
     for (const peer of leadership.peers.values()) if (peer.match >= index) reportProgress(raft, peer);
     advanceCommit(raft, index);
   }

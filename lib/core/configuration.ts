@@ -37,7 +37,7 @@ export interface ClusterIdentity {
   readonly history: Incarnation;
   /** The incarnation of every voter. Votes and acknowledgements of other incarnations don't count. */
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;
-  /** How often an operator has given the stopped cluster new addresses (`move.ts`). Default 0. */
+  /** How many times an operator has given the stopped cluster new addresses (`move.ts`). Default 0. */
   readonly moves?: number;
 }
 

@@ -11,8 +11,9 @@ import type { DurableWrite, HardState } from "./turn.js";
  *
  * A completed write makes its entries durable, except for entries that a later write truncates. So each write in flight
  * remembers the last index that it makes durable (`through`), and a truncation lowers this index. It is not enough to
- * check that the entries of a completed write are still in the log. An entry can be replaced and then come back, while
- * a pending write still removes it from the disk.
+ * check that the entries of a completed write are still in the log. One leader may replace an entry, and the next
+ * leader may send the original entry again. The entry is then back in memory, but the pending truncation will still
+ * remove it from the disk.
  *
  *     write 1: append 5..8 (term 2)                     in flight, through = 8
  *     write 2: truncate after 5, append 6..7 (term 3)   now write 1 has through = 5

@@ -51,9 +51,9 @@ function mayCampaign(raft: RaftState): boolean {
 const PAUSED_TIMEOUTS = 5;
 
 /**
- * True if this server campaigns or leads although its elections are paused, because no other voter has won. This server
- * may be the only running voter that has the newest entries (§5.4.1). As leader, it transfers leadership as soon as it
- * can.
+ * True if this server campaigns or leads although its elections are paused, because no other voter has won. The
+ * exception is needed because this server may be the only running voter whose log is new enough to win (§5.4.1). As
+ * leader, it transfers leadership as soon as it can.
  */
 export function isLastResort(raft: RaftState): boolean {
   return raft.pausedTimeouts > PAUSED_TIMEOUTS;
@@ -61,10 +61,10 @@ export function isLastResort(raft: RaftState): boolean {
 
 /**
  * Gives an election time to finish, once this server's term and vote are durable. An election needs two syncs in a row:
- * on the candidate, then on the voters. If these take longer than a timeout, each election would interrupt the previous
- * one for ever. So the timeout starts again, and grows by the time of this server's own sync. The disks of other
- * servers may be slower than this server's. So from the third term without a leader on, each term adds one more
- * timeout.
+ * on the candidate, then on the voters. If the two syncs took longer than the election timeout, no election could ever
+ * finish. So this server restarts its timer, and adds the duration of its own sync. Other servers may have slower
+ * disks, so the wait also grows with each failed election: two timeouts in the third term without a leader, three in
+ * the fourth, and so on.
  */
 export function waitForSlowDisks(raft: RaftState, syncMs: number): void {
   if (raft.termsWithoutLeader === 0) return;
@@ -97,9 +97,9 @@ function isStillNeeded({ id, incarnation, isRemoved, configuration, membership: 
 }
 
 /**
- * After the connection to the leader broke, the first candidate waits for the shortest election timeout plus a margin.
- * A voter refuses to vote until this timeout has passed since it last heard the leader. The margin allows for voters
- * that heard the leader a little later than the candidate did. The margin is this share of
+ * After the connection to the leader broke, one follower campaigns first. It waits for the shortest election timeout
+ * plus a margin. A voter refuses to vote until this timeout has passed since it last heard the leader. The margin
+ * allows for voters that heard the leader a little later than the candidate did. The margin is this constant times
  * `electionTimeoutMaxMs - electionTimeoutMinMs`.
  */
 const FIRST_CANDIDATE_DELAY_SHARE = 1 / 8;
@@ -152,8 +152,8 @@ export function handlePauseElections(raft: RaftState, paused: boolean): void {
 }
 
 /**
- * Starts an election because the application asks for one. While this server hears a leader, it refuses to vote for any
- * server, including itself, because it may have acknowledged the leader's lease (thesis §6.4.1).
+ * Starts an election because the application asks for one. Refuses if this server has recently heard from a leader.
+ * That leader's lease relies on this server not voting, even for itself (thesis §6.4.1).
  */
 export function handleCampaign(raft: RaftState): void {
   if (raft.role.type === "leader" || !isElectable(raft)) return;
@@ -237,7 +237,7 @@ function concludePreVote(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>, t
 
 /**
  * "Increment currentTerm, vote for self, reset election timer, send RequestVote RPCs to all other servers" (figure 2).
- * The requests and this server's own vote wait until term and vote are durable.
+ * This server sends the requests and counts its own vote only once term and vote are durable.
  */
 function startElection(raft: RaftState, trigger: "timeout" | "requested" | "transfer", reason: RoleChangeReason): void {
   setLeader(raft, null);

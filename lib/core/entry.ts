@@ -70,7 +70,8 @@ export function entriesBytes(entries: readonly Entry[]): number {
 
 /**
  * The `checksum` of the event `LatestLog`: the sum of a hash of each entry, modulo 2³⁰. The hash reads at most 4 bytes
- * of a payload. 16 bytes take 46 ns on each node, and a whole proposal on three nodes takes only 1,000 ns.
+ * of a payload. Hashing 16 bytes would cost 46 ns per entry on each node. That is too much, since a whole proposal on
+ * three nodes takes only 1,000 ns.
  */
 export function entriesChecksum(entries: readonly Entry[]): number {
   let sum = 0;

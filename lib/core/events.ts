@@ -78,7 +78,8 @@ export interface EventBodies {
    */
   ElectionTimeoutExtended: { readonly lateMs: number };
   /**
-   * This leader took no turn for `sleptMs`, and its lease has ended. Its peers get one more election timeout to answer.
+   * This leader did not run for `sleptMs`, perhaps because its process was paused. Its lease has ended. Its peers get
+   * one more election timeout to answer.
    */
   QuorumCheckExtended: { readonly sleptMs: number };
   /**
@@ -150,7 +151,8 @@ export interface EventBodies {
     /**
      * The sum of the entries' checksums, modulo 2³⁰. So the same entries have the same total on every node, however
      * they were batched. An entry's checksum covers its index, its term, its size and up to 4 bytes spread over its
-     * payload. It helps to compare logs. To detect damage, storage and transport have checksums of every byte.
+     * payload. The checksum serves only to compare logs. To detect damage, storage and transport have checksums of
+     * every byte.
      */
     readonly checksum: number;
     readonly origin: "proposal" | "leader" | "noop" | "membership";
@@ -196,9 +198,9 @@ export interface EventBodies {
   MembershipRejected: { readonly reason: string };
   /**
    * A member has returned with another disk. `everything`: the disk was empty. If the member is a voter, its votes and
-   * acknowledgements no longer count. As soon as the other voters are a majority, the leader makes the member a
-   * learner, and promotes it again once it has caught up. `newestEntries`: the disk lacks entries that the member had
-   * acknowledged, so it may be an old copy.
+   * acknowledgements no longer count. As soon as enough other voters answer to form a majority, the leader makes the
+   * member a learner, and promotes it again once it has caught up. `newestEntries`: the disk lacks entries that the
+   * member had acknowledged, so it may be an old copy.
    */
   MemberLostData: { readonly member: NodeId; readonly lost: "everything" | "newestEntries"; readonly message: string };
   /** The cluster has removed this node. The node sends nothing more, unless the cluster adds it again. */

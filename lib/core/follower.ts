@@ -46,7 +46,8 @@ export function handleHeartbeat(raft: RaftState, from: NodeId, message: Heartbea
     return;
   }
   // This server may have acknowledged the entry at `message.commit` before a restart. If its disk has lost writes since
-  // then, the log may now have a different entry at this index, which must not be committed.
+  // then, the log may now have a different entry at this index, which must not be committed. So the entry must be known
+  // to match the leader's log, or must have the leader's term.
   if (message.commit > raft.following.matched && raft.log.termAt(message.commit) !== message.term) return;
   // While a snapshot replaces the log, the commit index changes only with the snapshot.
   if (raft.restoring === null) advanceCommit(raft, message.commit);
@@ -60,8 +61,8 @@ export function handleHeartbeat(raft: RaftState, from: NodeId, message: Heartbea
 export function hearLeader(raft: RaftState, from: NodeId, term: Term, round: number): boolean {
   if (term < raft.term) {
     raft.emit({ type: "AppendRejected", term: raft.term, from, reason: "staleTerm", conflict: ORIGIN });
-    // The sender may lead the current term by now. The reply has round 0, because the sender would mistake a round
-    // number from its old term for a round of the current term.
+    // The sender may lead the current term by now. If the reply repeated the old message's heartbeat round, the sender
+    // would count it as an answer to a round of the current term. So the reply has round 0.
     raft.sendWhenDurable(from, { type: "appendRejected", term: raft.term, round: 0, rejected: 0, hint: ORIGIN });
     return false;
   }
@@ -187,7 +188,8 @@ export function rejectMessage(raft: RaftState, from: NodeId, reason: string): vo
 
 /**
  * At the end of a follower's turn: sends one reply to all appends and heartbeats since the last reply, if term and vote
- * are durable (figure 2). The reply acknowledges only durable entries, and echoes the leader's newest round.
+ * are durable (figure 2). The reply acknowledges only durable entries, and repeats the number of the leader's newest
+ * round of heartbeats.
  */
 export function replyToLeader(raft: RaftState): void {
   const { following, leaderId, durability } = raft;

@@ -12,9 +12,9 @@ import type { FoundInput } from "./turn.js";
  * once. The others receive the configuration from this founder, so there can be only one first entry. A founder that
  * can't reach the others waits.
  *
- * A cluster may have grown beyond its founders, and all founders may have lost their data since. So founders first
- * listen for one election timeout, at most `MAX_LISTEN_MS`. They create no cluster while another server addresses them
- * as its members.
+ * A cluster may have grown beyond its founders, and all founders may have lost their data since. They must not found a
+ * second cluster then. So founders first listen for one election timeout, at most `MAX_LISTEN_MS`. If a request from
+ * the existing cluster arrives, they postpone the founding.
  */
 export interface Founding {
   readonly configuration: Configuration;
@@ -47,7 +47,10 @@ const MAX_LISTEN_MS = 5000;
 /** A request from an existing cluster postpones the founding by this many election timeouts. */
 const POSTPONED_TIMEOUTS = 5;
 
-/** Begins to found a cluster. A server with data belongs to a cluster already, so it only compares the members. */
+/**
+ * Begins to found a cluster. A server with data belongs to a cluster already, so it only reports how the option `peers`
+ * differs from its stored members.
+ */
 export function handleFound(raft: RaftState, { configuration }: FoundInput): void {
   if (raft.log.last.index > 0) return reportDifferences(raft, configuration);
   const hash = hashOf(configuration.voters.join());
@@ -66,7 +69,9 @@ export function handleFound(raft: RaftState, { configuration }: FoundInput): voi
   };
 }
 
-/** Postpones the founding, because `member` has sent a request for an earlier incarnation of this server. */
+/**
+ * Postpones the founding, because a request from `member` shows that this server was in a cluster and lost its data.
+ */
 export function postponeFounding(raft: RaftState, founding: Founding, member: NodeId): void {
   founding.listenUntil = raft.now + POSTPONED_TIMEOUTS * raft.options.electionTimeoutMaxMs;
   founding.askAt = founding.listenUntil;

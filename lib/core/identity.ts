@@ -1,12 +1,12 @@
 /**
- * Keeps servers apart that must not work together. A server that has lost its data is a new server with an old id: it
- * has forgotten its votes and its log, so its votes and acknowledgements must not count any more. And two clusters that
- * reach each other through a wrong address must not mix their logs.
+ * Detects servers that have lost their data, and servers of other clusters. A server that has lost its data is a new
+ * server with an old id: it has forgotten its votes and its log, so its votes and acknowledgements must not count any
+ * more. And two clusters that reach each other through a wrong address must not mix their logs.
  *
  * Every message therefore names two numbers:
  *
- * - `history` identifies the sender's cluster. It is the incarnation of the server that founded the cluster.
- * - `incarnation` identifies the data of the voter or follower in the exchange. A request contains the incarnation that
+ * - `history` identifies the sender's cluster. It is the incarnation (see below) of the cluster's founder.
+ * - `incarnation` is a random number that identifies a server's data. A request contains the incarnation that
  *   the sender expects at the receiver. A reply contains the incarnation of its sender.
  *
  * If the numbers in a request don't match the receiver's, the receiver answers with an `introduction` that has its own
@@ -124,7 +124,7 @@ function hasWorkingLeader({ leadership, leaderId, now, lastLeaderContactAt, opti
   return leadership !== null || (leaderId !== null && now - lastLeaderContactAt < options.electionTimeoutMinMs);
 }
 
-/** Remembers a finding about another server. Returns false if it is the same as the last one. */
+/** Remembers a finding about another server. Returns false if it repeats the last finding about that server. */
 function isNews({ reported }: RaftState, about: NodeId, finding: string): boolean {
   if (reported.get(about) === finding) return false;
   if (reported.size >= MAX_REPORTED_SERVERS) reported.clear();
@@ -159,7 +159,10 @@ export function introduce(raft: RaftState, to: NodeId, wantsReply: boolean): voi
   raft.send(to, { type: "introduction", term: raft.durability.persistedTerm, wantsReply, founders, removedAt });
 }
 
-/** True if `id` is not a member. Only a server with a working leader is up to date enough to say so. */
+/**
+ * True if `id` is not a member and this server has a working leader. Without a leader, this server's configuration may
+ * be out of date.
+ */
 export function isOutsider(raft: RaftState, id: NodeId): boolean {
   return !isKnown(raft, id) && hasWorkingLeader(raft);
 }
@@ -179,9 +182,10 @@ export function handleIntroduction(raft: RaftState, from: NodeId, message: Intro
 }
 
 /**
- * Returns the replication progress of one incarnation of a peer; null if its message must be ignored. A new incarnation
- * replaces the known one only after the known one has been silent for an election timeout. This protects replication
- * from late replies of a former incarnation, and from a second server with the same id.
+ * Returns the replication progress of a peer that has sent a message as `incarnation`; null if the message must be
+ * ignored. If the incarnation has changed, replication starts over. This happens at once for the incarnation that the
+ * configuration lists. Otherwise the previous incarnation must first be silent for an election timeout. The wait
+ * protects replication from late replies of a former incarnation, and from a second server with the same id.
  */
 export function progressOf(
   raft: RaftState,

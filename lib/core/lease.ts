@@ -1,5 +1,5 @@
 /**
- * A leader regularly proves that it still leads. Each proof is a round of messages with a number. The leader puts the
+ * A leader regularly proves that it still leads. Each proof is a numbered round of messages. The leader puts the
  * newest number on its heartbeats and appends, and a follower's reply echoes the newest number that the follower has
  * received. Once a quorum has echoed a round, the leader knows that no later leader had been elected when this round
  * began. The lease (thesis §6.4.1), check-quorum (thesis §6.2) and linearizable reads (thesis §6.4) depend on this.
@@ -76,7 +76,7 @@ export function storePromise(raft: RaftState): void {
   raft.durability.stageHardState(false);
 }
 
-/** Records a peer's promise, and renews the lease. The promise counts from the start of the round. */
+/** Records a peer's promise, and renews the lease. The promised time is measured from the start of the round. */
 export function recordPromise(
   raft: RaftState,
   leadership: LeaderState,

@@ -111,7 +111,7 @@ export class RaftLog {
 
   /**
    * Removes entries up to and including `through` from memory, oldest first, but keeps at least `keptBytes` of entries.
-   * Removes only whole segments, so some entries before `through` may stay.
+   * Entries are stored and removed in whole batches, so some entries before `through` may stay.
    */
   trimCache(through: LogIndex, keptBytes: number): void {
     this.#cache.dropSegments(through, keptBytes);

@@ -15,8 +15,8 @@ export type NewNode = string | NodeInfo;
  * A change of the cluster's membership: either the whole new membership, or steps that change the current one.
  *
  * `add` adds a server as a learner, which becomes a voter once it has caught up. With `autoPromote: false`, the server
- * stays a learner. If `promote` names the server too, the change ends only when the server is a voter. If the change
- * gives the whole membership, a learner stays a learner unless its `autoPromote` is true.
+ * stays a learner. If a server is in both `add` and `promote`, the change completes only when the server is a voter. If
+ * the change gives the whole membership, a learner stays a learner unless its `autoPromote` is true.
  */
 export type MembershipChange = WholeMembership | MembershipSteps;
 

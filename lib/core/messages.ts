@@ -43,7 +43,7 @@ export interface Introduction {
   readonly term: Term;
   /** True if the receiver must introduce itself, too. */
   readonly wantsReply: boolean;
-  /** A hash of the servers with which the sender founds a cluster; 0 if it founds none. */
+  /** A hash of the ids of all founders, if the sender is founding a cluster; otherwise 0. */
   readonly founders: number;
   /** The sender's last committed entry if the receiver is not a member; otherwise `ORIGIN`. */
   readonly removedAt: LogId;

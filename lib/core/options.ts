@@ -54,9 +54,8 @@ export interface CoreOptions {
   readonly maxApplyBytes: number;
   /**
    * The size of the newest entries that stay in memory for slow peers and a slow state machine. Older entries are read
-   * from storage. Entries that are uncommitted or not durable yet always stay in memory. An entry is no longer needed
-   * once the state machine has applied it and, if this server leads, every peer has it. Such an entry stays in memory
-   * only while it is among the newest 256 KiB. Default 64 MiB.
+   * from storage. Entries that are uncommitted or not durable yet always stay in memory. A lower limit of 256 KiB holds
+   * for entries that are already applied and, on a leader, replicated to every peer. Default 64 MiB.
    */
   readonly logCacheBytes: number;
 }

@@ -17,7 +17,7 @@ export class PeerProgress {
   promisedRound = 0;
   /** The leader can rely on the peer's promises until this time, monotonic ms. */
   promisedUntil = -Infinity;
-  /** How often the peer needs a heartbeat if its election timeout is shorter than the leader's; otherwise Infinity. */
+  /** The heartbeat interval for a peer whose election timeout is shorter than the leader's; Infinity for others. */
   heartbeatIntervalMs = Infinity;
   lastContactAt: number | null = null;
   rttMs: number | null = null;
@@ -27,7 +27,7 @@ export class PeerProgress {
   catchUp: { readonly target: LogIndex; readonly startedAt: number; readonly rounds: number } | null = null;
   /** The last reported reason why this learner is not promoted; null before the first report. */
   heldBack: "slow" | "quorumOutOfTouch" | null = null;
-  /** The round that was current when the peer acknowledged `match`. */
+  /** The round of heartbeats that was current when the peer acknowledged `match`. */
   matchRound = 0;
   /** Identifies the data of the peer; 0 for a learner that has not replied yet. */
   incarnation: Incarnation = 0;

@@ -111,12 +111,12 @@ export class RaftCore {
     return this.#raft.role.type === "leader";
   }
 
-  /** The newest round that this node began as leader; 0 if it does not lead. */
+  /** The newest round of heartbeats that this node began as leader; 0 if it does not lead. */
   get round(): number {
     return this.#raft.leadership?.rounds.current ?? 0;
   }
 
-  /** The newest round that this node heard from its leader. */
+  /** The newest round of heartbeats that this node heard from its leader. */
   get heardRound(): number {
     return this.#raft.following.round;
   }
@@ -160,9 +160,10 @@ export class RaftCore {
   }
 
   /**
-   * The history id that identifies this server's cluster. A transport may refuse connections with another id. 0 means
-   * that the transport must accept any id. The result is 0 for a server that has founded a cluster alone: it may have
-   * done so by accident after losing its data, and only a message from its former cluster can reveal this.
+   * The id of this server's cluster (`history` in the header of a message). A transport may refuse connections with
+   * another id. 0 means that the transport must accept any id. The result is 0 for a server that has founded a cluster
+   * alone: it may have done so by accident after losing its data, and only a message from its former cluster can reveal
+   * this.
    */
   get requiredHistory(): number {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);
@@ -356,8 +357,9 @@ const SHARED_TAIL_BYTES = 256 << 10;
 /**
  * Removes old entries from memory, but only entries that are durable and committed. An entry is still needed until the
  * state machine has applied it and, if this server leads, every peer has it. Needed entries stay while they are among
- * the newest `logCacheBytes`. Other entries stay only while they are among the newest `SHARED_TAIL_BYTES`. This runs at
- * the beginning of a turn and not at the end, because subscribers read the newly applied entries after the turn.
+ * the newest `logCacheBytes`. Other entries stay only while they are among the newest `SHARED_TAIL_BYTES`. The cache is
+ * trimmed at the beginning of a turn. Trimming at the end could remove newly applied entries before subscribers read
+ * them.
  */
 function trimLogCache({ log, appliedIndex, commitIndex, durability, leadership, options }: RaftState): void {
   const tailBytes = Math.min(SHARED_TAIL_BYTES, options.logCacheBytes);

@@ -48,7 +48,7 @@ export interface WaitingChange extends ChangeMembershipInput {
 
 /**
  * Queues a membership change, which `advanceMembership` begins later. The caller gets an answer when the change is
- * refused, when its final configuration is committed, or when this server loses its leadership.
+ * refused or times out, when its final configuration is committed, or when this server loses its leadership.
  */
 export function handleChangeMembership(raft: RaftState, input: ChangeMembershipInput): void {
   const { leadership } = raft;
@@ -118,7 +118,7 @@ function withIncarnations(raft: RaftState, leadership: LeaderState, configuratio
 /**
  * At the end of a leader's turn: continues the membership change under way, or begins the next one. After a joint
  * configuration, appends the final one, even if an earlier leader began the change. The leader also changes the
- * membership by itself: it makes a voter without data a learner, and promotes a learner that has caught up.
+ * membership by itself: it demotes a voter that has lost its data, and promotes a learner that has caught up.
  */
 export function advanceMembership(raft: RaftState, leadership: LeaderState): void {
   const { effective } = raft.membership;
@@ -136,7 +136,7 @@ export function advanceMembership(raft: RaftState, leadership: LeaderState): voi
   if (raft.now >= changeDeadline(leadership)) expireChanges(raft, leadership);
 }
 
-/** The next time at which a change is refused or its caller stops waiting, monotonic ms. */
+/** The earliest deadline of the running change and the queued changes, monotonic ms. */
 export function changeDeadline({ change, waitingChanges }: LeaderState): number {
   return waitingChanges.reduce((earliest, { deadline }) => Math.min(earliest, deadline), change?.deadline ?? Infinity);
 }
@@ -160,8 +160,8 @@ function expireChanges(raft: RaftState, leadership: LeaderState): void {
 }
 
 /**
- * Begins the first waiting change that is not refused. Servers that are not members yet join as learners before they
- * become voters. Returns true if a change has begun, in this turn or earlier.
+ * Begins the oldest queued change. If this change must be refused, tries the next change. Servers that are not members
+ * yet join as learners before they become voters. Returns true if a change has begun, in this turn or earlier.
  */
 function beginNextChange(raft: RaftState, leadership: LeaderState): boolean {
   for (let next = leadership.waitingChanges[0]; next !== undefined; next = leadership.waitingChanges[0]) {
@@ -252,8 +252,8 @@ function obstacleOf(
 }
 
 /**
- * Makes a voter that has lost its data a learner, so that it can receive the log again. Does nothing until enough other
- * voters answer to form a majority. Without them, the change could never be committed.
+ * If a voter has lost its data, demotes it to a learner, so that it can receive the log again. Does nothing until
+ * enough other voters answer to form a majority. Without them, the change could never be committed.
  */
 function demoteEmptied(raft: RaftState, leadership: LeaderState): boolean {
   const { configuration } = raft;

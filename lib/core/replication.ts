@@ -18,7 +18,10 @@ const CATCH_UP_BYTES = 64 << 10;
 /** A peer that is behind gets its next entries after this time, or earlier if an input causes a turn. */
 const CATCH_UP_INTERVAL_MS = 1;
 
-/** At the end of a leader's turn: sends every peer the entries that it lacks, within the peer's window (§5.3). */
+/**
+ * At the end of a leader's turn: sends every peer the entries that it lacks, within the peer's window (§5.3). The
+ * window limits the number and the total size of unacknowledged appends.
+ */
 export function replicateToAll(raft: RaftState, leadership: LeaderState): void {
   const noticesDueAt = Math.min(leadership.commitNoticesDueAt, raft.now + raft.options.commitNoticeDelayMs);
   leadership.commitNoticesDueAt = Infinity; // `tellCommit` sets it if a notice must wait
@@ -49,8 +52,8 @@ function replicateTo(raft: RaftState, leadership: LeaderState, peer: PeerProgres
 /** Sends the next append of the search for the last common entry, unless the leader still waits for the peer. */
 function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress, { waitsFor }: Probing): void {
   if (waitsFor === "contact") return;
-  if (isReplaced(raft.configuration, peer.id, peer.incarnation)) return; // it refuses everything until it is a learner
-  // If the peer has answered a later round but not the append, the append may be lost, or the peer's disk may be slow.
+  if (isReplaced(raft.configuration, peer.id, peer.incarnation)) return; // lost its data; must be demoted first
+  // If the peer has answered a later heartbeat but not the append, either the append is lost or its disk is slow.
   const isOverdue = waitsFor !== null && peer.ackedRound > waitsFor.round;
   if (waitsFor !== null && !isOverdue) return;
   if (needsSnapshot(raft, peer)) sendSnapshot(raft, peer);
@@ -213,7 +216,7 @@ export function handleAppendRejected(raft: RaftState, from: NodeId, reply: Appen
     raft.emit({ type: "MemberLostData", term: raft.term, member: from, lost: "newestEntries", message });
     startOver(raft, leadership, from, peer.incarnation);
   } else if (reply.rejected <= peer.match) {
-    return; // the reply may be older than the acknowledgement; if not, the next round shows the loss
+    return; // probably a late reply; if the peer has really lost entries, a rejection in a later round shows it
   } else if (peer.state.type === "replicate") {
     probe(raft, peer, peer.match + 1);
   } else if (peer.state.type === "probe" && reply.rejected === peer.next - 1) {
@@ -231,9 +234,9 @@ export function handleHeartbeatReply(raft: RaftState, from: NodeId, reply: Heart
 }
 
 /**
- * Records the round that a reply echoes, and returns the peer that sent it. Returns null if the reply must be ignored:
- * it does not belong to this leader's term, or its sender is not a member. A reply with a later term ends this
- * leadership (§5.1).
+ * Records which round of heartbeats a reply answers, and returns the peer that sent the reply. Returns null if the
+ * reply must be ignored: it does not belong to this leader's term, or its sender is not a member. A reply with a later
+ * term ends this leadership (§5.1).
  */
 export function acceptReply(
   raft: RaftState,

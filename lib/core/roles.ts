@@ -37,7 +37,7 @@ export function advanceTerm(raft: RaftState, term: Term, votedFor: NodeId | null
   raft.following = new Following();
   raft.termsWithoutLeader += 1;
   raft.durability.stageHardState(true);
-  storePromise(raft); // shares the write of the term; otherwise the first reply to the leader would need another sync
+  storePromise(raft); // the lease promise is written with the term, which saves a sync before the first reply
   raft.emit({ type: "TermAdvanced", term, from, to: term, cause });
 }
 

@@ -47,7 +47,8 @@ export function handleInstallSnapshot(raft: RaftState, from: NodeId, chunk: Inst
  * entry, the snapshot is no longer needed.
  */
 export function handleSnapshotStaged(raft: RaftState, last: LogId): void {
-  // Appends may have extended the log to the snapshot's last entry. These entries were acknowledged, so they must stay.
+  // While the chunks arrived, appends may have extended the log to the snapshot's last entry or beyond. This server may
+  // have acknowledged these entries, so the snapshot must not replace the log.
   if (raft.log.termAt(last.index) === last.term) advanceCommit(raft, last.index);
   if (last.index > raft.commitIndex) raft.restoring = last;
 }

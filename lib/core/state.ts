@@ -35,8 +35,8 @@ export class RaftState {
   /** The server that got this server's vote in `term` (§5.2). */
   votedFor: NodeId | null = null;
   /**
-   * In its replies, this server promises the leader not to vote for some time (see `lease.ts`). This is the longest
-   * such time on which a leader may still rely. It is stored with term and vote.
+   * In its replies, this server promises the leader not to vote for some time (see `lease.ts`). This field is the
+   * duration of the longest promise that may still be in effect. It is stored with term and vote.
    */
   promiseMs = 0;
   role: RoleState = { type: "follower" };
@@ -98,7 +98,7 @@ export class RaftState {
   /** The next time at which this server, as leader, looks for a voter that should lead instead. */
   nextSuccessorCheckAt = -Infinity;
   /**
-   * Counts the transfers that this server has begun without a caller. Reset when another server becomes leader. The
+   * Counts this server's automatic attempts to transfer leadership. Reset when another server becomes leader. The
    * wait before the next attempt grows with this number.
    */
   successorAttempts = 0;
@@ -340,9 +340,9 @@ export function restore(options: CoreOptions, restored: Restored, now: number): 
 
 /**
  * Starts the election timer. Before a restart, this server may have acknowledged a leader's lease. So after the
- * restart, it refuses to vote until this lease must have ended. This wait is not necessary for a new server, nor for a
- * server that is the only voter in every configuration that it knows. The latest configuration alone is not enough: a
- * leader that this configuration has removed may still have a valid lease.
+ * restart, it refuses to vote until this lease has certainly ended. A new server skips this wait. So does a server that
+ * is the only voter in every configuration that it knows. Older configurations matter because the latest configuration
+ * may have removed a leader whose lease is still valid.
  */
 function startElectionTimer(raft: RaftState, { hardState, snapshot, lastLog, configurations }: Restored): void {
   const known = configurations.map(({ payload }) => decodeConfiguration(payload));

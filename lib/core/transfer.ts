@@ -142,8 +142,8 @@ function canSucceed(raft: RaftState, { id, acceptsLeadership, lastContactAt }: P
 /**
  * Begins a transfer to the voter with the highest priority, if this priority is higher than the leader's own. If the
  * leader had to campaign although its elections are paused, it transfers leadership even to a voter of lower priority.
- * The leader takes no proposals during a transfer, so failed attempts must be rare. The wait doubles after each
- * attempt, from 10 to 320 times the longest election timeout.
+ * The leader takes no proposals during a transfer, so failed attempts must be rare. So the wait between attempts
+ * doubles each time, from 10 to 320 times the longest election timeout.
  */
 function transferToBetterLeader(raft: RaftState, leadership: LeaderState): void {
   if (!leadership.established || raft.now < raft.nextSuccessorCheckAt) return;

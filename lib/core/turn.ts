@@ -146,7 +146,7 @@ export interface ChangeMembershipInput {
   readonly change: MembershipChange;
   /** The change is refused unless the configuration in force has this index; null accepts any index. */
   readonly expected: LogIndex | null;
-  /** The change is refused if it can't begin within this time. Default: no limit. */
+  /** The change is answered within this time, with a refusal if it is not complete. Default: no limit. */
   readonly timeoutMs?: number;
   /** Begins the change even if a majority of the new voters is down or lacks entries. Default false. */
   readonly force?: boolean;
@@ -202,7 +202,7 @@ export interface FoundInput {
   readonly configuration: Configuration;
 }
 
-/** The node stops as soon as its transfer of leadership has ended, whatever the outcome. */
+/** Announces that the node is about to stop. If its transfer of leadership fails, it does not campaign again. */
 export interface StoppingInput {
   readonly type: "stopping";
 }
@@ -238,7 +238,7 @@ export interface TurnOutput {
   readonly events: readonly RaftEventBody[];
 }
 
-/** Term, vote and promise. They must be durable before the node sends a message that depends on them (figure 2). */
+/** Term, vote and `promiseMs`. They must be durable before the node sends a message that depends on them (figure 2). */
 export interface HardState {
   readonly term: Term;
   readonly votedFor: NodeId | null;
@@ -314,7 +314,7 @@ export interface MembershipOutcome {
   readonly configuration: Configuration;
   /** Why the change did not succeed; null if it did. */
   readonly refusal: string | null;
-  /** True if a part of the change is in the log. Then the change may still take effect, even if it did not succeed. */
+  /** True if a part of the change is in the log. Then the change may still take effect, despite a `refusal`. */
   readonly hasBegun: boolean;
 }
 

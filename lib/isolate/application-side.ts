@@ -312,7 +312,7 @@ function placeOf(index: LogIndex, entries: readonly Committed<unknown>[]): numbe
   return -1;
 }
 
-/** When a subscriber has taken this many bytes, they are acknowledged to the node's thread. */
+/** Each time a subscriber has taken this many bytes, this thread tells the node's thread, which may then send more. */
 const ACKNOWLEDGE_BYTES = 128 << 10;
 
 interface LogSubscriber<C> {

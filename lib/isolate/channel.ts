@@ -9,13 +9,14 @@ export interface FramePort {
 }
 
 /**
- * Each frame acknowledges the bytes that were received before. Once this many received bytes are not acknowledged, a
- * frame is sent even if no message waits.
+ * Acknowledgements normally travel with the next frame (a batch of messages). Once this many received bytes await their
+ * acknowledgement, the channel sends a frame even if it has no message to send.
  */
 const ACKNOWLEDGE_BYTES = 64 << 10;
 
 /**
- * A frame of this length is sent at once, so that the other thread can read it while this thread fills the next frame.
+ * A frame that reaches this length is sent at once, so that the other thread can read it while this thread fills the
+ * next frame.
  */
 const FRAME_BYTES = 64 << 10;
 /**
@@ -24,8 +25,8 @@ const FRAME_BYTES = 64 << 10;
  */
 const LAZY_MS = 2;
 /**
- * Each frame begins with an acknowledgement of this length. It contains the number of bytes received since the previous
- * frame.
+ * Each frame begins with an acknowledgement of this length. The acknowledgement says how many bytes the sender has
+ * received since it sent its previous frame.
  */
 const HEAD_BYTES = 8;
 

@@ -63,8 +63,8 @@ import { workerUrl } from "./worker-url.js";
 type State = "initial" | "starting" | "running" | "stopped" | "failed";
 
 /**
- * A node in a thread of its own. The state machine stays in the application's thread. If the application is busy, its
- * calls, its events and its state machine are delayed. But the node still votes and sends heartbeats in time.
+ * A node in a thread of its own. The state machine stays in the application's thread. A busy application delays calls,
+ * events and the state machine. But the node still votes and sends heartbeats in time.
  *
  * ```
  * application's thread: IsolatedNode             node's thread: WorkerNode
@@ -166,8 +166,8 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       if (payload.length > maxCommandBytes) throw new CommandTooLargeError(payload.length, maxCommandBytes);
       const timeoutMs = timeoutOf(options, this.resolved.limits);
       const call = this.calls.add(new WorkerCall("propose", signal, payload, timeoutMs));
-      // An abort does not reject the call in this thread. It asks the node to reject the call, because only the node
-      // knows if the command may still take effect.
+      // An abort does not reject the call in this thread. Instead, the node is asked to reject the call, because only
+      // the node knows if the command may still take effect.
       if (signal !== undefined) call.watch(signal, () => this.post({ type: "abort", id: call.id }));
       this.post({ type: "propose", id: call.id, timeoutMs, isAbortable: signal !== undefined, payload });
       return call.promise as Promise<Applied<R>>; // the value is a result of the application's state machine
@@ -507,7 +507,7 @@ export class NodeThread {
 
 /**
  * A thread inherits the command-line options of Node.js. But a thread can't start with `--input-type`, an option that
- * is often used with `--eval`. If the process has this option, the thread inherits no options.
+ * is often used with `--eval`. So if the process has this option, the thread gets an empty list of options.
  */
 function inheritedArguments(execArgv: readonly string[]): { readonly execArgv?: string[] } {
   return execArgv.some((arg) => arg.startsWith("--input-type")) ? { execArgv: [] } : {};

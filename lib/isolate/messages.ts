@@ -152,8 +152,7 @@ type PlainNodeOptions = Omit<
 /** Limits for the messages that wait for a busy application. */
 export interface BacklogBounds {
   /**
-   * From this size on, the node accepts neither entries from the leader nor forwarded commands, until the application
-   * has caught up.
+   * While at least this many bytes wait, the node drops entries from the leader and refuses forwarded commands.
    */
   readonly holdBytes: number;
   /** At this size, the node stops with a fatal error. Otherwise it would run out of memory or lose events. */
@@ -189,8 +188,8 @@ interface EncodedError {
 }
 
 /**
- * The node's thread aborts calls with this error. The application's thread replaces the error with the reason of the
- * signal.
+ * The node's thread aborts calls with this error. The application's thread replaces the error with the `reason` of the
+ * caller's `AbortSignal`.
  */
 export const ABORTED = new Error("the application aborted the call");
 const ABORTED_ID = -1;
@@ -260,7 +259,7 @@ export class ErrorCodec {
 
   /**
    * Returns the `originalId` of a thrown object. The application's thread keeps each object under a new id. In the
-   * node's thread, only decoded errors of the application have an id; the result is null for all others.
+   * node's thread, an error has an id only if it came from the application's thread. For any other error, returns null.
    */
   #idOf(thrown: unknown): number | null {
     if (!this.keepsOriginals)

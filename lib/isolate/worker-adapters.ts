@@ -18,7 +18,10 @@ import type {
 } from "../ports.js";
 import type { ApplyRun, ByteStreams, EncodedValue, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
 
-/** A result of the application's state machine. `encoded` is null unless the node has requested the result. */
+/**
+ * Stands for a result of this node's state machine. The result itself stays in the application's thread. `encoded` is a
+ * copy for a node that may have forwarded the command; null if no copy was requested (see `wantsValues`).
+ */
 export class OwnResult {
   constructor(readonly encoded: EncodedValue | null) {}
 }
@@ -240,7 +243,7 @@ export class BackpressureTransport implements Transport {
   }
 }
 
-/** A feed (see `LogFeeds`) pauses while this many of its bytes wait for the subscriber. */
+/** `LogFeeds` stops sending to a subscriber while this many sent bytes are not acknowledged. */
 const WINDOW_BYTES = 1 << 20;
 /** The approximate memory that an entry needs in addition to its command. */
 const ENTRY_BYTES = 64;
@@ -309,7 +312,7 @@ export class LogFeeds {
   }
 }
 
-/** The size that a feed counts for an entry. */
+/** The bytes that an entry counts towards `WINDOW_BYTES`. */
 export function entryCost(command: Uint8Array): number {
   return ENTRY_BYTES + command.length;
 }

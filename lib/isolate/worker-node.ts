@@ -132,9 +132,9 @@ export class WorkerNode {
   }
 
   /**
-   * The payload is a view of the received frame, so it keeps the whole frame in memory. This wastes little: a frame
-   * mostly holds other payloads, which are freed at about the same time. Copying the payload would take longer than the
-   * rest of this method.
+   * The payload is a view of a frame (a batch of messages from the `Channel`), so it keeps the whole frame in memory.
+   * This wastes little: a frame mostly holds other payloads, which are freed at about the same time. Copying the
+   * payload would take longer than the rest of this method.
    */
   #propose(message: Extract<ToWorker, { type: "propose" }>): void {
     const { id, payload, timeoutMs } = message;
@@ -366,13 +366,13 @@ interface AnswerRun {
 
 /**
  * Sends the results of the application's proposals. The results of a turn are sent in a microtask, so that the turn's
- * events are sent first. One message answers all proposals that follow each other in the log.
+ * events are sent first. Proposals of one term with consecutive ids and log indexes share one message.
  */
 export class ProposalAnswers {
   #answers: ToApplication[] = [];
   /**
-   * The last message in `#answers` if its type is `proposed`; otherwise null. If the next result continues this
-   * message's ids and indexes, `resolved` raises `count` instead of adding a message.
+   * The last message in `#answers` if its type is `proposed`; otherwise null. If a result has the id and the index that
+   * come right after those of this message, `resolved` raises `count` instead of adding a message.
    */
   #run: AnswerRun | null = null;
 

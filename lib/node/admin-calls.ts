@@ -63,7 +63,7 @@ export class AdminCalls {
     { expected, force = false, signal }: MembershipOptions,
     timeoutMs: number,
   ): Promise<CommittedMembership> {
-    // A forwarded request is JSON, which turns NaN into null. The leader would then skip the comparison.
+    // A forwarded request is JSON, which turns NaN into null. The leader would then ignore `expected`.
     if (!Number.isFinite(expected ?? 0)) {
       const reason = `\`expected\` is ${String(expected)}; give the index of a configuration`;
       throw new MembershipChangeError(reason, this.node.core.configuration, "refused");
@@ -96,8 +96,9 @@ export class AdminCalls {
   }
 
   /**
-   * Ends all pending calls, because the node ends. Another leader may still commit a membership change that is in the
-   * log. The target of a transfer may still become leader, if it was already told to campaign.
+   * Ends all pending calls, because the node ends. The calls may still take effect. Another leader may still commit a
+   * membership change that is in the log. The target of a transfer may still become leader, if it was already told to
+   * campaign.
    */
   end(state: "stopped" | "failed"): void {
     for (const { request, call } of this.pending.values())
@@ -153,7 +154,7 @@ export class AdminCalls {
     else call?.resolve(outcome);
   }
 
-  /** Creates a substitute answer for a request that got none from the leader's core. */
+  /** Creates a negative answer on this node. Used when no answer arrives from the leader's core. */
   private failure(request: AdminRequest, outcome: TransferError["outcome"], reason: string): AdminAnswer {
     if (request.type === "transfer") return { outcome, to: request.to, reason };
     return { index: 0, configuration: this.node.core.configuration, refusal: reason, hasBegun: outcome !== "refused" };

@@ -27,7 +27,7 @@ export class Applier {
     private readonly onApplied: (range: AppliedRange, applyMs: number) => void,
   ) {}
 
-  /** False while a batch is being applied, also during a call that the application makes inside `apply`. */
+  /** True between batches. A state machine that calls `takeSnapshot()` inside `apply` finds the applier busy. */
   get isIdle(): boolean {
     return this.busy === null && !this.isInside;
   }
@@ -64,7 +64,7 @@ export class Applier {
 
   /**
    * Reports the error. If an entry needs a newer version of the state machine (`OutdatedError`), first applies the
-   * entries before this entry.
+   * earlier entries of the same batch.
    */
   private async handleError(error: unknown): Promise<void> {
     const { fail } = this.node;

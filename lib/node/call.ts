@@ -36,8 +36,8 @@ export class PendingCall<T> {
   }
 
   /**
-   * Calls `release` once the call is settled, so that the owner can remove the call from its tables. Only the `release`
-   * function that was set last is called.
+   * Calls `release` once the call is settled, so that the owner can remove the call from its tables. A second
+   * `whenDone` replaces the first `release`.
    */
   whenDone(release: () => void): void {
     this.release = release;
@@ -69,7 +69,7 @@ export class PendingCall<T> {
 /** The reason why a call ended before it had a result. */
 export type InterruptReason = "timeout" | "aborted" | "stopped" | "fatalError";
 
-/** A call that can be forwarded to the leader. This node handles it for a local caller or for another node. */
+/** A call that can be forwarded to the leader. The caller is on this node or on another node. */
 export abstract class ClientCall<T> extends PendingCall<T> {
   abstract readonly operation: "propose" | "read" | "admin";
   /**

@@ -91,8 +91,8 @@ export class ClientCalls {
   }
 
   /**
-   * Ends the current batch of proposals. If the caller then enqueues an input, later proposals take effect after this
-   * input.
+   * Ends the current batch of proposals. Call this before you enqueue another input, such as `stepDown`. Otherwise
+   * later proposals would join the batch and overtake that input.
    */
   sealBatch(): void {
     this.proposals.sealBatch();
@@ -193,7 +193,7 @@ export class ClientCalls {
     };
     const refuse = (error: unknown): void => reply(refusalOf(error));
     if (this.isStopping) return refuse(new StoppedError("stopping"));
-    // The transport's check of certificates is not enough, because a removed server may still have a valid one.
+    // The transport can't keep a removed server out, because the server may still have a valid certificate.
     if (!isMember(core.configuration, from)) return refuse(new NotLeaderError(null, null));
     try {
       if (request.operation === "propose") {

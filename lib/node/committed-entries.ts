@@ -74,8 +74,8 @@ export function committedEntries<C>(
 }
 
 /**
- * A handler may unsubscribe between two entries. If `closed` were checked inline, TypeScript would assume that it keeps
- * its value after the first check.
+ * A handler may unsubscribe between two entries. This check is a function, because TypeScript would otherwise assume
+ * that `closed` never changes after the first check.
  */
 function isClosed(subscriber: { readonly closed: boolean }): boolean {
   return subscriber.closed;

@@ -83,8 +83,8 @@ export class Engine {
   private droppedMessages = 0;
   private hasEnded = false;
   /**
-   * A leader gives up leadership if its state machine is outdated, which means too old for the log. This is the time of
-   * the next attempt to transfer leadership; Infinity unless the state machine is outdated.
+   * Infinity until the node is outdated, which means that the log needs a newer version of the state machine. An
+   * outdated node should not lead, so the field then holds the time of the next attempt to transfer leadership.
    */
   private handOverAt = Infinity;
 
@@ -105,7 +105,7 @@ export class Engine {
       fail,
     });
     const { storage, stateMachine, commandCodec, valueCodec } = options;
-    // This wrapper adds the header to messages that don't come from the core. The core's messages already have it.
+    // The core adds a `MessageHeader` to its own messages. This wrapper adds the header to all other messages.
     const transport: NodeContext["transport"] = {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
       maxPayloadBytes: options.transport.maxPayloadBytes ?? Infinity,
@@ -124,7 +124,7 @@ export class Engine {
   /**
    * Subscribes to the streams of the transport and of the state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
-   * @param outdated the error of a state machine that could not restore the snapshot; null for none.
+   * @param outdated the error if the stored snapshot needs a newer version of the state machine; otherwise null.
    */
   begin(outdated: OutdatedError | null): void {
     const { core, founders, transport, stateMachine } = this.options;
@@ -242,8 +242,8 @@ export class Engine {
       () => {
         this.writes.complete();
         const input: Input = { type: "persisted", writeId: write.id, ioMs: clock.now() - now };
-        // A leader can't commit without an answer from another voter. So this input can wait for the turn that handles
-        // the answer.
+        // To commit, the leader also needs an acknowledgement from another voter. So `persisted` can usually share the
+        // turn that handles this acknowledgement.
         if (core.isLeader && core.configuration.voters.length > 1) this.loop.enqueueLazily(input);
         else this.loop.enqueue(input);
       },
@@ -296,8 +296,8 @@ export class Engine {
   }
 
   /**
-   * Queues a message for the next turn. Drops the message if the queue is full, because Raft sends lost messages again.
-   * Forwarded calls and their replies don't use this queue: `ClientCalls` limits their number.
+   * Queues a message for the next turn. Drops the message if the queue is full. Dropping is safe, because Raft sends
+   * lost messages again. Forwarded calls and their replies don't use this queue: `ClientCalls` limits their number.
    */
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
@@ -355,9 +355,8 @@ export class Engine {
   }
 
   /**
-   * Gives the transport the addresses of the members. Former members stay connected for two more election timeouts. The
-   * reason is that a follower may have forwarded the membership change to the leader. If the change removed either of
-   * them, the leader's reply must still arrive.
+   * Gives the transport the addresses of the members. Former members stay connected for two more election timeouts. For
+   * example, a follower that has forwarded its own removal to the leader must still get the leader's reply.
    */
   private setPeers(configuration: Configuration): void {
     const { clock, transport, resolved } = this.options;

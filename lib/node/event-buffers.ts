@@ -17,9 +17,7 @@ import { MetricsFold } from "./metrics-fold.js";
 import type { RaftMetrics } from "./metrics.js";
 import type { ObservedNode } from "./operators.js";
 
-/**
- * Takes the place of dropped events in a stream. `from` is the `seq` of the first one, and `to` of the last one.
- */
+/** Takes the place of dropped events in a stream. Their `seq` numbers run from `from` through `to`. */
 export interface EventsMissed {
   readonly type: "EventsMissed";
   readonly from: number;
@@ -118,8 +116,8 @@ export function bufferEvents<E extends StreamItem, R>(
 /**
  * Keeps the last `capacity` events for late subscribers. A subscriber first receives a `CurrentState` with the metrics
  * before the oldest kept event. Then it receives the kept events, then each new event, without gaps or duplicates. The
- * stream completes when the node stops, and errors if the node fails. Even after that, new subscribers receive the kept
- * events.
+ * stream completes when the node stops, and errors if the node fails. Even after the node has ended, new subscribers
+ * receive the kept events.
  *
  * `recent` stays subscribed to the node's events until the node ends or `close()` is called.
  *

@@ -133,9 +133,8 @@ export class EventPublisher {
 
   /**
    * Returns a `SubscriberFailed` event that counts the exceptions since the last event of this kind. Returns null if no
-   * event is needed. If the reporter throws on a `SubscriberFailed` event, this exception alone causes no further
-   * event: the exception is included in the count of the next `SubscriberFailed` event. Without this rule, a reporter
-   * that always throws would cause an endless series of events.
+   * event is needed. If the reporter throws while it handles a `SubscriberFailed` event, the exception is counted but
+   * causes no new event. Without this rule, a reporter that always throws would cause an endless series of events.
    */
   takeFailure(term: number): RaftEventBody | null {
     if (this.failure === null) return null;
@@ -287,7 +286,7 @@ export function endSubject<T>(
   }
 }
 
-/** Passes a reporter's exception to RxJS's `config.onUnhandledError` if that is set, otherwise to standard error. */
+/** Passes a reporter's exception to RxJS's `config.onUnhandledError` or, without such a handler, prints it. */
 export function reportUnhandled(error: unknown): void {
   if (config.onUnhandledError !== null) config.onUnhandledError(error);
   // eslint-disable-next-line no-console -- the last place for an exception that nobody handles

@@ -53,7 +53,7 @@ export class Forwarder {
   private readonly unreachable = new Set<NodeId>();
   private readonly pending = new SlotMap<ForwardedCall>();
   /**
-   * A request's id is this number plus the request's slot in `pending`. The number differs between runs of the node, so
+   * A request's id is `firstId` plus the request's slot in `pending`. `firstId` differs between runs of the node, so
    * that a late reply to an earlier run matches no request.
    */
   private readonly firstId: number;
@@ -159,8 +159,8 @@ export class Forwarder {
       case "stopped":
         return new StoppedError("stopping (the leader)", "the leader is stopping; retry shortly");
       case "indeterminate":
-        // The leader's other reasons, such as `stopped`, would seem to describe this node. So they become
-        // `leadershipLost`.
+        // If the leader's reason `stopped` were passed on, the caller would think that this node has stopped. So such
+        // reasons become `leadershipLost`.
         return new ProposalIndeterminateError(
           message === "timeout" || message === "resultLost" ? message : "leadershipLost",
         );
@@ -187,9 +187,8 @@ export function refusalOf(error: unknown): ForwardOutcome & { ok: false } {
 }
 
 /**
- * Returns the `message` of the reply. `errorOf` on the follower creates the full error from it. So for a rejected
- * or indeterminate proposal the message is only the reason, and for a command that is too large it is only
- * `maxCommandBytes`.
+ * Returns the `message` of the reply. The follower rebuilds the error in `errorOf`, so for some errors the message is
+ * only the argument that the constructor needs: `reason` or `maxCommandBytes`.
  */
 function messageOf(error: unknown): string {
   if (error instanceof CommandTooLargeError) return String(error.maxCommandBytes);

@@ -5,7 +5,7 @@ import type { LatencySummary, PeerMetrics, RaftCounters, RaftLatencies, RaftMetr
 
 /**
  * Computes a node's metrics from its events. `apply` adds one event to a mutable draft. `snapshot` creates the frozen
- * metrics, and is called only when somebody reads them. `reduceMetrics` does the same as a pure function.
+ * metrics, and is called only when somebody reads them. For a pure function that does both steps, see `reduceMetrics`.
  */
 export class MetricsFold {
   private readonly draft: MetricsDraft;
@@ -86,9 +86,9 @@ export function addLatency(summary: Mutable<LatencySummary>, ms: number): void {
 }
 
 /**
- * Returns the draft as deeply frozen metrics. Parts that equal those of `previous` are reused, so that subscribers can
- * compare the parts by reference. Objects are written out field by field, because V8 freezes an object literal in 40
- * ns, and a spread copy in 300–600 ns.
+ * Returns the draft as deeply frozen metrics. Reuses the unchanged parts of `previous`, so that subscribers can compare
+ * the parts by reference. Objects are written out field by field, because V8 freezes an object literal in 40 ns, and a
+ * spread copy in 300–600 ns.
  */
 function seal(draft: MetricsDraft, previous: RaftMetrics): RaftMetrics {
   const { counters } = draft;

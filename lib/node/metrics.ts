@@ -39,7 +39,7 @@ export interface RaftMetrics {
   readonly electionsPaused: boolean;
   /**
    * True once the node has stopped applying because it needs a newer version of the state machine (`ApplyingStopped`).
-   * The state then stays old, even if a snapshot from the leader advances `applied`.
+   * The state machine then stays out of date, even if a snapshot from the leader advances `applied`.
    */
   readonly isOutdated: boolean;
   /** This node's leadership; null if this node is not the leader. */
@@ -266,8 +266,8 @@ export class MetricsStream {
     this.metrics = new CurrentValue(
       () => this.value,
       (subscriber) => {
-        // After the end, a new subscriber must still receive the last metrics. A BehaviorSubject that has ended emits
-        // no value.
+        // After the end, a new subscriber must still receive the last metrics. They are emitted here, because a
+        // BehaviorSubject that has ended emits no value.
         if (this.hasEnded) subscriber.next(this.value);
         else if (!this.subject.observed) this.subject.next(this.value);
         return this.subject.subscribe(subscriber);
@@ -302,8 +302,7 @@ export class MetricsStream {
       this.subject.next(value);
     } catch (error) {
       // RxJS catches exceptions of ordinary handlers. This exception comes from a `Subscriber` object that was passed
-      // to `subscribe`. It must not end the turn, so it is passed to RxJS, which treats it like the exception of an
-      // ordinary handler.
+      // to `subscribe`. The turn must go on, so let RxJS report the exception as if an ordinary handler had thrown it.
       throwError(() => error).subscribe();
     }
   }

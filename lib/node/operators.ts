@@ -221,8 +221,8 @@ function jobUnder<T>(
 }
 
 /**
- * Emits the current leadership if a job may run, and null otherwise. Emits on subscription and at every change. The
- * last value is null, when the node stops.
+ * Emits the current leadership if a job may run, and null otherwise. Emits on subscription and at every change. Emits a
+ * final null when the node stops.
  */
 function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
   return defer(() => {
@@ -235,7 +235,8 @@ function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | nul
         (now, event) => (event === null || event.seq <= seq ? now : reduceLeadership(now, event, event.at)),
         leadership,
       ),
-      // The state of an outdated node lacks acknowledged commands, so its job could repeat finished work.
+      // An outdated node has stopped applying commands. A job would see old state there, and could repeat finished
+      // work.
       map((now) => (now !== null && now.established && now.leaseValid && !node.metrics.value.isOutdated ? now : null)),
       distinctUntilChanged((a, b) => a?.term === b?.term),
       map((now) =>

@@ -293,8 +293,8 @@ export interface SnapshotPolicy {
   /** Take a snapshot after this many bytes of applied entries, even if there are fewer `entries`. Default 64 MiB. */
   readonly bytes: number;
   /**
-   * After a snapshot, the log keeps this many entries up to the snapshot's last index. A peer that lags by fewer
-   * entries needs no snapshot. Default 10 000.
+   * The log keeps this many of the entries that a snapshot covers, so that a peer that lags a little needs no snapshot.
+   * For example, with 100 and a snapshot at index 500, the log begins at index 401. Default 10 000.
    */
   readonly keepEntries: number;
 }

@@ -43,7 +43,7 @@ export interface AppliedRange {
   readonly results: readonly unknown[];
 }
 
-/** Proposals whose commands have consecutive indexes in the log, beginning with `first`, and all the same term. */
+/** Proposals that were appended together in `term`. Their entries have the indexes `first`, `first + 1`, and so on. */
 interface AppendedBatch {
   readonly first: LogIndex;
   readonly term: Term;
@@ -68,8 +68,8 @@ export class ProposalTable {
   private openBatch: Proposal[] | null = null;
   private submitted: (readonly Proposal[])[] = [];
   /**
-   * Batches that this node has appended to its log, oldest first. After this node has lost its leadership, a later
-   * batch may have the same indexes as an earlier one.
+   * Batches that this node has appended to its log, oldest first. Two batches may have the same indexes if another
+   * leader truncated this node's log, and this node then became leader again.
    */
   private appended: AppendedBatch[] = [];
   private size = 0;
@@ -98,8 +98,8 @@ export class ProposalTable {
   }
 
   /**
-   * Ends the current batch of proposals. If the caller then enqueues an input, later proposals take effect after this
-   * input.
+   * Ends the current batch of proposals. Call this before you enqueue another input, such as `stepDown`. Otherwise
+   * later proposals would join the batch and overtake that input.
    */
   sealBatch(): void {
     this.openBatch = null;

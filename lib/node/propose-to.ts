@@ -10,8 +10,8 @@ export interface ProposeToOptions {
   /** The greatest number of proposed commands whose results were not emitted yet. Default 64. */
   readonly concurrency?: number;
   /**
-   * The greatest number of commands in the queue. A further command ends the stream with an OverloadedError. Use
-   * `Infinity` for a source with a limited number of commands. Default 100 000.
+   * The greatest number of commands that wait in the queue because `concurrency` is reached. A further command ends the
+   * stream with an OverloadedError. Use `Infinity` for a source with a limited number of commands. Default 100 000.
    */
   readonly maxQueued?: number;
   /**
@@ -167,8 +167,8 @@ class ProposalLine<C, R> {
   }
 
   /**
-   * A subscriber may unsubscribe during `advance`. If `isOver` were checked inline, TypeScript would assume that it
-   * keeps its value after the first check.
+   * A subscriber may unsubscribe during `advance`. This check is a method, because TypeScript would otherwise assume
+   * that `isOver` never changes after the first check.
    */
   private mayGoOn(): boolean {
     return !this.isOver;

@@ -158,9 +158,9 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Adds, removes, promotes or demotes any set of members in one call (joint consensus, paper §6). Resolves once the
-   * final configuration is committed. Works on any member. Waits until earlier changes are done, and until a
-   * majority of the new voters answers and holds all entries that were committed at the time of the call. If that takes
-   * longer than the time limit, the change is refused.
+   * final configuration is committed. Works on any member. The change first waits for earlier changes. It also waits
+   * until a majority of the new voters is ready. A voter is ready if it answers and has all entries that were committed
+   * at the time of the call. If the wait exceeds the time limit, the change is refused.
    * @throws {MembershipChangeError} `outcome` tells whether the change was refused or may still take effect.
    * @throws {NotLeaderError | StoppedError} the change has no effect.
    * @throws the signal's reason. The change may still take effect if it has begun, or was forwarded to the leader.
@@ -199,7 +199,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
   /**
    * Pauses this node's elections, for example during maintenance. Until `resumeElections()` or the end of the node, the
    * node leaves elections to the other voters and accepts no transfer of leadership. It still votes and replicates the
-   * log. If it is the leader, it remains the leader. `campaign()` still starts an election. See `metrics.electionsPaused`.
+   * log. A leader remains the leader. `campaign()` still starts an election. See `metrics.electionsPaused`.
    *
    * After five election timeouts without a leader, the node campaigns anyway, because it may be the only voter that can
    * win. If it wins, it transfers leadership as soon as another voter can take over.

@@ -34,7 +34,7 @@ export class ReadTable {
    */
   freshAt = -Infinity;
   private readonly pending = new SlotMap<PendingRead>();
-  /** Reads whose read index is known, but was not applied yet. */
+  /** Reads that have their read index, and wait until the log is applied through this index. */
   private confirmed: { readonly index: LogIndex; readonly read: PendingRead }[] = [];
 
   constructor(private readonly node: Pick<NodeContext, "core" | "limits" | "loop" | "stateMachine">) {}

@@ -20,7 +20,7 @@ const RETRY_MS = 1;
 export class SnapshotKeeper {
   /**
    * Set once the log or a snapshot needs a newer version of the state machine. No snapshot is taken from then on,
-   * because the state machine may lack the state at `applied`.
+   * because `applied` may name a snapshot from the leader that the state machine could not restore.
    */
   outdated: OutdatedError | null = null;
   /** The last entry that the state machine has applied. */
@@ -83,7 +83,7 @@ export class SnapshotKeeper {
   /**
    * True if a snapshot can be taken now. This needs three conditions:
    * - No snapshot from the leader is being restored.
-   * - The configuration at the last applied entry is known. The core forgets it when a later one is committed.
+   * - The configuration at the last applied entry is known. The core keeps only the latest committed configuration.
    * - The log is durable up to the last applied entry.
    */
   private get isTakeable(): boolean {
@@ -157,7 +157,8 @@ export class SnapshotKeeper {
 /** Takes a snapshot that contains everything that a read with these options would see. */
 export async function takeFreshSnapshot<C, R, Q, A>(node: RaftNode<C, R, Q, A>, options: ReadOptions): Promise<void> {
   await node.read(NO_QUERY as Q, options);
-  // The first call may join a snapshot that began before the read. The second call can only get a later snapshot.
+  // If a snapshot began before the read and is still being taken, the first call returns that old snapshot. The second
+  // call always returns a snapshot that is new enough.
   await node.takeSnapshot();
   await node.takeSnapshot();
 }

@@ -100,8 +100,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Returns the reception that a chunk belongs to, and begins it if necessary. Returns null while another snapshot is
-   * being installed, because the new one must wait.
+   * Returns the reception that a chunk belongs to, or begins a new reception. Returns null if the chunk must wait
+   * because another snapshot is being installed.
    */
   private receptionOf(from: NodeId, snapshot: SnapshotMeta): Reception | null {
     const { current } = this;
@@ -189,8 +189,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * `close` may run during an `await`. If `isClosed` were checked inline, TypeScript would assume that it keeps its
-   * value after the first check.
+   * `close` may run during an `await`. This check is a method, because TypeScript would otherwise assume that
+   * `isClosed` never changes after the first check.
    */
   private hasEnded(): boolean {
     return this.isClosed;

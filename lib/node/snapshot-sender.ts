@@ -126,7 +126,7 @@ export class SnapshotSender {
     const isOnCourse = (): boolean =>
       !transfer.isOver && transfer.attempt === attempt && transfer.acknowledged <= transfer.sent;
     if (isOnCourse() && transfer.sent === meta.bytes) this.probe(transfer);
-    // Every chunk also carries the configuration.
+    // Every chunk also carries the configuration, which leaves less room for data.
     const room = (this.node.transport.maxPayloadBytes ?? Infinity) - encodeConfiguration(meta.configuration).length;
     for await (const data of split(chunks, Math.max(1, room))) {
       while (isOnCourse() && !transfer.hasRoom(data.length)) if (!(await this.waitForReply(transfer))) return false;

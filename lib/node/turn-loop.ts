@@ -90,8 +90,8 @@ export class TurnLoop {
 
   /**
    * Queues an input that usually changes nothing for other nodes and callers, so the input can wait. If something else
-   * causes a turn, the input shares this turn. Otherwise it gets its own turn after pending I/O has run. With one
-   * caller, this saves a quarter of all turns.
+   * causes a turn, the input shares this turn. Otherwise it gets its own turn after pending I/O has run. When one
+   * caller proposes commands one at a time, sharing saves a quarter of all turns.
    */
   enqueueLazily(input: Input): void {
     this.queue.push(input);
@@ -107,7 +107,7 @@ export class TurnLoop {
     this.schedule();
   }
 
-  /** Runs a turn, then further turns until no turn is due or the last pause for I/O was `MAX_BUSY_MS` ago. */
+  /** Runs at least one turn. Continues while there is work, but stops `MAX_BUSY_MS` after the last pause for I/O. */
   run(now = this.options.clock.now()): void {
     if (this.phase === "running" || this.phase === "closed") return;
     this.phase = "running";
@@ -150,9 +150,9 @@ export class TurnLoop {
   }
 
   /**
-   * Tells the core if the machine was suspended, before any other input. During a suspension the monotonic clock may
-   * stand still, so the wall clock jumps ahead of it. If the wall clock is set forward, this also counts as a
-   * suspension.
+   * If the machine was suspended, puts the input `suspended` at the front of the queue. During a suspension the
+   * monotonic clock may stand still, so the wall clock jumps ahead of it. If the wall clock is set forward, this also
+   * counts as a suspension.
    */
   noticeSuspension(now: number): void {
     const { core, clock, stallThresholdMs } = this.options;
@@ -202,8 +202,8 @@ export class TurnLoop {
   }
 
   /**
-   * Runs the next turns. If the last pause for I/O was `MAX_BUSY_MS` ago, first pauses again. Without these pauses, an
-   * application that awaits one call after another would keep the thread in microtasks, and I/O would never run.
+   * Runs the next turns. First pauses for I/O if `MAX_BUSY_MS` have passed since the last pause. Without these pauses,
+   * an application that awaits one call after another would keep the thread in microtasks, and I/O would never run.
    */
   private readonly runOrYield = (): void => {
     const { clock } = this.options;

@@ -54,7 +54,8 @@ export async function recoverAddresses(
         { option: "addresses", value: unknown.join(), allowed: `ids from ${members.join(", ")}` },
       ]);
     const moves = stored.identity?.moves ?? 0;
-    // An unchanged address is left out, so that the move can't undo a later change of this address.
+    // The stored addresses (the "move") override the log's. So only changed addresses are stored: an unchanged address
+    // could override a newer address in an entry that this node has not received yet.
     const all = { ...(before === stored ? {} : state.move?.nodes), ...given };
     const moved = withMove(stored, { number: moves + 1, nodes: all });
     const nodes = Object.fromEntries(
@@ -84,10 +85,11 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
 }
 
 /**
- * Begins a new history (a cluster that refuses the old cluster's nodes) with the data of one stopped node, after a
- * majority of the voters has lost its data for good. **Acknowledged writes that never reached this node are lost.** The
- * node becomes the only voter. The other members rejoin when they start with empty directories. The old data is kept in
- * a folder inside `dataDir`. After a crash, the directory has either the old history or the new one.
+ * Recovers a cluster in which a majority of the voters has lost its data for good. Begins a new history with the data
+ * of one stopped node. A new history is a cluster with a new identity, which refuses the old cluster's nodes.
+ * **Acknowledged writes that never reached this node are lost.** The node becomes the only voter. The other members
+ * rejoin when they start with empty directories. The old data is kept in a folder inside `dataDir`. After a crash, the
+ * directory has either the old history or the new one.
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {CorruptLogError} if the data of this node is damaged.
  */
@@ -126,8 +128,8 @@ export async function recoverLostMajority(
 }
 
 /**
- * Copies snapshot and log, and replaces every configuration in them. A configuration names its history. So a member
- * that received an old configuration while catching up would join the old history, and refuse its leader.
+ * Copies snapshot and log, and replaces every configuration in them, because each names the old history. Otherwise a
+ * member that received an old configuration while catching up would join the old history, and refuse its leader.
  */
 async function copyData(
   from: Storage,
@@ -149,8 +151,8 @@ async function copyData(
 
 export interface RestoreOptions extends RecoveryOptions {
   /**
-   * The node that gets the backup. It must be the id of `peers` that sorts first, so that a script that runs on every
-   * machine can't begin several clusters.
+   * The node that gets the backup. Its id must sort first among the ids in `peers`. So if a script runs the restore on
+   * every machine, only one machine begins a cluster.
    */
   readonly id: NodeId;
   /** All nodes of the new cluster, this node included. Their ids and addresses may differ from the old cluster's. */
@@ -203,7 +205,10 @@ function requireEmpty(dataDir: string, { lastLog }: RecoveredState): void {
     throw new StorageError("restore", `the directory ${dataDir} has data; move it aside, or use another directory`);
 }
 
-/** The first configuration of a new history. `id` is the only voter; the other voters are learners until they catch up. */
+/**
+ * The first configuration of a new history. `id` is the only voter. The other former voters are learners until they
+ * catch up.
+ */
 function newHistory(old: Configuration, id: NodeId, incarnation: Incarnation): Configuration {
   const learners = membersOf(old).filter((member) => member !== id);
   const nodes = { ...old.nodes };

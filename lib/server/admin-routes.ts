@@ -24,8 +24,8 @@ export const ADMIN_ROUTES: Routes = {
     POST: command(async (body, exchange, { node, limits }) => {
       const { expected, force = false, ...change } = membershipChangeOf(body);
       requireLeader(node);
-      // If too few of the new voters are up, the leader refuses the change only at the timeout. Half the usual timeout
-      // lets the refusal reach the client before the client gives up.
+      // If too few of the new voters are up, the leader waits for them until the timeout, and then refuses the change.
+      // The timeout is halved, so that the refusal arrives while the client still waits.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone, force };
       const committed = await node.changeMembership(
         change,

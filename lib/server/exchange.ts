@@ -10,7 +10,7 @@ import {
 import type { CallSignal } from "../ports.js";
 import type { IncomingMessage, ServerResponse } from "node:http";
 
-/** How long the server still reads the rest of a request after the response. */
+/** If the response is sent before the whole request has arrived, the server keeps reading for at most this long. */
 const DISCARD_MS = 500;
 
 /** One HTTP request and its response. */
@@ -20,8 +20,9 @@ export class Exchange {
   /** The query of the request, still percent-encoded; empty if the URL has no query. */
   readonly query: string;
   /**
-   * The response headers as a flat list, `name, value, name, value, …`, for `writeHead`. Together with the fast path of
-   * `readBody`, this saves a fifth of the leader's CPU time for each put, compared with `setHeader`.
+   * The response headers as a flat list, `name, value, name, value, …`, for `writeHead`. The list is faster than calls
+   * of `setHeader`. The list and the fast path of `readBody` together save a fifth of the leader's CPU time for each
+   * put.
    */
   readonly #headers: string[] = [];
 
@@ -233,7 +234,8 @@ const RETRY_SOON = { "Retry-After": "1" } as const;
 
 /**
  * Turns any error into an error response. The code `indeterminate` means that a write may have taken effect, or may
- * still take effect. With any other code except `internal`, the write has no effect.
+ * still take effect. After the code `internal`, the outcome is unknown, too. Every other code means that the write has
+ * no effect.
  */
 export function problemOf(error: unknown): HttpProblem {
   if (error instanceof HttpProblem) return error;

@@ -141,9 +141,9 @@ export class HttpService {
   }
 
   /**
-   * Resolves at the end of the current pass of the event loop. Every PUT and DELETE waits for this. So the writes of
-   * one pass continue together. The node handles them in one turn, with one disk write and one message to each peer.
-   * With 64 clients, this saves a fifth of the leader's CPU time for each put.
+   * Resolves at the end of the current pass of the event loop. Every PUT and DELETE waits for this. So all writes that
+   * arrive in one pass are proposed together. The node handles them as one batch, with one disk write and one message
+   * to each peer. With 64 clients, this saves a fifth of the leader's CPU time for each put.
    */
   endOfPass(): Promise<void> {
     this.#gathering ??= new Promise((resolve) =>

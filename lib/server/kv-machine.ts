@@ -17,7 +17,7 @@ export type Expectation = "absent" | "present" | readonly number[];
 
 /** The result of a write. After `conflict` and `refused`, the store is unchanged. */
 export type KvResult =
-  /** `revision` is the log index of the write. The key keeps it until the next write. */
+  /** `revision` is the log index of the write. The key has this revision until the next write. */
   | { readonly type: "stored"; readonly revision: number; readonly created: boolean }
   | { readonly type: "deleted"; readonly existed: boolean }
   /** The precondition did not hold. `revision` is the current revision of the key; null when the key is absent. */
@@ -69,8 +69,7 @@ interface KvListed {
 }
 
 /**
- * The limits of the store. All nodes must refuse the same commands, so nodes with different limits must not run in one
- * cluster.
+ * The limits of the store. All nodes must refuse the same commands, so all nodes of a cluster need the same limits.
  */
 export const KV_LIMITS = Object.freeze({
   maxKeyBytes: 1024,
@@ -84,15 +83,15 @@ export const KV_LIMITS = Object.freeze({
   maxPageBytes: 1024 * 1024,
 });
 
-/** After each slice of this size, the calculation of the checksum lets the event loop run. */
+/** `#stats` lets the event loop run each time it has hashed this many bytes. */
 const DIGEST_SLICE_BYTES = 1024 * 1024;
 
 /**
  * The state machine of the key-value store. Keys are strings, values are bytes.
  *
- * The machine checks every command, because commands may come from an older or hostile peer. An exception would stop
- * the node, so the result of a malformed command is `refused`, on every node. Queries are checked, too. Do not modify
- * the values in answers: they belong to the store.
+ * The machine checks every command, because commands may come from an older or hostile peer. A malformed command gets
+ * the result `refused` on every node. The machine does not throw, because an exception would stop the node. Queries are
+ * checked, too. Do not modify the values in answers: they belong to the store.
  */
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer> {
   #entries = new SortedMap<Stored>();

@@ -21,7 +21,7 @@ import {
 
 /**
  * The requests for keys. Every node answers them: a follower forwards writes to the leader. Before a follower answers a
- * read that must not be stale, it asks the leader for the commit index.
+ * linearizable read or a lease read, it asks the leader for the commit index.
  */
 export const KV_ROUTES: Routes = {
   "/kv/<key>": {
@@ -202,7 +202,7 @@ function etagOf(revision: number): string {
 /**
  * Returns the precondition of a write (RFC 9110 §13.1): `If-Match: "12"`, `If-Match: *` or `If-None-Match: *`. Returns
  * undefined when the request has neither header.
- * @throws {HttpProblem} 400 when a header is wrong, 412 when no key can have any of the given ETags.
+ * @throws {HttpProblem} 400 when a header is wrong, 412 when none of the ETags in `If-Match` is a revision.
  */
 function expectationOf(ifMatch: string | undefined, ifNoneMatch: string | undefined): Expectation | undefined {
   if (ifMatch !== undefined && ifNoneMatch !== undefined)

@@ -54,7 +54,7 @@ const DEFAULT_HTTP_LIMITS: HttpLimits = Object.freeze({
   streamStallMs: 30_000,
 });
 
-/** The maximum of every limit that is not in `LOWER_MAXIMA`. This number is the longest delay of Node.js timers. */
+/** The longest delay of Node.js timers. No limit may be higher. `LOWER_MAXIMA` restricts some limits further. */
 const MAX_LIMIT = 2 ** 31 - 1;
 const LOWER_MAXIMA: Partial<HttpLimits> = { maxBodyBytes: KV_LIMITS.maxValueBytes, maxUrlBytes: 15_360 };
 

@@ -4,7 +4,10 @@ export interface SortedView<V> {
   entries(): IterableIterator<readonly [string, V]>;
 }
 
-/** Neighbouring keys with their values. If `epoch` differs from the map's `#epoch`, a view may share the bucket. */
+/**
+ * Neighbouring keys with their values. `epoch` is the number of views that had been taken when the bucket was created.
+ * If a view was taken since then, that view may share the bucket.
+ */
 interface Bucket<V> {
   readonly epoch: number;
   readonly keys: string[];

@@ -45,7 +45,7 @@ export interface OpenSessionOptions extends CallOptions {
  * with `withSessions`. When the session has been idle for a third of `sessionTimeoutMs`, it sends a small command, so
  * that the cluster keeps it open.
  *
- * If `openSession` fails, the cluster may still have opened a session. This session expires by itself.
+ * If `openSession` fails, the cluster may still have opened a session. Such an unused session expires by itself.
  *
  * @throws {TimeoutError | StoppedError} or the signal's reason.
  * @throws {ConfigError} if an option is out of range.
@@ -89,8 +89,8 @@ export async function openSession<C, R>(
     return session;
   } catch (error) {
     proposer.close();
-    // A session may have been opened, but nobody knows its id, so it does no harm. Therefore an unknown outcome is
-    // reported as a plain failure, not as a ProposalIndeterminateError.
+    // The cluster may have opened a session. Such a session is harmless, because it stays unused until it expires.
+    // Therefore an unknown outcome is reported as a plain failure, not as a ProposalIndeterminateError.
     if (error instanceof ProposalIndeterminateError && error.reason === "aborted") throw error.cause as Error;
     if (error instanceof ProposalIndeterminateError && error.reason === "timeout")
       throw new TimeoutError("openSession", limits.timeoutMs, { cause: error });
@@ -386,8 +386,8 @@ class KeepAlive {
   }
 
   /**
-   * Records that a command was applied. `at` is the monotonic time at which the command was created, not applied,
-   * because the cluster measures idle time from the `wallTime` in the command.
+   * Records that a command was applied. `at` is the monotonic time at which the command was created. The cluster
+   * measures idle time from the same moment: the `wallTime` in the command.
    */
   noteActive(at: number): void {
     if (at > this.activeAt) this.activeAt = at;

@@ -271,7 +271,7 @@ export class ReopeningSession<C, R> {
         return await session.propose(command, { timeoutMs: remainingMs, ...(signal === undefined ? {} : { signal }) });
       } catch (error) {
         if (error instanceof SessionExpiredError) this.forget(opening);
-        // `openSession` has its own time limit. If that limit has ended before the command's own limit, try again.
+        // `openSession` has its own time limit. If opening timed out but the command still has time, try again.
         else if (!(error instanceof TimeoutError) || limits.deadline - clock.now() < 1) throw error;
       }
     }

@@ -251,16 +251,16 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     try {
       if (bytes !== null) return { type: "applied", index, term, value: this.resultCodec.decode(bytes) };
     } catch {
-      // The codec can't decode its own bytes, so the result is lost. The same happens on every node, so the replicas
-      // still agree.
+      // The codec can't decode the bytes that it has encoded, so the result is lost. The same happens on every node, so
+      // the replicas still agree.
     }
     return { type: "refused", reason: "resultLost" };
   }
 
   /**
-   * Encodes a result for the table. Returns null if the codec can't encode it. The same happens on every node, so the
-   * replicas still agree. The bytes are copied, because the codec may return a view of a large buffer, and storing the
-   * view would keep the whole buffer in memory.
+   * Encodes a result for the table. Returns null if the codec can't encode it. The codec then fails on every node, so
+   * the replicas still agree. The bytes are copied, because the codec may return a view of a large buffer, and storing
+   * the view would keep the whole buffer in memory.
    */
   private encode(value: R): Uint8Array | null {
     try {
@@ -420,7 +420,7 @@ const FIELDS = {
  * state machine was created with `withSessions`. You don't need `sessionCodec` if your commands use the default codec,
  * because `msgpackCodec` can encode session commands itself.
  * @param version the `version` option of `withSessions`. Commands with a higher version are not passed to
- * `inner.decode`. Default: all commands are decoded.
+ * `inner.decode`, which may not know their format. Default: all commands are decoded.
  */
 export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<SessionCommand<C>> {
   return {

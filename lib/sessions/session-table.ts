@@ -34,15 +34,15 @@ export interface CachedResult {
 
 interface Session extends Omit<SessionLimits, "maxSessions"> {
   readonly id: SessionId;
-  /** The replicated time of the session's last log entry, ms. */
+  /** The value of `SessionTable.time` at the session's last log entry, ms. */
   lastActiveAt: number;
   /** Results up to and including this sequence number were deleted. */
   ackedThrough: number;
   /** The stored results by sequence number. All these numbers are above `ackedThrough`. */
   readonly results: Map<number, CachedResult>;
   /**
-   * The number of `view` calls before this object was created. If `view` was called later, the object may be part of a
-   * snapshot, so it is copied before it is changed.
+   * For copy-on-write: the table's `generation` when this object was created. If the table's `generation` is higher
+   * now, a snapshot may still use this object, so `touch` changes a copy.
    */
   readonly generation: number;
 }
@@ -80,7 +80,7 @@ export class SessionTable {
   private readonly sessions: Map<SessionId, Session>;
   /** The number of `view` calls so far. */
   private generation = 0;
-  /** No session expires up to this replicated time. */
+  /** `advanceTime` looks for expired sessions only after `time` has passed this value. No session expires earlier. */
   private nextExpiryAt = 0;
 
   constructor(

@@ -197,7 +197,7 @@ export class FileStorage implements Storage {
     try {
       await prepared.publish();
     } catch (error) {
-      // Either the old or the new snapshot may be durable. The log must fit both, so it must not change any more.
+      // A restart may find either the old or the new snapshot. The log must work with both, so all writing stops.
       throw store.writer.fail(toRaftError("saveSnapshot", error));
     }
     store.snapshot = prepared.meta;

@@ -72,22 +72,22 @@ export class Invariants {
     this.#areLeasesSafe = options.areLeasesSafe ?? true;
   }
 
-  /** Call this before the first run of a server. No other server may ever have had its id. */
+  /** Call this before the first run of a server. The id must be new: ids are never reused. */
   addServer(id: NodeId, image: DiskImage): void {
     this.#servers.set(id, new ServerRecord(id, image));
   }
 
   /**
-   * Call this when a server has lost its data and starts again with an empty disk. It may have forgotten its term. Its
-   * earlier votes still count for the elections that they decided.
+   * Call this when a server has lost its data and starts again with an empty disk. It may have forgotten its term. The
+   * checks remember the server's earlier votes, because a candidate may still win with them.
    */
   replaceDisk(id: NodeId, image: DiskImage): void {
     this.#servers.set(id, new ServerRecord(id, image, this.#server(id).votes));
   }
 
   /**
-   * Call this when the disk of a server is wiped. The server's id must never be used again. The server must not be in
-   * the newest committed configuration, nor in any configuration that may still be committed.
+   * Call this when a server is removed for good and its disk is wiped. The server's id must never be used again. The
+   * server must not be in the newest committed configuration, nor in any configuration that may still be committed.
    */
   removeServer(id: NodeId): void {
     must(
@@ -244,7 +244,7 @@ export class Invariants {
     );
   }
 
-  /** Call this once the faults have ended. Checks that every member has applied the same log through this index. */
+  /** Call this once the faults have ended. Checks that every member has applied the same log up to index `through`. */
   everyMemberHasApplied(through: LogIndex): void {
     for (const id of membersOf(this.log.configurations.newest.configuration)) {
       const { run } = this.#server(id);
@@ -338,7 +338,7 @@ export interface RunRecord {
   /** True from a pause of the process until the node's next turn. Meanwhile the lease in `status` does not count. */
   isSuspended: boolean;
   hasEnded: boolean;
-  /** Membership changes and transfers without an answer. */
+  /** The membership changes and leadership transfers that the core has not answered yet. */
   readonly unanswered: Set<string>;
   /** The index of the last entry that the state machine got. */
   appliedIndex: LogIndex;

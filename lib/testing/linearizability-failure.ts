@@ -19,8 +19,8 @@ interface HistoryFailure<Operation, Result> {
  * only if two conditions hold:
  * - The remaining calls have no order, even if each removed call may have taken effect. So the failure does not depend
  *   on the removed calls.
- * - The remaining calls would have an order if the culprit could take effect at any time, or if its outcome were
- * unknown. So the culprit is still the only call that is wrong.
+ * - The culprit is still the only wrong call: the remaining calls have an order once the culprit may take effect at any
+ *   time. (If the culprit's result fits at no time, this test treats its outcome as unknown instead.)
  */
 export class HistoryShrinker<State, Operation, Result> {
   #stepsLeft: number;
@@ -34,7 +34,7 @@ export class HistoryShrinker<State, Operation, Result> {
     this.#stepsLeft = maxShrinkSteps;
   }
 
-  /** @param calls all calls of one part of the state. They have no linearizable order. */
+  /** @param calls all calls on one part of the state, such as one key. They have no linearizable order. */
   shrink(calls: readonly Call<Operation, Result>[]): HistoryFailure<Operation, Result> {
     const { calls: kept, culprit } = this.#firstFailure(calls);
     if (culprit === null) return { calls: kept, culprit };
@@ -111,7 +111,10 @@ export class HistoryShrinker<State, Operation, Result> {
   }
 }
 
-/** The history as it was known after the first `count` answers. Calls that had begun but had no answer yet are open. */
+/**
+ * The history as it was known after the first `count` answers. Calls that were still waiting for an answer get an
+ * unknown outcome.
+ */
 function beginning<Operation, Result>(
   calls: readonly Call<Operation, Result>[],
   answered: readonly Call<Operation, Result>[],
@@ -134,7 +137,7 @@ const COLUMN = 3;
 
 /**
  * Describes a failure. Each call has a line, with time from left to right. Below the calls, the text shows the longest
- * order that the search found, the state after this order, and what the next calls need.
+ * order that the search found, the state after this order, and the state that each possible next call would need.
  *
  * ```
  *   a  put "1"  ├──┤               stored

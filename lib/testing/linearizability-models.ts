@@ -1,8 +1,8 @@
 import type { Model } from "./linearizability.js";
 
 /**
- * The precondition of a write: the key is absent, the key is present, the key's revision is one of these, or the key
- * has this value. With a revision or a value, a put is a compare-and-set.
+ * The precondition of a write: the key is absent, the key is present, the key's revision is in the given list, or the
+ * key has the given value. With a revision or a value, a put is a compare-and-set.
  */
 export type KeyValueExpectation = "absent" | "present" | readonly number[] | { readonly value: string };
 
@@ -70,7 +70,7 @@ function step(state: KeyValueState, operation: KeyValueOperation, result: KeyVal
   }
 }
 
-/** The state after a write; `revision` is undefined if the answer had none. */
+/** The state after a write, or undefined if the write is impossible. `revision` is the answer's revision, if any. */
 function written(
   state: KeyValueState,
   operation: KeyValueWrite,
@@ -83,9 +83,9 @@ function written(
 }
 
 /**
- * The lower limit of the key's revision if the precondition holds; undefined if it can't hold. If the precondition
- * allows several revisions, the result is the lowest, because a higher guess could make a correct later answer look
- * impossible.
+ * The lower limit of the key's revision under the precondition `expect`; undefined if the precondition can't hold. If
+ * the precondition allows several revisions, the result is the lowest, because a higher guess could make a correct
+ * later answer look impossible.
  */
 function floorWhere(state: KeyValueState, expect: KeyValueExpectation | undefined): number | undefined {
   if (expect === undefined) return state.floor;
@@ -98,8 +98,9 @@ function floorWhere(state: KeyValueState, expect: KeyValueExpectation | undefine
 }
 
 /**
- * The state after a conflict. A conflict proves that the key has none of the expected revisions. If the key's revision
- * is unknown, the model does not remember this fact.
+ * The state after a conflict. The result is undefined if a conflict is impossible. The model does not track excluded
+ * revisions: if the key's revision is unknown and a write that expects revision 5 conflicts, a later read may still
+ * return revision 5.
  */
 function refused(
   state: KeyValueState,

@@ -33,7 +33,7 @@ interface Successor<State> {
   /** The call's number; null at the beginning, before the first call. */
   readonly call: number | null;
   readonly state: KnownState<State>;
-  /** The state before the call if the call is open, else null. Rule 2 of `Search` needs it. */
+  /** For rule 2 of `Search`: the state before the call. Null unless the call is open (has an unknown outcome). */
   readonly before: KnownState<State> | null;
 }
 
@@ -59,8 +59,8 @@ const BYTES_PER_ENTRY = 64;
  *
  * 1. If a read has the right result and does not change the state, the search places the read at once and tries no
  *    other call at this position. This is safe: if there is an order with the read at a later position, the read can
- *    also come at this position. The rule does not apply if an open call ended before the read began, since the open
- *    call may have to come first.
+ *    also come at this position. The rule does not apply if an open call's `until` is before the read's start,
+ *    since the open call may have to come first.
  * 2. An open call is placed only before a call that needs it: without the open call, the next call would fail or lead
  *    to another state. If the open call makes no such difference, the order is just as good without it.
  */
@@ -162,8 +162,8 @@ export class Search<State, Operation, Result> {
   }
 
   /**
-   * The calls with a result that may come next: they are unplaced, and no other unplaced call with a result ended
-   * before they began. Sorted by end.
+   * The calls with a result that may come next: an unplaced call qualifies once all answered calls that ended before
+   * its start are placed. The list is sorted by end time.
    */
   #candidates(): number[] {
     const found: number[] = [];
@@ -191,8 +191,8 @@ export class Search<State, Operation, Result> {
   }
 
   /**
-   * The state after the call. Null if the call does not fit, or if it does not need the open call before it (rule 2 of
-   * `Search`).
+   * The state after the call. Null if the model rejects the call. Also null if the previous call is open and makes no
+   * difference to this call (rule 2 of `Search`).
    */
   #after(state: KnownState<State>, before: KnownState<State> | null, call: number): KnownState<State> | null {
     const after = this.#step(state, call);
@@ -254,8 +254,8 @@ export class Search<State, Operation, Result> {
 
   /**
    * The set of placed calls as text. Equal texts mean equal sets. An open call that can't be placed any more counts as
-   * placed, since this makes no difference to the rest of the search. To keep the text short, it omits the leading
-   * words of `#placed` that are all ones and the trailing words that are all zeros.
+   * placed, since this makes no difference to the rest of the search. To stay short, the text omits the leading words
+   * of `#placed` that are all ones and the trailing words that are all zeros.
    */
   #placedText(latestStart: number): string {
     const words = this.#placed.slice();

@@ -10,7 +10,9 @@ export interface LinearizabilityOptions {
   readonly maxSteps?: number;
   /** The search gives up when it uses about this much memory. Default: 256 MiB. */
   readonly maxMemoryBytes?: number;
-  /** The highest number of model steps for making a failing history smaller. Default: 5,000,000. 0 turns this off. */
+  /**
+   * The highest number of model steps for making a failing history smaller. Default: 5,000,000. 0 turns shrinking off.
+   */
   readonly maxShrinkSteps?: number;
 }
 
@@ -26,7 +28,7 @@ export type Linearizability<Operation, Result> = {
       readonly type: "not linearizable";
       /** The first part of the state whose calls are not linearizable. */
       readonly part: string;
-      /** A small selection of the part's calls that is not linearizable by itself. */
+      /** A few of the part's calls. They are enough to show the failure. */
       readonly calls: readonly Call<Operation, Result>[];
       /** The call whose answer is wrong. Null if the search for this call took too many steps. */
       readonly culprit: Call<Operation, Result> | null;
@@ -166,8 +168,8 @@ export type Outcome<Result> =
    */
   | { readonly type: "returned"; readonly at: number; readonly result: Result }
   /**
-   * The outcome is unknown. The call takes effect at any time from its start to `until`, or never. Default: no time
-   * limit.
+   * The outcome is unknown. The call takes effect at any time from its start to `until`, or never. Without `until`,
+   * there is no time limit.
    */
   | { readonly type: "open"; readonly until?: number };
 

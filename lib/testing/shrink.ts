@@ -30,9 +30,9 @@ interface SimulationFailure<C, R, Q, A> {
 }
 
 /**
- * Searches for a smaller simulation that fails in the same way. The search tries fewer turns and fewer nodes, then
- * leaves out whole kinds of faults, operations and client calls, then groups of them, then single ones. Returns null if
- * `simulate(options)` does not fail.
+ * Searches for a smaller simulation that fails in the same way. The search first tries fewer turns and fewer nodes.
+ * Then it leaves out random decisions (faults, operations and client calls): first whole kinds, such as all crashes,
+ * then ever smaller groups. Returns null if `simulate(options)` does not fail.
  *
  * @example
  * const failure = await shrink({ seed: 17 });
@@ -165,8 +165,8 @@ async function failureOf<C, R, Q, A>(options: SimulationOptions<C, R, Q, A>): Pr
 }
 
 /**
- * Returns the broken property or, for other errors, the error's text with `#` in place of node names and numbers. Two
- * simulations fail in the same way if these texts are equal.
+ * For an `InvariantViolation`, returns the broken property. For other errors, returns the error's text with `#` in
+ * place of node names and numbers. Two simulations fail in the same way if these texts are equal.
  */
 function propertyOf({ cause }: SimulationError): string {
   if (cause instanceof InvariantViolation) return cause.property;

@@ -20,8 +20,9 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
   readonly machine?: SimulatedMachine<C, R, Q, A>;
   /**
    * Random decisions to leave out. The other decisions stay the same. An item is either the name of a decision, such as
-   * `crash` or `calls`, or the numbers of decisions: `f3-9` for the faults 3 to 9, `o4` for an operation, `c7` for a
-   * burst of client calls or a roaming client. `shrink` finds the decisions that a failure does not need.
+   * `crash` or `calls`, or the numbers of decisions: `f3-9` for the faults 3 to 9, `o4` for the fourth action of an
+   * operator, `c7` for the seventh client decision. A client decision starts a burst of calls, or a client that goes
+   * from node to node. `shrink` finds the decisions that a failure does not need.
    */
   readonly skip?: readonly string[];
   /** Called with the cluster before the servers start. A test can use this to break the cluster on purpose. */
@@ -140,7 +141,7 @@ function switchOffAMinority(cluster: SimulatedCluster): SimulatedServer[] {
   return off;
 }
 
-/** A majority of the voters must be enough to elect a leader and to commit. Then the other servers start again. */
+/** Checks that the cluster can commit while the servers in `off` are down. Then starts these servers again. */
 async function commitWithout(cluster: SimulatedCluster, off: readonly SimulatedServer[]): Promise<void> {
   await commitOne(cluster, recoveryDeadline(cluster));
   for (const server of off) {

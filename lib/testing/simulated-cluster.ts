@@ -56,8 +56,9 @@ export class SimulatedCluster {
   /** True once the simulation stops all servers. From then on, no server is restarted. */
   isEnding = false;
   /**
-   * The servers of a second cluster, during the fault `foreign cluster`. They share their ids with servers of this
-   * cluster, and also get every message for these ids. Each function delivers a message to one such server.
+   * The servers of a second cluster, during the fault `foreign cluster`. They have the same ids as servers of this
+   * cluster, so a message for `n2` reaches the `n2` of both clusters. The map holds a function for each id, which
+   * delivers a message to the foreign server.
    */
   readonly foreigners = new Map<NodeId, (from: NodeId, message: PeerMessage) => void>();
   /** The last message between two members since the faults ended. Heartbeats and their replies don't count. */

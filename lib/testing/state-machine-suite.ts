@@ -10,7 +10,7 @@ export interface StateMachineFixture<C, R, Q = never, A = never> {
   readonly commands: readonly C[];
   /**
    * Queries that reveal the whole state: if two states differ, at least one answer must differ. The suite compares
-   * states by these answers and, unless `snapshotsMayDiffer` is true, by the bytes of their snapshots. Default: no
+   * states by these answers. It also compares the bytes of snapshots, unless `snapshotsMayDiffer` is true. Default: no
    * queries.
    */
   readonly queries?: readonly Q[];
@@ -46,7 +46,7 @@ interface Subject {
   /** Applies the fixture's commands from `from` up to but not including `to`, in batches. Returns the results. */
   apply(from: number, to: number, batch?: number): Promise<unknown[]>;
   applyNothing(): Promise<unknown[]>;
-  /** The answers to all queries, and the snapshot if it can be compared. */
+  /** The answers to all queries, and the snapshot's bytes unless `snapshotsMayDiffer` is true. */
   state(): Promise<unknown>;
   /** Takes a snapshot. The returned function reads its chunks. */
   beginSnapshot(): () => Promise<readonly Uint8Array[]>;
@@ -241,7 +241,8 @@ class Machines<C, R, Q, A> implements MachineBench {
 
   async #state(machine: StateMachine<C, R, Q, A>): Promise<unknown> {
     const { queries = [], snapshotsMayDiffer } = this.#fixture;
-    // The snapshot comes first. So if a query changes the state, the next snapshot shows the change.
+    // Take the snapshot before the queries. If a query changes the state, two calls of this method then return
+    // different snapshots.
     const snapshot =
       snapshotsMayDiffer === true ? null : Buffer.concat(await collect(machine.snapshot())).toString("hex");
     const answers: A[] = [];

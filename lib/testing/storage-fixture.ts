@@ -8,8 +8,8 @@ import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 /** A place for the data of one test case, such as a directory. It is empty at first. */
 export interface StorageFixture {
   /**
-   * Creates a storage that uses this data, without opening it. A case may call this several times, even while another
-   * storage has the data open.
+   * Creates a storage on the fixture's data. Does not open the storage. A case may call this several times, even while
+   * another storage has the data open.
    */
   create(): Storage;
   /**

@@ -58,7 +58,7 @@ export class VirtualClock implements Clock {
 
   /**
    * Moves the clock to the time of the next callback and runs the callback. Returns false if there is none. Afterwards,
-   * await `settled()`, so that the handlers run for all promises that the callback has resolved.
+   * await `settled()`, because the callback may have resolved promises whose handlers have not run yet.
    */
   runNext(): boolean {
     const task = this.#tasks.takeFirst();
@@ -107,7 +107,7 @@ interface Task {
   isCancelled: boolean;
 }
 
-/** A binary heap of tasks, sorted by `dueAt`, then by `order`. A cancelled task is removed once it is the first. */
+/** A binary heap of tasks, sorted by `dueAt`, then by `order`. A cancelled task is removed when it reaches the top. */
 class TaskHeap {
   readonly #tasks: Task[] = [];
 

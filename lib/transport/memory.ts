@@ -84,8 +84,8 @@ export class MemoryNetwork {
   }
 
   /**
-   * Sets the faults of one direction of a link. Without `link`, sets the faults of all links for which no faults were
-   * set separately. Omitted faults are off.
+   * Sets the faults of one direction of a link. Without `link`, sets the default for all links that have no setting of
+   * their own. Omitted faults are off.
    */
   setFaults(faults: Partial<LinkFaults>, link?: { readonly from: NodeId; readonly to: NodeId }): void {
     const whole = { ...NO_FAULTS, ...faults };
@@ -206,7 +206,7 @@ export class MemoryNetwork {
     this.#isAnnouncing = false;
   }
 
-  /** If `peer` has no route back to `transport`, gives it a route, so that it can answer. */
+  /** Lets `peer` answer `transport`: adds a route from `peer` to `transport` if that route is missing. */
   #addWayBack(transport: MemoryTransport, peer: NodeId): void {
     const receiver = this.#receiver(transport, peer);
     const id = transport.identity?.nodeId;
@@ -270,7 +270,7 @@ interface Route {
 export class MemoryTransport implements Transport {
   /** The routes to the peers. */
   readonly routes = new Map<NodeId, Route>();
-  /** The routes to nodes that are not peers of this node, but have this node as a peer. */
+  /** The routes for answers to guests. A guest lists this node as a peer, but this node does not list the guest. */
   readonly guests = new Map<NodeId, Route>();
   #identity: TransportIdentity | null = null;
   #isStopped = false;

@@ -37,9 +37,9 @@ type State =
  * The peers are the nodes given to `setPeers`. Other nodes of the cluster, such as a new server, may connect too.
  * Messages to such a node use the connection that it has opened.
  *
- * The messages of one turn are sent together when the node calls `flush()`, or at the latest in the next microtask.
- * Heartbeats, votes and acknowledgements are urgent: they overtake bulk messages. Urgent messages stay in order, and so
- * do bulk messages.
+ * `send` only queues a message. The queued messages are sent together when the node calls `flush()`, or at the latest
+ * in the next microtask. Heartbeats, votes and acknowledgements are urgent: they overtake bulk messages, such as
+ * appends and snapshots. Urgent messages stay in order, and so do bulk messages.
  *
  * Without `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
  * configuration mistakes, not against attackers.
@@ -137,8 +137,8 @@ export class TcpTransport implements Transport {
 
   send(to: NodeId, message: PeerMessage): void {
     if (this.#state.type !== "running") return;
-    // The peer's address may be outdated, because a node that catches up passes through old configurations. So if the
-    // dialer is down, use the connection that the peer has opened.
+    // The peer's address may be outdated, because this node uses old configurations while it catches up with the log.
+    // So if the dialer is down, use the connection that the peer has opened.
     const dialer = this.#dialers.get(to);
     const connection = dialer?.isDown === false ? dialer : (this.#state.listener.linkFrom(to) ?? dialer);
     if (connection === undefined || connection.queue === null) return;

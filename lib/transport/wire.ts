@@ -25,7 +25,7 @@ import type { ForwardErrorCode, ForwardReply, ForwardRequest, PeerMessage } from
  * forwardReply     [13, …, id, true, index, term, value] or [13, …, id, false, code, message, leaderId]
  * ```
  *
- * `…` stands for the header, which every message has: history, incarnation.
+ * `…` stands for the header, which every message has: the fields `history` and `incarnation` of `MessageHeader`.
  *
  * The numbers of the kinds are part of the protocol. Never change such a number, and never use it again for another
  * kind.
@@ -135,7 +135,10 @@ export class WireEncoder {
     private readonly reservedBytes: number,
   ) {}
 
-  /** Returns the parts of a message in order. Only the first part may be changed: messages may share the others. */
+  /**
+   * Returns the parts of a message in order. The caller may change only the first part, because the later parts may be
+   * shared with other messages.
+   */
   encode(message: PeerMessage): Uint8Array[] {
     if (isUrgent(message)) return [this.#pack(urgentElements(message))];
     switch (message.type) {
@@ -167,7 +170,7 @@ export class WireEncoder {
     }
   }
 
-  /** Forgets the entries that were encoded in this turn. */
+  /** Clears the cache of `#encodeEntries`. Call this after each turn of the node, when its messages are encoded. */
   endTurn(): void {
     if (this.#encodedEntries.size > 0) this.#encodedEntries.clear();
   }
@@ -298,7 +301,8 @@ const TYPES: ReadonlyMap<unknown, PeerMessage["type"]> = new Map(
 );
 
 /**
- * Decodes a message and checks the type and the range of every field. The core checks if the values are plausible.
+ * Decodes a message and checks the type and the range of every field. Whether the values make sense in Raft is checked
+ * later, by the core.
  *
  * @param isOwned true if `bytes` will not change any more, so that the message may keep views of these bytes; false if
  * the message needs a copy

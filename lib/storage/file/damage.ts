@@ -3,9 +3,9 @@ import { CorruptLogError } from "../../errors.js";
 
 /**
  * The advice for a server with damaged data. If the server starts with an empty directory, the cluster notices the
- * loss, and the server has no vote until the leader has sent it the log. If it started from an old copy of its data, it
- * would keep its vote although it lacks acknowledged writes. Leaving out `peers` prevents the empty server from
- * founding a second cluster.
+ * loss, and the server has no vote until the leader has sent it the log. If the server started from an old copy of its
+ * data, it would keep its vote although it lacks acknowledged writes. Leaving out `peers` prevents the empty server
+ * from founding a second cluster.
  */
 export const START_EMPTY =
   "If the other voters have a leader (rxraft status), move this node's data directory aside, " +

@@ -147,7 +147,7 @@ export class BlockReader implements Entry {
 
 /**
  * Returns the index of the first entry with a wrong parity or an impossible length. The parity is wrong if the XOR of
- * the entry's 32-bit words is not 0. If there is no such entry, the damage is probably in the header of the block, and
+ * the entry's 32-bit words is not 0. If all entries look intact, the damage is probably in the header of the block, and
  * the result is `first`.
  */
 function damagedIndex(view: DataView, first: LogIndex): LogIndex {

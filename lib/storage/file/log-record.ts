@@ -82,7 +82,7 @@ const STATE_VERSION = 1;
 const FIXED_STATE_BYTES = 48;
 const NO_VOTE = 255;
 
-/** The bytes that a block takes, from `offset` to `end`, and the indexes of its first and last entry. */
+/** A block's byte range, from `offset` to `end`, and the indexes of its first and last entry. */
 export interface BlockLocation {
   readonly offset: number;
   readonly end: number;

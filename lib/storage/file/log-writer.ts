@@ -48,7 +48,7 @@ export class LogWriter {
   #writing: readonly PendingChange[] = [];
   #failure: Error | null = null;
   /**
-   * The error for changes that are submitted after `finish`; null before `finish`. Earlier changes are still written.
+   * Null until `finish` is called. Changes that are submitted after that call are rejected with this error.
    */
   #closed: StorageError | null = null;
   /** Resolves when all submitted changes are written or rejected; null when nothing is left to write. */

@@ -135,8 +135,8 @@ async function verifyLog(
 }
 
 /**
- * True if the last entry of the snapshot is in the log, or is the last entry that was compacted. In both cases, the
- * later entries stay in the log. Otherwise all entries are removed (§7).
+ * True if the last entry of the snapshot is in the log, or is the last entry that was compacted. If the result is
+ * false, the caller must empty the log (§7).
  */
 function containsEntry({ compacted, last }: LogState, { index, term }: LogId, reader: LogReader): boolean {
   if (index > last.index) return false;
@@ -227,7 +227,7 @@ class LogScan {
   latest: number | null = null;
   /** Sequence number of the last record. */
   sequence: number | null = null;
-  /** Null if the log continues after the segments that were added. */
+  /** The end of the log; null until `add` has reached the segment in which the log ends. */
   end: LogEnd | null = null;
   /**
    * The last record, or the end mark that closes a full segment, whichever was written later. If the process was killed

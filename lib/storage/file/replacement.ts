@@ -6,7 +6,7 @@ import { segmentNumber } from "./segment.js";
 
 /**
  * Replaces the data in a directory, and keeps the old data. The directory itself can't be renamed, because it may be a
- * mount point. So the new data is written to a folder inside it. The folder's name records the progress, so that the
+ * mount point. So the new data is written to a subfolder. The folder's name records the progress, so that the
  * replacement can continue after a crash:
  *
  * ```

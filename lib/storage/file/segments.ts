@@ -107,13 +107,13 @@ export class Segments {
       this.extents.add(number, { ...block, offset: offset + block.offset, end: offset + block.end });
     this.extents.compact(record.state.compacted.index);
     if (this.#position > length / 2) this.#next ??= this.#createAhead();
-    // Records without entries (terms and votes) fill segments, too. An empty log is never compacted, so such segments
-    // must be removed here.
+    // Records without entries (terms and votes) fill segments, too. Without new entries, no compaction runs to remove
+    // these segments, so they are removed here.
     if (isFirstOfSegment) await this.removeUnused();
   }
 
   /**
-   * Reads the bytes of an extent, and blocks the thread meanwhile. An extent has at most 64 KiB, unless it holds a
+   * Synchronously reads an extent (a contiguous part of a segment). An extent has at most 64 KiB, unless it holds a
    * single larger entry.
    */
   read({ segment, offset, end }: Extent): Uint8Array {
@@ -148,8 +148,8 @@ export class Segments {
   }
 
   async #removeUnused(): Promise<void> {
-    // The last record holds the current term and vote, so its segment must stay. This may be the segment before the
-    // active segment.
+    // The last record holds the current term and vote, so its segment must stay. If the active segment is still empty,
+    // the last record is in the previous segment.
     const firstUsed = Math.min(this.extents.get(0)?.segment ?? Infinity, this.#latest ?? 0);
     while (this.#oldest < firstUsed) {
       if (this.#reading?.segment === this.#oldest) this.#stopReading();

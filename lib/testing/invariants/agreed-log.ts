@@ -14,7 +14,7 @@ import { must } from "../invariants.js";
 
 interface Known {
   readonly entry: Entry;
-  /** The term of the entry before it. */
+  /** The term of the entry before `entry`. */
   readonly previousTerm: Term;
 }
 
@@ -27,7 +27,7 @@ export class AgreedLog {
   readonly #known = new Map<number, Known>(); // by index and term
   /** `committed[i]` has index `i + 1`. */
   readonly committed: Entry[] = [];
-  /** The term of the leader that committed each entry, at the same positions. */
+  /** `committedIn[i]` is the term of the leader that committed `committed[i]`. */
   readonly committedIn: Term[] = [];
   readonly configurations = new AgreedConfigurations();
 
@@ -127,12 +127,12 @@ class AgreedConfigurations {
     this.committed.push({ index, configuration });
   }
 
-  /** True if only the newest committed configuration can be in force, and it is not joint. */
+  /** True if no configuration waits to be committed, and the newest committed configuration is not joint. */
   get isSettled(): boolean {
     return this.#open.length === 0 && !isJoint(this.newest.configuration);
   }
 
-  /** True if the server is in a configuration that is in force or may still be committed. */
+  /** True if the server is in the newest committed configuration, or in a configuration that may still be committed. */
   mayCount(id: NodeId): boolean {
     return [this.newest, ...this.#open].some(({ configuration }) => membersOf(configuration).includes(id));
   }
@@ -140,8 +140,8 @@ class AgreedConfigurations {
 
 /**
  * §6: from one configuration to the next "there is no time when both the old and the new can make decisions
- * independently". So `voters` changes only through a joint configuration, and the configuration after a joint one keeps
- * its `voters`.
+ * independently". So `voters` changes only through a joint configuration. Example: voters a b c, then voters c d e with
+ * outgoing voters a b c, then voters c d e alone.
  */
 export function decisionsOverlap(server: string, before: Configuration, { index, configuration }: Membership): void {
   if (before.voters.length === 0) return; // the previous configuration is unknown

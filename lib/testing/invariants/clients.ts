@@ -74,8 +74,8 @@ export class ClientHistory {
   }
 
   /**
-   * @param appliedIndex the last index that the asked node has applied, for a read that need not be linearizable. Null
-   * for a linearizable read.
+   * @param appliedIndex null for a linearizable read. For any other read, the applied index of the node that gets the
+   * query.
    */
   beginQuery(client: string, query: unknown, appliedIndex: LogIndex | null): QueryCall {
     return appliedIndex === null
@@ -227,8 +227,8 @@ interface AppliedEntry {
   /** The encoded `SessionResult`. */
   readonly result: Uint8Array;
   /**
-   * The command that the machine applied; null if the entry has no command, or a command that was refused or already
-   * applied.
+   * The command that the machine applied; null if none reached the machine. For example, the entry may open a session,
+   * or the session may refuse the command or recognize it as a retry.
    */
   readonly command: TaggedCommand | null;
 }

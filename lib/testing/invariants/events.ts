@@ -5,8 +5,8 @@ import type { RaftMetrics } from "../../node/metrics.js";
 import { must, type RunRecord } from "../invariants.js";
 
 /**
- * The events describe the whole state. Checks that the core's state equals both the node's own metrics and the metrics
- * that are computed ("folded") from the published events alone.
+ * The events describe the whole state. So metrics that are computed ("folded") from the published events alone must
+ * equal the core's state. The node's own metrics must equal this state, too.
  */
 export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus): void {
   const property = "folding the events gives the state";

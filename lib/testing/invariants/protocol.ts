@@ -270,9 +270,9 @@ export function snapshotsAreOfWhatIsCommitted(agreed: AgreedLog, id: string, { i
 }
 
 /**
- * One change at a time (thesis §4.1). A leader appends a configuration only once the previous configuration and an
- * entry of the leader's own term are committed. Until then, the cluster may still commit an earlier leader's
- * configuration, which this leader does not know. Every configuration has voters.
+ * One change at a time (thesis §4.1). A leader appends a configuration only once the previous configuration is
+ * committed. The leader must also have committed an entry of its own term. Without such an entry, a configuration that
+ * is missing from the leader's log could still be committed. Also checks that every configuration has voters.
  */
 export function configurationsFollowOneAnother(
   id: string,
@@ -355,14 +355,14 @@ export class Quorums {
   /**
    * The last committed entry is durable on two quorums, at any time and after any crash:
    *
-   * 1. A quorum of the configuration that committed the entry. Disks lose nothing, and no server of this quorum is
-   *    wiped before a later configuration is committed.
+   * 1. A quorum of the configuration that committed the entry. A crash loses no durable entry, and the servers of this
+   *    quorum may be wiped only after a later configuration is committed.
    * 2. A majority of the `voters` in the newest committed configuration. The next leader needs the votes of a majority
    *    of these voters, even if a later configuration is in its log. `decisionsOverlap` guarantees this.
    *
-   * The outgoing voters are not checked in the second quorum. Example: the joint configuration {a b c from x y z} is
-   * committed, and the leader appends {a b c}. From then on, two of a, b and c are enough to commit an entry; x, y and
-   * z may lack the entry.
+   * The outgoing voters are not checked in the second quorum. Example: a joint configuration with voters a, b, c and
+   * outgoing voters x, y, z is committed, and the leader appends the final configuration {a b c}. From then on, two of
+   * a, b and c are enough to commit an entry; x, y and z may lack the entry.
    */
   committedEntriesSurvive(): void {
     const property = "committed entries survive (§5.4)";
@@ -421,7 +421,8 @@ export class Quorums {
   }
 
   #isOnAQuorum(property: string, configuration: Configuration, { index, term }: LogId): void {
-    // A voter that has lost its data grants no votes, so it can't help to elect a leader that lacks the entry.
+    // A voter that has lost its data counts as holding the entry. This is safe: the voter grants no votes, so it can't
+    // help to elect a leader that lacks the entry.
     const hasLostData = (id: NodeId): boolean => {
       const expected = configuration.identity?.incarnations[id];
       return expected !== undefined && this.servers.get(id)?.image.incarnation !== expected;

@@ -230,7 +230,7 @@ export class RoamingClient {
   #session: SessionId | null = null;
   #sequence = 0;
   #isActive = true;
-  /** True if the current command may be in the log. */
+  /** True if an attempt whose answer the client has not seen may have put the current command into the log. */
   #mayBeInLog = false;
 
   constructor(

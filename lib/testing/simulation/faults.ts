@@ -47,13 +47,12 @@ export type FaultName = (typeof FAULT_NAMES)[number];
 
 const CALM_LINK = Object.freeze({ lossRate: 0, duplicateRate: 0, delayMs: Object.freeze([0.5, 2] as const) });
 
-/** Injects faults: random ones, one after the other, and those of the plan's schedule. */
+/** Injects random faults at random times, and the faults of `plan.schedule` at their planned times. */
 export class Faults {
   /** True once all faults have ended for good. */
   isOver = false;
   /**
-   * Counts the faults that cut links, so that the end of an old fault does not restore links that a newer fault has
-   * cut.
+   * Counts the faults that cut links. `healLater` uses the count to let only the newest fault restore the links.
    */
   cuts = 0;
   readonly #dice: Dice;
@@ -114,7 +113,8 @@ export class Faults {
   #injectLater(): void {
     const { faults, faultGapMs } = this.cluster.plan;
     this.later(this.#dice.between(faultGapMs), () => {
-      // The founding needs all servers at once. With faults at their full rate, a run would test little else.
+      // A new cluster can form only while all its servers are reachable. Until then, skip 90 % of the faults. Otherwise
+      // the cluster could take most of the run to form.
       const isDue = this.cluster.isFounded || this.#dice.chance(0.1);
       if (isDue && faults.length > 0) this.#inject(this.#dice.pick(faults));
       this.#injectLater();
@@ -160,7 +160,8 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     return true;
   },
   /**
-   * In half of the cases, the server's clock also runs slowly, which delays the end of an isolated leader's lease.
+   * Cuts all links of one server. In half of the cases, the server's clock also runs slowly, which delays the end of an
+   * isolated leader's lease.
    */
   isolation(cluster, dice) {
     const id = shuffledIds(cluster, dice)[0] ?? "";
@@ -405,8 +406,8 @@ function driftFor(cluster: SimulatedCluster, dice: Dice, server: SimulatedServer
 
 /**
  * Crashes a server and flips a bit of an acknowledged entry on its disk. The server must refuse to start, and an
- * operator replaces it by another server. The cluster loses a server for good. So the fault needs a healthy majority of
- * other servers, and no change of the membership under way.
+ * operator replaces it by another server. The cluster loses a server for good. So the fault is injected only if the
+ * other servers form a healthy quorum and no membership change is under way.
  */
 function bitRot(cluster: SimulatedCluster, dice: Dice): boolean {
   const { servers, configuration } = cluster;

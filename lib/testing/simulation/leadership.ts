@@ -1,7 +1,10 @@
 /** Checks of the leadership after all faults have ended. */
 import type { SimulatedCluster } from "../simulated-cluster.js";
 
-/** The job of `whileLeader` must run within this multiple of the longest election timeout. */
+/**
+ * Each simulated node runs a dummy job with `whileLeader`. A leader's job must run within this multiple of the longest
+ * election timeout.
+ */
 const JOB_TIMEOUTS = 20;
 /** Replaces `JOB_TIMEOUTS` while the disks are slow. */
 const SLOW_DISK_TIMEOUTS = 100;

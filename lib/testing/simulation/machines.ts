@@ -83,7 +83,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
     private readonly process: Process,
   ) {
     this.#inner = new UntaggingMachine(machine);
-    // The limits differ between servers, and change at restarts.
+    // A random factor makes the session limits differ between servers, and between the runs of one server.
     const { sessionTimeoutMs, maxSessions, maxResultsPerSession } = server.cluster.plan.sessions;
     const factor = server.dice.whole(1, 2);
     const sessions = withSessions(this.#inner, {
@@ -153,7 +153,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
  * repeated commands.
  */
 class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, unknown> {
-  /** The commands of the last batch that reached the machine, by index. */
+  /** The commands that reached the machine during the last batch, by index. */
   readonly applied = new Map<LogIndex, TaggedCommand>();
   readonly query?: (query: unknown) => unknown;
 

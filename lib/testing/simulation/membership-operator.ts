@@ -13,7 +13,10 @@ import type { ServerRun } from "./server.js";
 interface OpenChange {
   readonly run: ServerRun;
   readonly names: ReadonlySet<NodeId>;
-  /** A forwarded change may wait on the leader although its caller has crashed or given up. */
+  /**
+   * True if the asked node must forward the change. The leader may then still append the change after this node has
+   * crashed or given up.
+   */
   readonly isForwarded: boolean;
 }
 

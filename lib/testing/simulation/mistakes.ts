@@ -33,7 +33,7 @@ export function lostDisk(cluster: SimulatedCluster, dice: Dice): boolean {
   return true;
 }
 
-/** True if the cluster survives the loss of any one server for good. */
+/** True if the cluster would survive the permanent loss of any one server. */
 export function canSpareAServer(cluster: SimulatedCluster): boolean {
   return cluster.configuration.voters.length >= 3 && cluster.operators.membership.isSettled && isIntact(cluster);
 }

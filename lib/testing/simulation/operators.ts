@@ -144,8 +144,8 @@ export class Operators {
       run.node.takeSnapshot(),
       () => undefined,
       (error) => {
-        // A storage error is allowed here. If no injected fault explains the error, `SimulatedServer` fails the
-        // simulation when the node fails.
+        // A storage error is allowed here. If the error stops the node, `SimulatedServer` checks that an injected fault
+        // caused it.
         const isEmpty = error instanceof Error && error.message.startsWith("nothing is applied yet");
         if (!isEmpty && !isOneOf(error, [StoppedError, StorageError, SnapshotFault])) this.cluster.fail(error);
       },

@@ -39,7 +39,7 @@ export interface ScheduledFault {
 export interface SimulationPlan {
   /** The loss, duplication and delay of every link while no fault changes them. */
   readonly link: LinkFaults;
-  /** The most bytes of commands or of a snapshot that fit into a message; null for no limit. */
+  /** The size limit for the commands or the snapshot data in one message; null for no limit. */
   readonly maxPayloadBytes: number | null;
   readonly syncLatencyMs: Range;
   /** The time that the state machine takes for a batch; null if it applies batches synchronously. */
@@ -65,7 +65,7 @@ export interface SimulationPlan {
   readonly readShare: number;
   /** Snapshots are written and read in chunks of at most `chunkBytes`, with a pause of `chunkDelayMs` before each. */
   readonly snapshot: { readonly chunkBytes: number; readonly chunkDelayMs: Range };
-  /** The kinds of operations. `operationGapMs` is the time between two operations. */
+  /** The actions of the simulated operators. `operationGapMs` is the time between two operations. */
   readonly operations: readonly OperationName[];
   readonly operationGapMs: Range;
   /** How many servers the cluster may have in addition to the servers of the first configuration. */
@@ -219,8 +219,8 @@ function limitsOf(dice: Dice): SimulatedNodeOptions {
 }
 
 /**
- * The families of random decisions: faults, operations, and client calls. A decision of the last family is a burst of
- * calls or a roaming client. The decisions of each family are numbered from 1.
+ * The families of random decisions: faults, operations, and client calls. A `call` decision starts a burst of calls, or
+ * a client that goes from node to node. The decisions of each family are numbered from 1.
  */
 export type DecisionFamily = "fault" | "operation" | "call";
 
@@ -245,7 +245,7 @@ export class Decisions {
   readonly #skipped: ReadonlySet<string>;
   readonly #counts: Record<DecisionFamily, number> = { fault: 0, operation: 0, call: 0 };
 
-  /** @param skip see `SimulationOptions.skip`. @throws {RangeError} when it has an unknown name. */
+  /** @param skip see `SimulationOptions.skip`. @throws {RangeError} when `skip` contains an unknown name. */
   constructor(
     private readonly seed: number,
     skip: readonly string[],

@@ -31,7 +31,7 @@ export class Process implements Clock {
   #base: number;
   #since: number;
   #rate: number;
-  /** The time at which the monotonic clock stands while the machine is suspended; null at other times. */
+  /** The monotonic time at `suspend`; `resume` sets the clock back to this time. Null while not suspended. */
   #suspendedAt: number | null = null;
   /** The wall time minus the monotonic time. Both clocks run at the same speed, as on a real machine. */
   #wallOffsetMs: number;

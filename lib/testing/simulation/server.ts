@@ -125,7 +125,10 @@ export class SimulatedServer {
     return this.#isRetired;
   }
 
-  /** Starts a node with the data on the disk. Does nothing if the server is retired or has refused to start. */
+  /**
+   * Starts a node with the data on the disk. Does nothing if the server is retired, if `staysOff` is set, or if a start
+   * on the corrupt disk was already tried.
+   */
   boot(): void {
     if (this.#isRetired || this.#hasRefusedToStart || this.staysOff) return;
     if (this.isDamaged) {
@@ -289,7 +292,7 @@ export class SimulatedServer {
     );
   }
 
-  /** Pauses the process. `suspend` also stops its monotonic clock. */
+  /** Pauses the process. If `how` is "suspend", the process's monotonic clock stops, too. */
   pause(how: "pause" | "suspend" = "pause"): void {
     const { run, cluster, id } = this;
     cluster.betweenTurns(() => {

@@ -192,7 +192,10 @@ export interface SimulationCounts {
   readonly messages: Record<string, number>;
   /** Calls of clients and operators with their outcome: `propose done`, `propose: NotLeaderError`. */
   readonly calls: Record<string, number>;
-  /** Calls in linearizable histories, by kind, and how often clients repeated a command in its session. */
+  /**
+   * The calls that were checked for linearizability, by kind. Also counts how often clients repeated a command in its
+   * session.
+   */
   readonly checked: Record<string, number>;
 }
 
@@ -236,7 +239,7 @@ const imul = Math.imul.bind(Math);
  */
 const LOW_WORD = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1 ? 0 : 1;
 
-/** Added to the code of each value that is not a number, so that its hash differs from the hash of a small number. */
+/** The hash represents `true`, `null` and the like by small codes. This offset keeps `true` apart from the number 1. */
 const NO_NUMBER = 0x5bd1e995;
 
 /** A 64-bit hash of a stream of plain data. It covers all values, the field names and the order of the fields. */

@@ -90,7 +90,7 @@ const keyValue: SimulatedMachine<Write, KeyValueResult, Get, KeyValueResult> = {
     operation.type === "get" || operation.expect === undefined ? operation.type : `conditional ${operation.type}`,
 };
 
-/** The machines for simulations that do not bring their own. */
+/** The built-in state machines, used when `SimulationOptions.machine` is not set. */
 export const WORKLOADS = {
   journal: journal as unknown as AnyMachine,
   "key-value": keyValue as unknown as AnyMachine,

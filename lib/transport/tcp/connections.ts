@@ -87,8 +87,8 @@ export class Dialer {
         const problem = this.#problemOf(greeting);
         if (problem === "") return this.#connected(socket, queue, rest);
         socket.on("error", () => undefined).destroy();
-        // If the peer is already down, `connections` emits no further reason. So report a foreign cluster in
-        // `rejections`.
+        // `connections` emits only changes, so it stays silent if the peer was already down. The user must still learn
+        // that the peer belongs to another cluster, so report this in `rejections`.
         if (problem.endsWith(ANOTHER_CLUSTER) && !this.#hasMetAnotherCluster) {
           this.#hasMetAnotherCluster = true;
           this.context.rejections.next({ from: this.peer, reason: ANOTHER_CLUSTER });
@@ -160,8 +160,8 @@ export class Dialer {
 }
 
 /**
- * The maximum size of each send queue of an accepted connection. The limit is small, because peers normally get their
- * messages on the connections that this node has opened.
+ * The maximum size of each send queue of an accepted connection. The limit is small, because this node normally sends
+ * on the connections that it has dialed, not on accepted connections.
  */
 const MAX_GUEST_QUEUE_BYTES = 1 << 20;
 

@@ -121,7 +121,7 @@ export function refusalOf(greeting: Greeting, own: TransportIdentity): string {
   return "";
 }
 
-/** The reason for `failed` when the other side closed the connection without an error. */
+/** The `reason` that `GreetingOutcome.failed` gets if the other side closed the connection without an error. */
 export const CLOSED_EARLY = "closed before the greeting";
 
 interface GreetingOutcome {

@@ -22,7 +22,10 @@ export class Link {
   #silentIntervals = 0;
   #error = "";
   #isOpen = true;
-  /** The running probe; null if there is none. Called with true when data arrives, with false when the link closes. */
+  /**
+   * Ends the running `probe()`; null if no probe runs. Called with true when data arrives, with false when the link
+   * closes.
+   */
   #probe: ((isAlive: boolean) => void) | null = null;
 
   constructor(
@@ -99,7 +102,7 @@ export class Link {
     };
     this.#probe = probe;
     // After a stall of this process, an answer may have arrived but not been read. `setImmediate` lets the socket read
-    // it.
+    // the answer before the probe fails.
     const timer = setTimeout(() => setImmediate(probe, false), timeoutMs);
   }
 
@@ -164,7 +167,8 @@ export class Link {
 }
 
 /**
- * Urgent frames may exceed `maxSocketBytes` by this much. Without a limit, they would pile up in a dead connection.
+ * Urgent frames may fill the socket's buffer this far beyond `maxSocketBytes`. Without a limit, they would pile up in
+ * the buffer of a dead connection.
  */
 const URGENT_EXTRA_BYTES = 256 << 10;
 

@@ -37,8 +37,8 @@ export interface TcpTransportOptions {
   /** The longest wait between two attempts to connect. Default 1000. */
   readonly reconnectMaxMs?: number;
   /**
-   * The maximum time for opening a connection, including the greetings. With TLS, the accepting node applies this limit
-   * twice: first to the TLS handshake, then to the greeting. Default 3000.
+   * The maximum time for opening a connection, including the greetings in which both nodes identify themselves. With
+   * TLS, the accepting node applies this limit twice: first to the TLS handshake, then to the greeting. Default 3000.
    */
   readonly handshakeTimeoutMs?: number;
   /** Time between two pings on each connection. Default 1000. */
@@ -46,9 +46,9 @@ export interface TcpTransportOptions {
   /** A connection is closed when nothing has arrived in this many ping intervals. Default 3. */
   readonly maxSilentIntervals?: number;
   /**
-   * The maximum number of accepted connections. When this number is reached, a new connection replaces a connection
-   * that has not sent its greeting yet, or a connection from a node that is not a peer. If there is no such connection,
-   * the new connection is closed. Default 256.
+   * The maximum number of accepted connections. When this number is reached, the transport makes room for a new
+   * connection: it closes a connection whose sender has not identified itself yet, or is not a peer. If all connections
+   * belong to peers, the new connection is closed. Default 256.
    */
   readonly maxConnections?: number;
 }

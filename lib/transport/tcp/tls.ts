@@ -17,7 +17,7 @@ export class TlsSockets implements Sockets {
   readonly #identity: TransportIdentity;
   readonly #handshakeTimeoutMs: number;
   /**
-   * Performs the TLS handshakes of accepted connections. This server does not listen itself: the `Listener` accepts the
+   * Performs the TLS handshakes of accepted connections. This server opens no port: the `Listener` accepts the
    * connections, so that `maxConnections` limits the number of handshakes, too.
    */
   readonly #server: tls.Server;
@@ -249,9 +249,9 @@ function nameProblem(alternativeNames: string | undefined, uri: string): string 
 }
 
 /**
- * Splits the subject alternative names, which Node.js joins with commas. Node.js puts names that contain a comma or a
- * quote into quotes. These quoted names are replaced first, so that no part of them can pass for a separate name. A
- * node's URI is never quoted.
+ * Splits the subject alternative names, which Node.js joins with commas. Node.js quotes any name that contains a comma
+ * or a quote. Each quoted name is replaced by a placeholder before the split. Otherwise the text between two commas
+ * inside a name could pass for a node's URI. A node's URI is never quoted.
  */
 function split(alternativeNames: string): string[] {
   return alternativeNames
