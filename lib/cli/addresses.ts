@@ -76,7 +76,7 @@ export function parseId(text: string): string {
 }
 
 export function parseInteger(text: string, min: number, max: number): number {
-  const value = /^\d{1,10}$/.test(text) ? Number(text) : NaN;
+  const value = /^\d{1,16}$/.test(text) ? Number(text) : NaN;
   if (!(value >= min && value <= max))
     throw new Error(`${JSON.stringify(text)} is not an integer from ${min} to ${max}`);
   return value;

@@ -188,7 +188,7 @@ function at({ index, term }: LogId): string {
 
 function members(configuration: Configuration): string {
   const learners = configuration.learners.length === 0 ? "" : `, learners ${configuration.learners.join(" ")}`;
-  const outgoing = isJoint(configuration) ? `, leaving ${configuration.votersOutgoing.join(" ")}` : "";
+  const outgoing = isJoint(configuration) ? `, old voters ${configuration.votersOutgoing.join(" ")}` : "";
   return `voters ${configuration.voters.join(" ") || "none"}${outgoing}${learners}`;
 }
 

@@ -151,7 +151,7 @@ function reportDelay(
   founders: Readonly<Record<"silent" | "members" | "disagreeing", NodeId[]>>,
 ): void {
   const message =
-    "this node has no data, and founds a cluster only when all its `peers` answer and have none either." +
+    "this node has no data, and founds a cluster only when all its `peers` answer and have no data either." +
     sentence("No answer", founders.silent, "start them, or check their addresses") +
     sentence("Other `peers`", founders.disagreeing, "give all founders the same list") +
     sentence(

@@ -46,7 +46,7 @@ export function planChange(current: Configuration, change: MembershipChange): Pl
   if (isJoint(current)) return { refusal: "another change is under way" };
   const shapeFault = shapeFaultOf(change);
   if (shapeFault !== null) return { refusal: shapeFault };
-  const plan = "voters" in change ? planWhole(current, change) : planSteps(current, change);
+  const plan = isWhole(change) ? planWhole(current, change) : planSteps(current, change);
   if ("refusal" in plan) return plan;
   const refusal = faultOf(plan.target);
   return refusal === null ? plan : { refusal };
@@ -66,6 +66,10 @@ function shapeFaultOf(change: unknown): string | null {
     if (change[table] !== undefined && !isTable(change[table]))
       return `${table} must be an object with node ids as keys`;
   return null;
+}
+
+function isWhole(change: MembershipChange): change is WholeMembership {
+  return "voters" in change && Array.isArray(change.voters);
 }
 
 function isTable(value: unknown): value is Record<string, unknown> {

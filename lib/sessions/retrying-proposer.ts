@@ -121,7 +121,7 @@ export class RetryingProposer<C, R> {
     signal?.addEventListener("abort", abort, { once: true });
     try {
       const { value } = await node.propose(command, {
-        timeoutMs: Math.min(timeoutMs, deadline - clock.now()),
+        timeoutMs: Math.max(1, Math.min(timeoutMs, deadline - clock.now())), // the deadline may have just passed
         signal: interruption,
       });
       return value;

@@ -76,7 +76,7 @@ export function withSessions<C, R, Q = never, A = never>(
   if (!isCount(version))
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
   const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version);
-  // If `machine` has no `query` method, the new state machine must have none either.
+  // If `machine` has no `query` method, the new state machine must have no data either.
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }
 

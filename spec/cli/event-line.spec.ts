@@ -96,7 +96,7 @@ const LINES: { readonly [K in EventType]?: readonly [EventBodies[K], string][] }
     [{ configuration, index: 1 }, "voters a b c (index 1)"],
     [
       { configuration: { ...configuration, votersOutgoing: ["a"], learners: ["d", "e"] }, index: 4 },
-      "voters a b c, leaving a, learners d e (index 4)",
+      "voters a b c, old voters a, learners d e (index 4)",
     ],
   ],
   MembershipReverted: [[{ configuration, index: 1 }, "back to voters a b c (index 1)"]],

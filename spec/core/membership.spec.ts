@@ -135,6 +135,7 @@ describe("planChange", () => {
     ["a string as the change", "abc", "a membership change must be an object"],
     ["null as the change", null, "a membership change must be an object"],
     ["a string as voters", { voters: "abc" }, "voters must be a list of node ids"],
+    ["steps beside `voters: undefined`, if they are wrong", { voters: undefined, remove: ["x"] }, "x is not a member"],
     ["a number as a node id", { remove: [7] }, "remove must be a list of node ids"],
     ["a list of nodes to add", { add: ["e"] }, "add must be an object with node ids as keys"],
     ["null as addresses", { setAddress: null }, "setAddress must be an object with node ids as keys"],
