@@ -10,7 +10,7 @@ import tseslint from "typescript-eslint";
 const LAYERS = [
   ["core"],
   ["errors", "ports"],
-  ["codec"],
+  ["codec", "subjects"],
   ["node", "storage", "transport"],
   ["sessions"],
   ["replicated-store"],

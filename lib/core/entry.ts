@@ -63,9 +63,7 @@ export function entryBytes(entry: Entry): number {
 
 /** The total size of several entries in bytes, including `ENTRY_OVERHEAD_BYTES` for each entry. */
 export function entriesBytes(entries: readonly Entry[]): number {
-  let bytes = 0;
-  for (const entry of entries) bytes += entryBytes(entry);
-  return bytes;
+  return entries.reduce((bytes, entry) => bytes + entryBytes(entry), 0);
 }
 
 /**
@@ -74,15 +72,15 @@ export function entriesBytes(entries: readonly Entry[]): number {
  * three nodes takes only 1,000 ns.
  */
 export function entriesChecksum(entries: readonly Entry[]): number {
-  let sum = 0;
-  for (const { index, term, payload } of entries) {
-    const { length } = payload;
-    const stride = (length + 3) >>> 2;
-    let hash = mix(mix(mix(0x811c9dc5, index), term), length);
-    for (let at = length - 1; at >= 0; at -= stride) hash = mix(hash, payload[at] ?? 0);
-    sum = (sum + (hash ^ (hash >>> 15))) & 0x3fff_ffff;
-  }
-  return sum;
+  return entries.reduce(addChecksum, 0);
+}
+
+function addChecksum(sum: number, { index, term, payload }: Entry): number {
+  const { length } = payload;
+  const stride = (length + 3) >>> 2;
+  let hash = mix(mix(mix(0x811c9dc5, index), term), length);
+  for (let at = length - 1; at >= 0; at -= stride) hash = mix(hash, payload[at] ?? 0);
+  return (sum + (hash ^ (hash >>> 15))) & 0x3fff_ffff;
 }
 
 function mix(hash: number, value: number): number {

@@ -27,15 +27,20 @@ import { type LeaderState, plainLogId, type RaftState, visibleRole } from "./sta
 export type Addressable = MessageHeader & { readonly type: string };
 
 /** Messages that name the incarnation of their sender. All others name the incarnation of their receiver. */
-const NAMES_SENDER: ReadonlySet<string> = new Set<RaftMessage["type"]>([
-  "introduction",
-  "preVoteReply",
-  "voteReply",
-  "appendReply",
-  "appendRejected",
-  "heartbeatReply",
-  "installSnapshotReply",
-]);
+function namesSender(type: string): boolean {
+  switch (type) {
+    case "appendReply":
+    case "appendRejected":
+    case "heartbeatReply":
+    case "installSnapshotReply":
+    case "preVoteReply":
+    case "voteReply":
+    case "introduction":
+      return true;
+    default:
+      return false;
+  }
+}
 
 /** Messages that only leaders send. */
 const FROM_LEADER: ReadonlySet<string> = new Set<RaftMessage["type"]>(["append", "heartbeat", "installSnapshot"]);
@@ -57,7 +62,7 @@ export const NOT_A_MEMBER =
 export function address<T extends Addressable>(raft: RaftState, to: NodeId, message: T): T {
   const header: { -readonly [K in keyof MessageHeader]: MessageHeader[K] } = message;
   header.history = historyOf(raft);
-  header.incarnation = NAMES_SENDER.has(message.type)
+  header.incarnation = namesSender(message.type)
     ? raft.incarnation
     : incarnationOf(raft.configuration, to) || (raft.leadership?.peers.get(to)?.incarnation ?? 0);
   return message;
@@ -79,7 +84,7 @@ export function admit(raft: RaftState, from: NodeId, message: RaftMessage): bool
   const { type, history = 0, incarnation = 0 } = message;
   if (type === "introduction") return true;
   const isOurCluster = checkHistory(raft, from, history);
-  if (NAMES_SENDER.has(type)) {
+  if (namesSender(type)) {
     const isUnasked = history !== 0 && historyOf(raft) === 0; // a server without a cluster sends no requests
     if (!isOurCluster || isUnasked || isReplaced(raft.configuration, from, incarnation)) return false;
     return checkMembership(raft, from, message);

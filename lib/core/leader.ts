@@ -1,15 +1,7 @@
 import { appendEntries, commitByCounting } from "./commit.js";
 import { incarnationOf, membersOf } from "./configuration.js";
 import { campaignAfterFailedTransfer } from "./election.js";
-import {
-  EMPTY_PAYLOAD,
-  entriesBytes,
-  entriesChecksum,
-  type Entry,
-  ENTRY_OVERHEAD_BYTES,
-  entryBytes,
-  type NodeId,
-} from "./entry.js";
+import { EMPTY_PAYLOAD, entriesChecksum, type Entry, ENTRY_OVERHEAD_BYTES, entryBytes, type NodeId } from "./entry.js";
 import type { EventBodies } from "./events.js";
 import { beginRound, checkQuorumDeadline, confirmReads, updateLease } from "./lease.js";
 import { PeerProgress } from "./progress.js";
@@ -77,7 +69,7 @@ export function appendOwnEntries(
   const first = raft.log.last.index + 1;
   appendEntries(raft, entries);
   const logId = plainLogId(raft.log.last);
-  const size = entriesBytes(entries);
+  const size = raft.log.bytesOf(entries);
   leadership.uncommitted.push({ through: logId.index, bytes: size });
   leadership.uncommittedBytes += size;
   leadership.appendedBytes += size;

@@ -1,5 +1,5 @@
 import { entriesBytes, type Entry, entryBytes, type LogId, type LogIndex, ORIGIN, type Term } from "./entry.js";
-import { invariant } from "./invariant.js";
+import { invariant, InvariantError } from "./invariant.js";
 
 /**
  * The log as the core knows it: the term of every entry, and the newest entries themselves.
@@ -47,24 +47,23 @@ export class RaftLog {
   idAt(index: LogIndex): LogId {
     if (index === this.last.index) return this.last;
     const term = this.termAt(index);
-    invariant(
-      term !== undefined,
-      () => `no term is known at index ${index}: the log covers ${this.compacted.index} to ${this.last.index}`,
-    );
+    if (term === undefined)
+      throw new InvariantError(
+        `no term is known at index ${index}: the log covers ${this.compacted.index} to ${this.last.index}`,
+      );
     return { index, term };
   }
 
   /** Adds entries that follow the last one. The log may keep the array, so the caller must not change it afterwards. */
   append(entries: readonly Entry[]): void {
+    let { index, term } = this.last;
     for (const entry of entries) {
-      invariant(entry.index === this.last.index + 1, () => `entry ${entry.index} does not follow ${this.last.index}`);
-      invariant(
-        entry.term >= this.last.term,
-        () => `entry ${entry.index} has term ${entry.term} after term ${this.last.term}`,
-      );
-      this.#terms.push(entry.index, entry.term);
-      this.last = entry;
+      if (entry.index !== index + 1 || entry.term < term)
+        throw new InvariantError(`entry ${entry.index} of term ${entry.term} does not follow ${index} of term ${term}`);
+      if (entry.term > term || index === this.compacted.index) this.#terms.push(entry.index, entry.term);
+      ({ index, term } = entry);
     }
+    this.last = { index, term };
     this.#cache.append(entries);
   }
 
@@ -104,9 +103,19 @@ export class RaftLog {
     return from < this.#cache.first ? null : this.#cache.slice(from, Math.min(to, this.last.index), maxBytes);
   }
 
+  /** Like `entriesBytes`, but does not count again if the array was just appended or returned by `slice`. */
+  bytesOf(entries: readonly Entry[]): number {
+    return this.#cache.bytesOf(entries);
+  }
+
   /** The size of the entries in memory. */
   get cachedBytes(): number {
     return this.#cache.bytes;
+  }
+
+  /** False if `trimCache` can't remove anything without keeping less than `keptBytes`. */
+  canTrimCache(keptBytes: number): boolean {
+    return this.#cache.bytes - this.#cache.firstSegmentBytes >= keptBytes;
   }
 
   /**
@@ -254,6 +263,15 @@ export class EntryList {
   /** The total size of all entries, measured by `entryBytes`. */
   get bytes(): number {
     return this.#bytes;
+  }
+
+  bytesOf(entries: readonly Entry[]): number {
+    const known = entries === this.#lastSlice.entries ? this.#lastSlice : this.#segments[this.#segments.length - 1];
+    return known?.entries === entries ? known.bytes : entriesBytes(entries);
+  }
+
+  get firstSegmentBytes(): number {
+    return this.#segments[0]?.bytes ?? 0;
   }
 
   /** The entry at an index; undefined if it is not in the list. */

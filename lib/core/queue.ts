@@ -1,7 +1,4 @@
-/**
- * `shift` leaves unused places at the start of the array. It removes them when the queue is empty, or when there are at
- * least this many and they make up at least half of the array.
- */
+/** `shift` leaves unused places in the array. It removes them once there are this many, and they fill half of it. */
 const MIN_COMPACTED = 1024;
 
 /**
@@ -32,10 +29,7 @@ export class Queue<T> {
     const element = this.first;
     this.#places[this.#head] = undefined; // lets the garbage collector free the element
     this.#head += 1;
-    if (this.length === 0) {
-      this.#places.length = 0;
-      this.#head = 0;
-    } else if (this.#head >= MIN_COMPACTED && this.#head >= this.length) {
+    if (this.#head >= MIN_COMPACTED && this.#head >= this.length) {
       this.#places = this.#places.slice(this.#head);
       this.#head = 0;
     }

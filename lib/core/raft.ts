@@ -363,7 +363,7 @@ const SHARED_TAIL_BYTES = 256 << 10;
  */
 function trimLogCache({ log, appliedIndex, commitIndex, durability, leadership, options }: RaftState): void {
   const tailBytes = Math.min(SHARED_TAIL_BYTES, options.logCacheBytes);
-  if (log.cachedBytes <= tailBytes) return;
+  if (!log.canTrimCache(tailBytes)) return;
   let heldByAll = Math.min(appliedIndex, durability.persistedIndex);
   if (leadership !== null) for (const { match } of leadership.peers.values()) heldByAll = Math.min(heldByAll, match);
   log.trimCache(heldByAll, tailBytes);

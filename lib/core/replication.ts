@@ -1,5 +1,5 @@
 import { membersOf } from "./configuration.js";
-import { entriesBytes, type Entry, type LogIndex, type NodeId } from "./entry.js";
+import { type Entry, type LogIndex, type NodeId } from "./entry.js";
 import { rejectMessage } from "./follower.js";
 import { isReplaced, progressOf, startOver } from "./identity.js";
 import { recordEcho, recordPromise } from "./lease.js";
@@ -138,7 +138,7 @@ function sendAppend(raft: RaftState, leadership: LeaderState, peer: PeerProgress
   const round = leadership.rounds.current;
   raft.send(peer.id, { type: "append", term: raft.term, round, previous, commit: raft.commitIndex, entries });
   const through = previous.index + entries.length;
-  const bytes = entriesBytes(entries);
+  const bytes = raft.log.bytesOf(entries);
   peer.sentCommit = Math.min(raft.commitIndex, through);
   if (peer.state.type === "probe") {
     peer.state.waitsFor = { round, through, bytes };

@@ -6,25 +6,28 @@ import type { CallSignal, Clock } from "../ports.js";
  * must enforce its deadline.
  */
 export class PendingCall<T> {
-  /** The time at which the call times out, in monotonic ms. */
-  readonly deadline: number;
   isDone = false;
   private madePromise: Promise<T> | null = null;
-  private settler: { resolve(value: T): void; reject(error: unknown): void } | null = null;
+  private resolvePromise: ((value: never) => void) | null = null;
+  private rejectPromise: ((error: unknown) => void) | null = null;
   private stopListening: (() => void) | null = null;
   private release: (() => void) | null = null;
 
   constructor(
     readonly startedAt: number,
     readonly timeoutMs: number,
-  ) {
-    this.deadline = startedAt + timeoutMs;
+  ) {}
+
+  /** The time at which the call times out, in monotonic ms. */
+  get deadline(): number {
+    return this.startedAt + this.timeoutMs;
   }
 
   /** Created on first use, because the proposals of a node in a worker thread (`lib/isolate`) never need a promise. */
   get promise(): Promise<T> {
     this.madePromise ??= new Promise((resolve, reject) => {
-      this.settler = { resolve, reject };
+      this.resolvePromise = resolve;
+      this.rejectPromise = reject;
     });
     return this.madePromise;
   }
@@ -46,15 +49,15 @@ export class PendingCall<T> {
   resolve(value: T): void {
     if (this.isDone) return;
     this.finish();
-    if (this.settler === null) this.madePromise = Promise.resolve(value);
-    else this.settler.resolve(value);
+    if (this.resolvePromise === null) this.madePromise = Promise.resolve(value);
+    else this.resolvePromise(value as never);
   }
 
   reject(error: unknown): void {
     if (this.isDone) return;
     this.finish();
-    if (this.settler === null) this.madePromise = Promise.reject(error as Error);
-    else this.settler.reject(error);
+    if (this.rejectPromise === null) this.madePromise = Promise.reject(error as Error);
+    else this.rejectPromise(error);
   }
 
   protected finish(): void {

@@ -11,7 +11,7 @@ import {
   ProposalRejectedError,
   StoppedError,
 } from "../errors.js";
-import type { ForwardOutcome, ForwardReply, ForwardRequest } from "../ports.js";
+import type { CallSignal, ForwardOutcome, ForwardReply, ForwardRequest } from "../ports.js";
 import { AdminCalls } from "./admin-calls.js";
 import { type ClientCall, Deadlines, type InterruptReason } from "./call.js";
 import type { NodeContext } from "./engine.js";
@@ -119,9 +119,9 @@ export class ClientCalls {
     this.deadlines.watch(call.deadline);
   }
 
-  /** Ends a call because its signal has aborted. */
-  abort(call: ClientCall<unknown>, reason: unknown): void {
-    this.interrupt([call], "aborted", reason);
+  /** Ends a call when its signal aborts. */
+  abortOn(signal: CallSignal, call: ClientCall<unknown>): void {
+    call.watch(signal, () => this.interrupt([call], "aborted", signal.reason));
   }
 
   /** Processes the core's decisions about proposals and reads. Called in each turn, after the core has run. */

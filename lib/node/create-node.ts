@@ -73,7 +73,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     private readonly options: NodeOptions<C, R, Q, A>,
     private readonly resolved: ResolvedOptions,
   ) {
-    const { id, clock = systemClock, reporter, onUnhandledError = reportUnhandled } = options;
+    const { id, clock = defaultClock(), reporter, onUnhandledError = reportUnhandled } = options;
     this.id = id;
     this.clock = clock;
     this.nodeEvents = new NodeEvents({ nodeId: id, runId: resolved.runId, reporter, onUnhandledError }, clock);
@@ -120,7 +120,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     try {
       const { calls } = this.runningEngine();
       signal?.throwIfAborted();
-      if (signal !== undefined) proposal.watch(signal, () => calls.abort(proposal, signal.reason));
+      if (signal !== undefined) calls.abortOn(signal, proposal);
       calls.propose(proposal);
     } catch (error) {
       proposal.reject(error);
@@ -137,7 +137,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
       const { calls } = this.runningEngine();
       signal?.throwIfAborted();
       const read = new PendingRead(query, consistency, this.clock.now(), timeoutOf(options, this.requestTimeoutMs));
-      if (signal !== undefined) read.watch(signal, () => calls.abort(read, signal.reason));
+      if (signal !== undefined) calls.abortOn(signal, read);
       calls.read(read, maxStalenessMs);
       return read.promise as Promise<A>; // the state machine returns answers of type `A`
     } catch (error) {
@@ -346,4 +346,13 @@ function configurationOfPeers(peers: Readonly<Record<NodeId, NewNode>>): Configu
     learners: [],
     nodes: Object.fromEntries(nodes) as Configuration["nodes"],
   };
+}
+
+/**
+ * The system clock, with one lookup of the global `performance` for the life of the node. In Node.js this global is a
+ * getter, and calling the getter for every timestamp took 5 % of the time of a proposal in memory.
+ */
+function defaultClock(): Clock {
+  const { performance } = globalThis;
+  return { ...systemClock, now: () => performance.now() };
 }

@@ -229,7 +229,7 @@ export class Engine {
     if (output.apply !== null) this.applier.apply(output.apply);
     if (core.appliedIndex !== this.knownApplied || output.proposals.length > 0) {
       this.knownApplied = core.appliedIndex;
-      this.progressed.next();
+      if (this.progressed.observed) this.progressed.next();
     }
     this.reportStalls(now);
     if (now >= this.handOverAt && core.isLeader) this.handOver(now);

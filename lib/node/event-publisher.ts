@@ -1,7 +1,8 @@
-import { config, type Observable, type Observer, Subject, throwError } from "rxjs";
+import { config, type Observable } from "rxjs";
 import type { NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import { type Clock, nullReporter, type RaftReporter } from "../ports.js";
+import { Broadcast, endSubject } from "../subjects.js";
 import { MetricsStream } from "./metrics.js";
 
 /** The node that publishes the events, and its current run. A run begins when the node is created. */
@@ -227,62 +228,6 @@ export function stamped(
     default:
       // The spread must come last. If it came first, this line would take 600 ns.
       return { seq, runId, nodeId, at, wallTime, ...body };
-  }
-}
-
-/**
- * A `Subject` with a faster `next`. It takes 15 ns for each subscriber. The `next` of RxJS takes 75 ns, because it
- * creates a closure for each value.
- */
-export class Broadcast<T> extends Subject<T> {
-  /**
-   * @param onThrow gets the exceptions of RxJS `Subscriber` objects that were passed to `subscribe`. RxJS itself
-   * catches the exceptions of ordinary handlers.
-   */
-  constructor(private readonly onThrow: (error: unknown, value: T) => void) {
-    super();
-  }
-
-  override next(value: T): void {
-    const observers = observersOf(this);
-    const first = observers[0];
-    if (first !== undefined && observers.length === 1) this.tell(first, value);
-    else for (const observer of [...observers]) this.tell(observer, value);
-  }
-
-  private tell(observer: Observer<T>, value: T): void {
-    try {
-      observer.next(value);
-    } catch (error) {
-      this.onThrow(error, value);
-    }
-  }
-}
-
-/** Returns the list of subscribers that the subject itself uses, not a copy. */
-export function observersOf<T>(subject: Subject<T>): Observer<T>[] {
-  // eslint-disable-next-line @typescript-eslint/no-deprecated -- removed in RxJS 8, which package.json excludes
-  return subject.observers;
-}
-
-/**
- * Completes or errors a subject for every subscriber, even if the teardown (`finalize`) of one subscriber throws. In
- * RxJS alone, such an exception would keep the remaining subscribers from being notified. This function catches the
- * exception, and lets RxJS report it as if an ordinary handler had thrown it.
- * @param end calls `complete` or `error` on the given observer.
- */
-export function endSubject<T>(
-  subject: Subject<T>,
-  end: (observer: Pick<Observer<T>, "complete" | "error">) => void,
-): void {
-  const observers = observersOf(subject).splice(0);
-  end(subject); // for subscribers that subscribe later
-  for (const observer of observers) {
-    try {
-      end(observer);
-    } catch (error) {
-      throwError(() => error).subscribe();
-    }
   }
 }
 

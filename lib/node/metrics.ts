@@ -12,7 +12,7 @@ import {
 import { type Configuration, NO_CONFIGURATION } from "../core/configuration.js";
 import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody, ReplicationState, Role } from "../core/events.js";
-import { endSubject } from "./event-publisher.js";
+import { endSubject } from "../subjects.js";
 import { MetricsFold } from "./metrics-fold.js";
 import type { DataMetrics, ObservableValue, ReplicationMetrics, ServerMetrics } from "./raft-node.js";
 

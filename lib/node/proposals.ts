@@ -114,13 +114,15 @@ export class ProposalTable {
     if (this.queued.length === 0) this.openBatch = null;
     const proposals = batch.some(isDone) ? batch.filter((proposal) => !proposal.isDone) : batch;
     this.size -= batch.length - proposals.length;
-    for (const proposal of proposals) proposal.stage = "submitted";
     this.submitted.push(proposals);
-    return {
-      type: "propose",
-      payloads: proposals.map(({ payload }) => payload),
-      hasRemoteCaller: proposals.some(({ isRemote }) => isRemote),
-    };
+    const payloads: Uint8Array[] = [];
+    let hasRemoteCaller = false;
+    for (const proposal of proposals) {
+      proposal.stage = "submitted";
+      payloads.push(proposal.payload);
+      hasRemoteCaller ||= proposal.isRemote;
+    }
+    return { type: "propose", payloads, hasRemoteCaller };
   }
 
   /** Processes the core's decision about the oldest submitted batch. Returns the proposals that the core refused. */

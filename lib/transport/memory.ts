@@ -11,6 +11,7 @@ import {
   type Transport,
   type TransportIdentity,
 } from "../ports.js";
+import { Broadcast } from "../subjects.js";
 
 export interface MemoryNetworkOptions {
   /** Seeds every random choice: the same seed and the same calls give the same run. Default 1. */
@@ -274,7 +275,7 @@ export class MemoryTransport implements Transport {
   readonly guests = new Map<NodeId, Route>();
   #identity: TransportIdentity | null = null;
   #isStopped = false;
-  readonly #messages = new Subject<Inbound>();
+  readonly #messages = new Broadcast<Inbound>();
   readonly #connections = new Subject<ConnectionChange>();
   readonly #rejections = new Subject<Rejection>();
   readonly #drops = new Subject<number>();
