@@ -104,6 +104,7 @@ export class Invariants {
       runId,
       metrics,
       fold: new MetricsFold(initialMetrics(id, runId)),
+      equalConfigurations: new Map(),
       told: new ReportedState(),
       seq: 0,
       metricsSeq: 0,
@@ -146,7 +147,7 @@ export class Invariants {
     if (event.type === "NodeStopped") run.hasEnded = true;
     must(
       event.type !== "MessageRejected" || event.reason === ANOTHER_CLUSTER || event.reason === NOT_A_MEMBER,
-      "correct servers send only what is lawful",
+      "correct servers send only valid messages",
       () => `${id} refused a message: ${JSON.stringify(event)}`,
     );
   }
@@ -320,6 +321,8 @@ export interface RunRecord {
   readonly metrics: () => RaftMetrics;
   /** Metrics that are computed from the published events alone, independently of the node's own metrics. */
   readonly fold: MetricsFold;
+  /** For each configuration in the metrics, the core's configuration that was found equal to it. */
+  readonly equalConfigurations: Map<unknown, unknown>;
   /** The node's state according to its events. */
   readonly told: ReportedState;
   /** The sequence number of the last event. */

@@ -159,7 +159,7 @@ async function converge(cluster: SimulatedCluster): Promise<void> {
     cluster.members.every(({ run }) => run?.state === "running" && run.node.metrics.value.applied.index >= target);
   await cluster.runUntil(() => cluster.clock.now() > deadline || isEverywhereApplied());
   if (isJoint(cluster.configuration))
-    throw new Error(`liveness: without faults the joint configuration did not end until ${deadline.toFixed(0)} ms`);
+    throw new Error(`liveness: without faults the joint configuration did not end by ${deadline.toFixed(0)} ms`);
   cluster.invariants.everyMemberHasApplied(target);
 }
 
@@ -185,7 +185,7 @@ async function commitOne(cluster: SimulatedCluster, deadline: number): Promise<n
   propose();
   await cluster.runUntil(() => clock.now() > deadline || target !== Infinity);
   if (target === Infinity)
-    throw new Error(`liveness: without faults no proposal was committed until ${deadline.toFixed(0)} ms`);
+    throw new Error(`liveness: without faults no proposal was committed by ${deadline.toFixed(0)} ms`);
   return target;
 }
 

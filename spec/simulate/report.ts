@@ -112,7 +112,8 @@ export function coverageOf(counts: SimulationCounts): Coverage {
       words: `the operation ${JSON.stringify(name)}`,
       withinSeeds,
     })),
-    ...EVENT_TYPES.map((type) => ({
+    // All simulated nodes have the same version of the state machine, so none stops applying. Scenario S99 covers that.
+    ...EVENT_TYPES.filter((type) => type !== "ApplyingStopped").map((type) => ({
       family: "events" as const,
       name: type,
       words: type,

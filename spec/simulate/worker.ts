@@ -40,7 +40,15 @@ async function answer(task: SimulationTask): Promise<SimulationAnswer> {
   const { seed, turns, nodes, faults, skip, shrinkRuns } = task;
   const options = { seed, turns, nodes, skip, ...(faults === null ? {} : { plan: { faults } }) };
   try {
-    return { ok: true, result: await simulate(options) };
+    // Clients get thousands of errors in a run, and their stack traces take 5 % of its time. So only a run that has
+    // failed is repeated with stack traces.
+    Error.stackTraceLimit = 0;
+    const result = await simulate(options).catch(async (error: unknown) => {
+      Error.stackTraceLimit = 20;
+      await simulate(options);
+      throw error;
+    });
+    return { ok: true, result };
   } catch (error) {
     if (!(error instanceof SimulationError))
       return {

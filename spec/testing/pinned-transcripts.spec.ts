@@ -10,19 +10,19 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "e293b62289ffac0b", committed: 161 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "a78cf0c8cc0a68ff", committed: 161 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "8139cd3feb3e4608",
+    digest: "3a9ba724a7e00e11",
     committed: 69,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "2c9e86353e5e3b19",
+    digest: "87b270bef98e330a",
     committed: 218,
   },
 ];

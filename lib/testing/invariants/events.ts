@@ -11,7 +11,10 @@ import { must, type RunRecord } from "../invariants.js";
 export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus): void {
   const property = "folding the events gives the state";
   const own = run.metrics();
-  const difference = differenceOf(statusOf(own), status) ?? differenceOf(statusOf(run.fold.snapshot()), status);
+  const known = run.equalConfigurations;
+  if (run.turns % 64 === 0) known.clear(); // finds a configuration that the core has changed in place
+  const difference =
+    differenceOf(statusOf(own), status, known) ?? differenceOf(statusOf(run.fold.snapshot()), status, known);
   must(difference === null, property, () => `${id}${String(difference)}`);
   must(own.seq === run.seq, property, () => `${id}: metrics are at event ${own.seq}, published is ${run.seq}`);
   if (run.turns % 64 !== 0) return;
@@ -97,17 +100,26 @@ function statusOf(metrics: RaftMetrics): CoreStatus {
   };
 }
 
-/** The first field in which the two values differ, as `.path: values`; null if they are equal. */
-function differenceOf(told: unknown, actual: unknown): string | null {
-  if (told === actual) return null;
+/**
+ * The first field in which the two values differ, as `.path: values`; null if they are equal.
+ * @param known pairs of configurations that were found equal before. Comparing them again took 10 % of a simulation.
+ */
+function differenceOf(told: unknown, actual: unknown, known: Map<unknown, unknown>): string | null {
   if (!isRecord(told) || !isRecord(actual))
     return `: the events say ${JSON.stringify(told)}, the state is ${JSON.stringify(actual)}`;
+  let fields = 0;
   for (const key in actual) {
-    const difference = differenceOf(told[key], actual[key]);
+    fields += 1;
+    const toldValue = told[key];
+    const actualValue = actual[key];
+    if (toldValue === actualValue || (key === "configuration" && known.get(toldValue) === actualValue)) continue;
+    const difference = differenceOf(toldValue, actualValue, known);
     if (difference !== null) return `.${key}${difference}`;
+    if (key === "configuration") known.set(toldValue, actualValue);
   }
-  for (const key in told) if (!(key in actual)) return `.${key}${String(differenceOf(told[key], undefined))}`;
-  return null;
+  for (const _ in told) fields -= 1;
+  const extra = fields === 0 ? undefined : Object.keys(told).find((key) => !(key in actual));
+  return extra === undefined ? null : `.${extra}${String(differenceOf(told[extra], undefined, known))}`;
 }
 
 function isRecord(value: unknown): value is Record<string, unknown> {

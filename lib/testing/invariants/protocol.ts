@@ -192,7 +192,11 @@ export function termAndCommitAreMonotonic(server: ServerRecord, before: CoreStat
 
 /** After a turn, the next deadline must be in the future. Otherwise the node takes turn after turn without effect. */
 export function turnsLeaveNothingDue(id: NodeId, { now, wakeAt }: ObservedTurn): void {
-  must(wakeAt > now, "a turn settles what is due", () => `${id} takes a turn at ${now} and wants another at ${wakeAt}`);
+  must(
+    wakeAt > now,
+    "the next deadline after a turn is in the future",
+    () => `${id} takes a turn at ${now} and wants another at ${wakeAt}`,
+  );
 }
 
 /**
@@ -302,7 +306,7 @@ export function configurationsFollowOneAnother(
         !isLeader || known.term === event.term,
         property,
         () =>
-          `${id} leads term ${event.term} and appends a configuration at ${event.index}; it has committed nothing of its term, but ${nameOf(known)}`,
+          `${id} leads term ${event.term} and appends a configuration at ${event.index}; it has committed no entry of its term; its last committed entry is ${nameOf(known)}`,
       );
       must(
         event.configuration.voters.length > 0,

@@ -74,7 +74,7 @@ export class SimulatedServer {
   #newDisk(): MemoryDisk {
     return new MemoryDisk({
       clock: this.cluster.clock,
-      incarnation: 1 + this.dice.seedFor(`disk ${(this.#disks += 1)}`),
+      incarnation: 1 + this.dice.seedFor(`disk ${(this.#disks += 1)} of ${this.id}`),
       syncLatencyMs: () =>
         Math.min(this.dice.between(this.cluster.syncLatencyMs) * this.diskSlowness, this.#longestSyncMs),
     });

@@ -303,11 +303,12 @@ class StructuralHash {
   }
 
   #text(text: string): number {
-    let hash = this.#texts.get(text);
+    const isName = text.length <= 24;
+    let hash = isName ? this.#texts.get(text) : undefined;
     if (hash === undefined) {
       hash = 0x811c9dc5;
       for (let i = 0; i < text.length; i += 1) hash = imul(hash ^ text.charCodeAt(i), 0x01000193);
-      this.#texts.set(text, hash);
+      if (isName) this.#texts.set(text, hash);
     }
     return hash;
   }
