@@ -5,13 +5,17 @@ import type { Codec } from "../../lib/ports.js";
 import { freeAddresses, IsolatedNodes } from "./fixture.js";
 
 describe("three nodes in threads of their own", () => {
-  let nodes: IsolatedNodes;
-  beforeEach(() => {
-    nodes = new IsolatedNodes();
-  });
-  afterEach(() => nodes.dispose());
+  // The tests run at the same time, because each waits 5 s for the founding of its cluster.
+  const all: IsolatedNodes[] = [];
+  function newNodes(): IsolatedNodes {
+    const nodes = new IsolatedNodes();
+    all.push(nodes);
+    return nodes;
+  }
+  afterAll(() => Promise.all(all.map((nodes) => nodes.dispose())));
 
-  it("replicate, forward commands of followers, and answer reads on every node", async () => {
+  it.concurrent("replicate, forward commands of followers, and answer reads on every node", async () => {
+    const nodes = newNodes();
     const [leader, follower, other] = await nodes.three();
     expect((await leader.node.propose("one")).value).toBe(1);
     const forwarded = await follower.node.propose("two");
@@ -22,35 +26,40 @@ describe("three nodes in threads of their own", () => {
     expect(follower.machine.words).toEqual(leader.machine.words);
   });
 
-  it("refuse a forwarded command that the leader's application can't decode, and report an unknown outcome if it can't encode the result", async () => {
-    const picky: Codec<string> = {
-      encode: (text) => new TextEncoder().encode(text),
-      decode: (bytes) => {
-        const text = new TextDecoder().decode(bytes);
-        if (text === "poison") throw new Error("that is poison");
-        return text;
-      },
-    };
-    const values = msgpackCodec<unknown>();
-    const grudging: Codec<unknown> = {
-      encode: (value) => {
-        if (value === 2) throw new Error("not that one");
-        return values.encode(value);
-      },
-      decode: (bytes) => values.decode(bytes),
-    };
-    const [leader, follower] = await nodes.three({ commandCodec: picky, valueCodec: grudging });
-    await expect(follower.node.propose("poison")).rejects.toMatchObject({
-      name: "ProposalRejectedError",
-      reason: "that is poison",
-    });
-    expect((await follower.node.propose("fine")).value).toBe(1);
-    await expect(follower.node.propose("good")).rejects.toMatchObject({ name: "ProposalIndeterminateError" });
-    expect((await leader.node.propose("own")).value).toBe(3);
-    expect(leader.machine.words).toEqual(["fine", "good", "own"]);
-  });
+  it.concurrent(
+    "refuse a forwarded command that the leader's application can't decode, and report an unknown outcome if it can't encode the result",
+    async () => {
+      const nodes = newNodes();
+      const picky: Codec<string> = {
+        encode: (text) => new TextEncoder().encode(text),
+        decode: (bytes) => {
+          const text = new TextDecoder().decode(bytes);
+          if (text === "poison") throw new Error("that is poison");
+          return text;
+        },
+      };
+      const values = msgpackCodec<unknown>();
+      const grudging: Codec<unknown> = {
+        encode: (value) => {
+          if (value === 2) throw new Error("not that one");
+          return values.encode(value);
+        },
+        decode: (bytes) => values.decode(bytes),
+      };
+      const [leader, follower] = await nodes.three({ commandCodec: picky, valueCodec: grudging });
+      await expect(follower.node.propose("poison")).rejects.toMatchObject({
+        name: "ProposalRejectedError",
+        reason: "that is poison",
+      });
+      expect((await follower.node.propose("fine")).value).toBe(1);
+      await expect(follower.node.propose("good")).rejects.toMatchObject({ name: "ProposalIndeterminateError" });
+      expect((await leader.node.propose("own")).value).toBe(3);
+      expect(leader.machine.words).toEqual(["fine", "good", "own"]);
+    },
+  );
 
-  it("change their membership and transfer leadership, with the same errors as other nodes", async () => {
+  it.concurrent("change their membership and transfer leadership, with the same errors as other nodes", async () => {
+    const nodes = newNodes();
     const [leader, follower, other] = await nodes.three();
     await expect(follower.node.changeMembership({ remove: ["x"] })).rejects.toThrow("x is not a member"); // forwarded
     await expect(leader.node.changeMembership({ remove: ["x"] })).rejects.toMatchObject({
@@ -85,7 +94,8 @@ describe("three nodes in threads of their own", () => {
     expect((await other.node.propose("two")).value).toBe(2);
   });
 
-  it("send a large snapshot to a node that needs compacted entries", async () => {
+  it.concurrent("send a large snapshot to a node that needs compacted entries", async () => {
+    const nodes = newNodes();
     const [leader, follower] = await nodes.three();
     const words = Array.from({ length: 30 }, (_, at) => `${at} ${"z".repeat(100_000)}`);
     await leader.node.proposeBatch(words);
@@ -102,7 +112,8 @@ describe("three nodes in threads of their own", () => {
     expect((await follower.node.propose("more")).value).toBe(31);
   });
 
-  it("transfer leadership when the leader stops", async () => {
+  it.concurrent("transfer leadership when the leader stops", async () => {
+    const nodes = newNodes();
     const [leader, follower, other] = await nodes.three();
     await leader.node.stop();
     expect(leader.events).toContainEqual(

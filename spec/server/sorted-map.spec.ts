@@ -12,11 +12,14 @@ describe("SortedMap", () => {
       fc.property(fc.array(step, { minLength: 500, maxLength: 3000, size: "max" }), (steps) => {
         const map = new SortedMap<number>();
         const model = new Map<string, number>();
+        const [returned, expected]: [unknown[], unknown[]] = [[], []];
         for (const { op, key: k, value } of steps) {
-          expect(op === "set" ? map.set(k, value) : map.delete(k)).toBe(model.get(k));
+          returned.push(op === "set" ? map.set(k, value) : map.delete(k));
+          expected.push(model.get(k));
           if (op === "set") model.set(k, value);
           else model.delete(k);
         }
+        expect(returned).toEqual(expected);
         expect(map.size).toBe(model.size);
         expect([...map.entriesFrom("")]).toEqual([...model].sort(([a], [b]) => (a < b ? -1 : 1)));
         for (const k of ["", "k0", "k45", "k450", "k9", "z"]) {

@@ -108,7 +108,7 @@ describe("the invariants fail", () => {
       },
     });
     expect(failure.message).toMatch(
-      /committed entries survive|Leader Completeness|State Machine Safety|correct servers send only what is lawful/,
+      /committed entries survive|Leader Completeness|State Machine Safety|correct servers send only valid messages/,
     );
   });
 
@@ -139,7 +139,7 @@ describe("the invariants fail", () => {
       ),
     });
     expect(failure.message).toMatch(
-      /commits are of the own term and durable on a majority|correct servers send only what is lawful|State Machine Safety/,
+      /commits are of the own term and durable on a majority|correct servers send only valid messages|State Machine Safety/,
     );
   });
 
