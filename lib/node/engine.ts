@@ -278,7 +278,8 @@ export class Engine {
     const last = range.entries[range.entries.length - 1];
     if (last === undefined || this.hasEnded) return;
     const input: Input = { type: "applied", through: last.index, applyMs };
-    if (this.calls.pendingCount > 0) this.loop.enqueue(input);
+    const isNextBatchWaiting = last.index < this.options.core.commitIndex;
+    if (this.calls.pendingCount > 0 || isNextBatchWaiting) this.loop.enqueue(input);
     else this.loop.enqueueLazily(input);
     this.appliedRanges.push(range);
     this.snapshots.noteApplied(range.entries);

@@ -327,14 +327,11 @@ export function decodeMessage(packer: WirePacker, bytes: Uint8Array, isOwned: bo
 function readMessage(type: PeerMessage["type"], fields: FieldReader): PeerMessage {
   switch (type) {
     case "append": {
-      const head = {
-        type,
-        term: fields.uint("term"),
-        round: fields.uint("round"),
-        previous: fields.logId("previous"),
-        commit: fields.uint("commit"),
-      };
-      return { ...head, entries: readEntries(fields.array("entries"), head.previous.index + 1) };
+      const term = fields.uint("term");
+      const round = fields.uint("round");
+      const previous = fields.logId("previous");
+      const commit = fields.uint("commit");
+      return { type, term, round, previous, commit, entries: readEntries(fields.array("entries"), previous.index + 1) };
     }
     case "installSnapshot":
       return readSnapshot(fields);

@@ -10,7 +10,7 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "a78cf0c8cc0a68ff", committed: 161 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "e908b42a0d940238", committed: 161 },
   {
     seed: 12,
     turns: 500,
