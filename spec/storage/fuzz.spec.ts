@@ -100,11 +100,13 @@ describe("given damaged or random bytes, the following functions return valid da
   it("the decoder of blocks, with a correct checksum", () => fuzz(block, sealed(walk), isCorruptLog, 1500));
 
   it("the decoder of the log’s state", () => {
-    const valid = encodeState({
-      hardState: { term: 3, votedFor: "somebody" },
-      compacted: { index: 3, term: 1 },
-      last: { index: 9, term: 3 },
-    });
+    const valid = Uint8Array.from(
+      encodeState({
+        hardState: { term: 3, votedFor: "somebody" },
+        compacted: { index: 3, term: 1 },
+        last: { index: 9, term: 3 },
+      }),
+    );
     return fuzz(valid, decodeState, isCorruptLog);
   });
 

@@ -244,8 +244,8 @@ export function* blocksIn(
 export function encodeState({ hardState, compacted, last }: LogState): Uint8Array {
   const { term, votedFor, promiseMs = 0 } = hardState;
   const vote = Buffer.from(votedFor ?? "");
-  const bytes = new Uint8Array(FIXED_STATE_BYTES + vote.length);
-  const view = new DataView(bytes.buffer);
+  const bytes = Buffer.allocUnsafe(FIXED_STATE_BYTES + vote.length); // every byte is written below
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   view.setUint8(4, STATE_VERSION);
   view.setUint8(5, votedFor === null ? NO_VOTE : vote.length);
   view.setUint16(6, promiseMs);

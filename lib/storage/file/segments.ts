@@ -104,7 +104,12 @@ export class Segments {
     this.#sequence += 1;
     this.extents.truncateAfter(record.previousIndex);
     for (const block of blocks)
-      this.extents.add(number, { ...block, offset: offset + block.offset, end: offset + block.end });
+      this.extents.add(number, {
+        offset: offset + block.offset,
+        end: offset + block.end,
+        first: block.first,
+        last: block.last,
+      });
     this.extents.compact(record.state.compacted.index);
     if (this.#position > length / 2) this.#next ??= this.#createAhead();
     // Records without entries (terms and votes) fill segments, too. Without new entries, no compaction runs to remove
@@ -266,7 +271,7 @@ export class Extents {
   add(segment: number, { offset, end, first, last }: BlockLocation): void {
     const before = this.#isLastOpen ? this.#extents.at(-1) : undefined;
     if (before?.segment === segment && before.last + 1 === first && end - before.offset <= MAX_EXTENT_BYTES) {
-      this.#extents[this.#extents.length - 1] = { ...before, end, last };
+      this.#extents[this.#extents.length - 1] = { segment, offset: before.offset, end, first: before.first, last };
     } else {
       this.#extents.push({ segment, offset, end, first, last });
     }

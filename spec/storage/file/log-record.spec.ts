@@ -76,11 +76,13 @@ describe("the state in a log record", () => {
   });
 
   it("is refused when its checksum is correct but its content is invalid", () => {
-    const valid = encodeState({
-      hardState: { term: 1, votedFor: "a" },
-      compacted: { index: 0, term: 0 },
-      last: { index: 9, term: 1 },
-    });
+    const valid = Uint8Array.from(
+      encodeState({
+        hardState: { term: 1, votedFor: "a" },
+        compacted: { index: 0, term: 0 },
+        last: { index: 9, term: 1 },
+      }),
+    );
     const changes: ((view: DataView) => void)[] = [
       (view) => view.setUint8(4, 9),
       (view) => view.setUint8(5, 7),
@@ -99,11 +101,13 @@ describe("the state in a log record", () => {
   });
 
   it("is refused when a byte is missing", () => {
-    const bytes = encodeState({
-      hardState: { term: 1, votedFor: "a" },
-      compacted: { index: 0, term: 0 },
-      last: { index: 0, term: 0 },
-    });
+    const bytes = Uint8Array.from(
+      encodeState({
+        hardState: { term: 1, votedFor: "a" },
+        compacted: { index: 0, term: 0 },
+        last: { index: 0, term: 0 },
+      }),
+    );
     expect(() => decodeState(bytes.subarray(0, -1))).toThrow("checksum");
     expect(crc32(bytes.subarray(4))).toBe(new DataView(bytes.buffer).getUint32(0));
   });
