@@ -10,6 +10,7 @@ import {
   NEVER,
   Observable,
   race,
+  takeWhile,
   throwError,
 } from "rxjs";
 import type { LogIndex, Term } from "./core/entry.js";
@@ -164,10 +165,11 @@ export class ReplicatedStore<S, A> {
     await firstValueFrom(race(here, this.ended(), expired(this.clock, limits), aborted(limits.signal)));
   }
 
-  /** Errors if the node stops or fails. The action is committed, but `state` on this node will not contain it. */
+  /** Errors if the node stops, fails or stops applying. The action is committed, but `state` will not contain it. */
   private ended(): Observable<never> {
     const stopped = throwError(() => new ProposalIndeterminateError("stopped"));
     return this.node.metrics.pipe(
+      takeWhile(({ isOutdated }) => !isOutdated),
       ignoreElements(),
       catchError((cause: unknown) => throwError(() => new ProposalIndeterminateError("fatalError", { cause }))),
       concatWith(stopped),

@@ -76,7 +76,7 @@ export function withSessions<C, R, Q = never, A = never>(
   if (!isCount(version))
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
   const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version);
-  // If `machine` has no `query` method, the new state machine must have no data either.
+  // If `machine` has no `query` method, the new state machine must have no `query` method either.
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }
 
@@ -125,7 +125,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     if (command.type === "openSession") return { ...command, ...limits };
     if (!("command" in command)) return command;
     const prepared = { ...command, command: machine.prepare?.(command.command) ?? command.command };
-    return version === 0 ? prepared : { ...prepared, version };
+    return version === versionOf(prepared) ? prepared : { ...prepared, version };
   }
 
   apply(

@@ -125,6 +125,15 @@ describe("two versions of a reducer", () => {
     expect(states()).toEqual(IDS.map(() => "ooNoN!"));
   });
 
+  it("S99 a pending dispatch ends at once when its node stops applying", async () => {
+    await start("c", { version: 2 });
+    await during(store("c").node.transferLeadership("c"));
+    await during(store("a").dispatch("o")); // opens the session
+    const newer = store("c").node.propose({ type: "plain", command: "N" });
+    await expect(during(store("a").dispatch("o"))).rejects.toMatchObject({ reason: "stopped" });
+    await newer;
+  });
+
   it("S99 an old node stays paused, and runs no job when it leads as the last resort", async () => {
     await start("c", { version: 2 });
     await during(store("c").dispatch("N"));
@@ -169,6 +178,13 @@ describe("two versions of a reducer", () => {
     await during(store("c").dispatch("o"));
     expect(states()).toEqual(IDS.map(() => "ooo"));
   });
+});
+
+it("S99 a caller can't give a command a version of its own", async () => {
+  for (const id of IDS) await start(id, { version: 0 });
+  await during(store("a").dispatch("o"));
+  await during(store("a").node.propose({ type: "plain", command: "o", version: 9 }));
+  expect(states()).toEqual(IDS.map(() => "oo"));
 });
 
 it.each([
