@@ -120,7 +120,7 @@ export interface OpenReplicatedOptions<S, A> {
   /**
    * The version of the reducer, a whole number. Raise it when the reducer learns a new action. Every action carries the
    * version of the node that dispatched it. A node stops applying at the first action whose version is higher than its
-   * own, and only votes until it is upgraded. Default 0.
+   * own. It still votes, and applies again after its upgrade. Default 0.
    */
   readonly version?: number;
   /** Encodes the state in snapshots. Default: MessagePack. */

@@ -87,7 +87,8 @@ export interface StateMachine<C, R, Q = never, A = never> {
   apply(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]>;
   /**
    * Adds data to a command before it is encoded. Runs only on the node that proposes the command. If a local setting
-   * affects the state, add the setting to the command here, so that all nodes apply the same value.
+   * affects the state, add the setting to the command here, so that all nodes apply the same value. If the result is
+   * null or undefined, the node uses the original command.
    */
   prepare?(command: C): C;
   /** Answers a query from the current state without changing it. */

@@ -71,7 +71,7 @@ export function parsePeers(text: string): Record<string, Peer> {
 export function parseId(text: string): string {
   if (isValidId(text)) return text;
   throw new Error(
-    `${JSON.stringify(text)} is not an id; write 1–64 of A–Z a–z 0–9 . _ - with a letter or a digit first`,
+    `${JSON.stringify(text)} is not an id; use 1 to 64 letters, digits, dots, underscores or hyphens, and begin with a letter or digit`,
   );
 }
 

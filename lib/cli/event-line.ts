@@ -144,7 +144,7 @@ const DESCRIPTIONS: { readonly [K in EventType]?: (event: EventOf<K>) => Descrip
   SessionExpired: ({ session, idleMs, reason }) =>
     notice(`session ${session} ended after ${ms(idleMs)} idle (${reason})`),
   ApplyingStopped: ({ version, neededVersion }) =>
-    bad(`has version ${version} of the application and only votes; restart it with version ${neededVersion}`),
+    bad(`stops applying, because its version ${version} is too old; restart it with version ${neededVersion}`),
   StorageStalled: ({ ms: tookMs }) => notice(`a disk write has taken ${ms(tookMs)} so far`),
   CorruptionDetected: ({ where, action }) => bad(`${where}; ${words(action)}`),
   MessageRejected: ({ from, reason }) => notice(`from ${from ?? "an unknown sender"}: ${reason}`),

@@ -298,7 +298,7 @@ const MAX_MESSAGE_CHARACTERS = 4 * 1024 * 1024;
 /**
  * Parses a stream of server-sent events from chunks of text. Lines must end in LF. An empty line ends a block. A
  * heartbeat is a block with an id and without data. The client needs this id to resume the stream at the right place.
- * Other parsers report only blocks with data, so rxraft has a parser of its own.
+ * So this parser keeps the id of every block in `lastEventId`, which other parsers don't do.
  */
 export class SseParser {
   /** How long the server asks the client to wait before it connects again; null if the server has not said. */

@@ -33,7 +33,9 @@ export async function recover({ data, addresses, lostMajority, yes }: RecoverFla
     io.terminal.line("The addresses are stored. Start the node with its new address in --peers or --listen.");
   } else if (lostMajority === true) {
     await recoverLostMajority(data, asking(io, yes)).catch(fail);
-    io.terminal.line("The new history has begun. Start this node as usual, then the others with empty directories.");
+    io.terminal.line(
+      "This node's data is now the beginning of a new cluster. Start this node as usual, then the others with empty directories.",
+    );
   } else {
     throw new CliError("give --addresses or --lost-majority; rxraft help recover explains both", EXIT.usage);
   }
@@ -61,7 +63,7 @@ export const backupCommand: ClientCommand = {
     const { args, flags, cluster, notes } = context;
     const [file = ""] = args;
     const { consistency = "linearizable", yes } = flags;
-    if (existsSync(file)) await asking(context, yes).confirm(`${file} exists. LOST: its present content.`);
+    if (existsSync(file)) await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
     const { node } = await cluster.members();
     const info = await writeBackup(file, () => cluster.download(node, `/backup?consistency=${consistency}`)).catch(
       (error: unknown) => fail(error, `${file} was not written: `),

@@ -160,10 +160,11 @@ export class RaftCore {
   }
 
   /**
-   * The id of this server's cluster (`history` in the header of a message). A transport may refuse connections with
-   * another id. 0 means that the transport must accept any id. The result is 0 for a server that has founded a cluster
-   * alone: it may have done so by accident after losing its data, and only a message from its former cluster can reveal
-   * this.
+   * The history id that a transport may demand from its peers; 0 if it must accept all peers. The history id is a
+   * random number that a cluster gets when it is founded. It tells apart two clusters with the same `clusterId`.
+   *
+   * A server that has founded a cluster alone accepts all peers. It may be a member of another cluster that was
+   * restarted with an empty directory. It must hear from that cluster to notice the mistake.
    */
   get requiredHistory(): number {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);
@@ -355,11 +356,13 @@ function finishTurn(raft: RaftState): void {
 const SHARED_TAIL_BYTES = 256 << 10;
 
 /**
- * Removes old entries from memory, but only entries that are durable and committed. An entry is still needed until the
- * state machine has applied it and, if this server leads, every peer has it. Needed entries stay while they are among
- * the newest `logCacheBytes`. Other entries stay only while they are among the newest `SHARED_TAIL_BYTES`. The cache is
- * trimmed at the beginning of a turn. Trimming at the end could remove newly applied entries before subscribers read
- * them.
+ * Removes old entries from memory. The oldest entries go first:
+ *
+ * - Entries that are applied here, and that no peer needs, go while the cache exceeds `SHARED_TAIL_BYTES`.
+ * - Other committed entries go while the cache exceeds `logCacheBytes`. Storage still has them.
+ * - Entries always stay until they are committed and durable.
+ *
+ * This runs at the beginning of a turn, so that subscribers can first read the entries of the previous turn.
  */
 function trimLogCache({ log, appliedIndex, commitIndex, durability, leadership, options }: RaftState): void {
   const tailBytes = Math.min(SHARED_TAIL_BYTES, options.logCacheBytes);

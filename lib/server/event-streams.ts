@@ -125,8 +125,7 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
   if (list === undefined) return null;
   const types = list.split(",");
   const unknown = types.find((name) => !isEventType(name));
-  if (unknown !== undefined)
-    throw badParameter(`${JSON.stringify(unknown)} in the parameter type is not a kind of event`);
+  if (unknown !== undefined) throw badParameter(`${JSON.stringify(unknown)} in "?type=" is not a kind of event`);
   return new Set(types.filter(isEventType));
 }
 

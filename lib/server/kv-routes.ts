@@ -25,7 +25,7 @@ import {
  */
 export const KV_ROUTES: Routes = {
   "/kv/<key>": {
-    help: "GET, HEAD, PUT, DELETE: the value of a key, as bytes; its revision is the ETag; If-Match and If-None-Match: * make a write conditional; a read takes ?consistency=linearizable|lease|stale, and with stale also &maxStalenessMs=",
+    help: "GET, HEAD, PUT, DELETE: the value of a key, as bytes. The ETag is its revision. The headers `If-Match` and `If-None-Match: *` make a write conditional. A read takes `consistency=linearizable|lease|stale`; a stale read also takes `maxStalenessMs`",
     GET: (exchange, service) => service.admission.admit(0, () => get(exchange, service)),
     PUT: (exchange, service) =>
       service.admission.admit(exchange.declaredLength(service.limits.maxBodyBytes), () => put(exchange, service)),

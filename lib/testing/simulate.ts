@@ -19,10 +19,14 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
   /** The state machine on every node. Default: a journal or a key-value store, chosen by the seed. */
   readonly machine?: SimulatedMachine<C, R, Q, A>;
   /**
-   * Random decisions to leave out. The other decisions stay the same. An item is either the name of a decision, such as
-   * `crash` or `calls`, or the numbers of decisions: `f3-9` for the faults 3 to 9, `o4` for the fourth action of an
-   * operator, `c7` for the seventh client decision. A client decision starts a burst of calls, or a client that goes
-   * from node to node. `shrink` finds the decisions that a failure does not need.
+   * Random decisions to leave out. The other decisions stay the same. Examples:
+   *
+   * - `crash`: all crashes.
+   * - `f3-9`: the faults 3 to 9.
+   * - `o4`: the fourth action of an operator.
+   * - `c7`: the seventh action of the clients, such as a burst of calls.
+   *
+   * `shrink` finds the decisions that a failure does not need.
    */
   readonly skip?: readonly string[];
   /** Called with the cluster before the servers start. A test can use this to break the cluster on purpose. */
@@ -59,11 +63,11 @@ export class SimulationError extends Error {
   }
 }
 
-/** Once the faults have ended, the cluster must recover within this multiple of `electionTimeoutMaxMs`. */
+/** Once the faults have ended, the cluster must recover within this many election timeouts. */
 const CALM_TIMEOUTS = 20;
-/** Each entry of the longest log adds this time to the limit that `CALM_TIMEOUTS` sets. */
+/** A cluster with a long log gets more time to recover: this many ms for each entry. */
 const CATCH_UP_MS_PER_ENTRY = 30;
-/** The leadership counts as stable after this multiple of `electionTimeoutMaxMs` without a new leader. */
+/** The leadership counts as stable once no leader was elected for this many election timeouts. */
 const REST_TIMEOUTS = 4;
 
 /**

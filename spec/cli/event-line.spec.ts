@@ -117,7 +117,7 @@ const LINES: { readonly [K in EventType]?: readonly [EventBodies[K], string][] }
   ApplyingStopped: [
     [
       { version: 1, neededVersion: 2, index: 7 },
-      "has version 1 of the application and only votes; restart it with version 2",
+      "stops applying, because its version 1 is too old; restart it with version 2",
     ],
   ],
   StorageStalled: [[{ ms: 1000 }, "a disk write has taken 1000 ms so far"]],

@@ -213,7 +213,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "leaves a deadline in the past, and so runs turns without a pause",
     file: "lib/core/replication.ts",
     edits: [["leadership.commitNoticesDueAt = Infinity; // `tellCommit` sets it if a notice must wait", ""]],
-    expectedFailure: /settles what is due/,
+    expectedFailure: /the next deadline after a turn is in the future/,
   },
   {
     name: "votes before the vote is on disk",

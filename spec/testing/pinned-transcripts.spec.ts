@@ -10,19 +10,19 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "e908b42a0d940238", committed: 161 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "957f4b0132aba7d2", committed: 161 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "3a9ba724a7e00e11",
+    digest: "d5dc7be5df0c6a47",
     committed: 69,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "87b270bef98e330a",
+    digest: "e39b61a77c5e3e1a",
     committed: 218,
   },
 ];

@@ -23,7 +23,7 @@ const MAX_SOCKET_PATH_BYTES = 100;
  * remains, but refuses connections: the file is "dead". (Node.js has no `flock`. A file with a process id doesn't work
  * either, because each container numbers its processes separately.)
  *
- * A process never takes over a dead file, because two processes could take over the same file. Instead, each process
+ * Reusing a dead file would be unsafe: two processes could do so at the same time. Instead, each process
  * creates a socket with a new name ("announces" itself). Then it looks for the sockets of other processes:
  *
  * ```
@@ -56,7 +56,7 @@ export class DirectoryLock {
     try {
       if (this.file !== null) await rm(this.file, { force: true });
     } finally {
-      // If the file could not be removed, it refuses connections from now on.
+      // Closing the server frees the lock, even if the file could not be removed.
       await new Promise<void>((resolve) => this.server.close(() => resolve()));
     }
   }
@@ -101,8 +101,8 @@ async function removeStaleSockets(directory: string, shortPath: string, own: str
       `${directory} is in use by process ${id}; stop it, or give this node a directory of its own`,
     );
   }
-  // This process now holds the lock, so it may remove dead files. A `starting-…` file also looks dead if its process is
-  // not listening yet. That process then fails to rename the file and reports an error.
+  // This process now holds the lock, so it may remove dead files. This may also remove the socket of a process that is
+  // just starting and does not listen yet. That process then reports an error, as it should.
   for (const [i, name] of others.entries()) if (alive[i] === false) await rm(join(directory, name), { force: true });
 }
 

@@ -27,8 +27,9 @@ interface Request {
 type Session = ClientSession<TaggedCommand, unknown>;
 
 /**
- * The clients of all nodes. They propose and read at random times, some through a session of their node.
- * `cluster.history` checks every answer. Roaming clients go from node to node with a session of their own.
+ * Simulated clients, which propose and read at random times. Most clients call one node, and some of these use that
+ * node's session. A roaming client has its own session, and goes from node to node. `cluster.history` checks every
+ * answer.
  */
 export class Clients {
   /** Decides when clients call. */
@@ -196,7 +197,7 @@ export class Clients {
         onAcknowledged(applied.index);
       },
       (error) => {
-        cluster.note(`${call.client} is answered ${errorName(error)} to command ${call.id}`);
+        cluster.note(`${call.client} gets ${errorName(error)} for command ${call.id}`);
         if (isLawfulRefusal(error)) cluster.history.refused(call, errorName(error));
         else if (!(error instanceof ProposalIndeterminateError)) cluster.fail(error);
       },
@@ -230,7 +231,7 @@ export class RoamingClient {
   #session: SessionId | null = null;
   #sequence = 0;
   #isActive = true;
-  /** True if an attempt whose answer the client has not seen may have put the current command into the log. */
+  /** True if the current command may be in the log already, because the answer to an earlier attempt was lost. */
   #mayBeInLog = false;
 
   constructor(
@@ -303,7 +304,7 @@ export class RoamingClient {
       if (!this.#mayBeInLog) cluster.history.refused(call, "the session has expired");
       this.#session = null;
     } else {
-      cluster.fail(new Error(`${this.name} is answered ${JSON.stringify(result)} to command ${call.id}`));
+      cluster.fail(new Error(`${this.name} gets ${JSON.stringify(result)} for command ${call.id}`));
     }
   }
 
@@ -314,7 +315,7 @@ export class RoamingClient {
   #mustBeSame(first: Answer, second: Answer): void {
     if (second?.type !== "applied") return;
     const [one, other] = [JSON.stringify(first), JSON.stringify(second)];
-    if (one !== other) this.cluster.fail(new Error(`${this.name} is answered ${one}, and on a retry ${other}`));
+    if (one !== other) this.cluster.fail(new Error(`${this.name} gets ${one}, and on a retry ${other}`));
   }
 
   /** Sends the command to one node, or to two, and waits for the first answer or a timeout. */
