@@ -26,6 +26,8 @@ const LAYERS = [
 const PACKAGES = {
   core: [],
   errors: [],
+  codec: [],
+  subjects: ["rxjs"],
   ports: ["rxjs"],
   node: ["rxjs"],
   sessions: ["rxjs"],
@@ -57,7 +59,7 @@ function importRules(part, row) {
   if (above.length > 0) {
     const message = `lib/${part} stands below this part of lib`;
     const parts = `(${above.join("|")})(/|\\.js$)`;
-    patterns.push({ regex: existsSync(`lib/${part}.ts`) ? `^\\./${parts}` : `^(\\.\\./)+${parts}`, message });
+    patterns.push({ regex: existsSync(`lib/${part}.ts`) ? `^\\.{1,2}/${parts}` : `^(\\.\\./)+${parts}`, message });
   }
   const packages = PACKAGES[part];
   if (packages)

@@ -280,7 +280,7 @@ function writeUint(target: Buffer, at: number, value: number): number {
     target[at] = value;
     return at + 1;
   }
-  target[at] = 0xcb; // a double, which msgpackr uses for large integers, too
+  target[at] = 0xcb; // a double, because a 64-bit integer would be decoded as a bigint
   return target.writeDoubleBE(value, at + 1);
 }
 

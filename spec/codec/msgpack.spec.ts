@@ -1,9 +1,7 @@
-import { execFileSync } from "node:child_process";
-import { deserialize, serialize } from "node:v8";
 import { runInThisContext } from "node:vm";
 import fc from "fast-check";
-import { msgpackCodec, wirePacker } from "../../lib/codec.js";
-import { transpile } from "../support/transpile.js";
+import { Packr } from "msgpackr";
+import { decodeFrozen, encodeInSlices, msgpackCodec, wirePacker } from "../../lib/codec.js";
 
 const codec = msgpackCodec<unknown>();
 const wire = wirePacker();
@@ -39,27 +37,27 @@ describe("msgpackCodec", () => {
     );
   });
 
-  it("S100 decodes the same values with and without the native part of msgpackr", () => {
-    const texts = [0, 10, 62, 300, 70_000].flatMap((length) =>
-      ["\uFEFF", "\uFEFF\uFEFF", "é", "\0", "\uFFFD", "😀"].map((start) => start + "x".repeat(length)),
+  it("S100 preserves the values that other codecs change", () => {
+    const texts = [0, 10, 30, 62, 254, 300, 70_000].flatMap((length) =>
+      ["a", "\uFEFF", "\uFEFF\uFEFF", "é", "\0", "\uFFFD", "😀", "\uD83D", "\uDE00\uD83D"].map(
+        (start) => start + "x".repeat(length),
+      ),
     );
+    const numbers = [0, 5, 7, 8, 16, 31, 32, 53].flatMap((bits) => [-1, 0, 1].map((step) => 2 ** bits + step));
     const samples = [
       ...texts.flatMap((text) => [text, { [text]: 1 }, ["before", text, "after"]]),
-      ...fc.sample(values, { numRuns: 200, seed: 1 }).flatMap((value) => [value, [value, "\uFEFF", value]]),
+      [...numbers, ...numbers.map((number) => -number), NaN, Infinity],
+      [-8.64e15, -1, 999, 8.64e15].map((ms) => new Date(ms)),
+      [15, 16, 65_535, 65_536].map((length) => Array.from({ length }, () => null)),
     ];
-    const script = "spec/codec/children/decode.ts";
-    const built = transpile([script]);
-    try {
-      for (const isDisabled of ["true", "false"]) {
-        const output = execFileSync(process.execPath, [built.file(script)], {
-          input: serialize(samples.map((value) => codec.encode(value))),
-          env: { ...process.env, MSGPACKR_NATIVE_ACCELERATION_DISABLED: isDisabled },
-          maxBuffer: 1 << 26,
-        });
-        expect(deserialize(output)).toEqual(samples);
-      }
-    } finally {
-      built.dispose();
+    for (const value of samples) expect(codec.decode(codec.encode(value))).toEqual(value);
+  });
+
+  it("reads the bytes of another MessagePack library, and writes bytes that this library reads", () => {
+    const other = new Packr({ useRecords: false, variableMapSize: true });
+    for (const value of fc.sample(values, { numRuns: 500, seed: 1 })) {
+      expect(codec.decode(other.pack(value))).toEqual(value);
+      expect(other.unpack(codec.encode(value))).toEqual(value);
     }
   });
 
@@ -91,29 +89,40 @@ describe("msgpackCodec", () => {
     expect((decoded as { data: Uint8Array }).data.constructor).toBe(Uint8Array);
   });
 
-  /**
-   * Typed arrays as an application would create them. Inside Jest, `Float32Array` is a different class than in Node,
-   * and msgpackr would not recognise an array of this class.
-   */
-  const typedArrays = runInThisContext(`({
-    'a Float32Array': new Float32Array([0.25, -1.5, 300]),
-    'a Float64Array': new Float64Array([0.25, -1.5, 300]),
-    'a part of a Float64Array': new Float64Array([0.25, -1.5, 300]).subarray(1),
-    'an Int16Array': new Int16Array([1, -2, 300]),
-    'a BigInt64Array': new BigInt64Array([5n, -6n]),
-  })`) as Record<string, ArrayBufferView>;
-  it.each(Object.entries(typedArrays))(
-    "encodes exactly the bytes of %s, without bytes of earlier values",
-    (_name, value) => {
-      const own = new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
-      for (const earlier of ["secret".repeat(100), "x".repeat(600)]) {
-        codec.encode(earlier);
-        const bytes = codec.encode(value);
-        expect([...bytes]).toEqual([0xc4, own.length, ...own]); // "bin 8" of MessagePack: type, length, bytes
-        expect(codec.decode(bytes)).toEqual(own);
-      }
-    },
-  );
+  it.each([
+    ["new Map()", "is an instance of Map"],
+    ["new Set()", "is an instance of Set"],
+    ["new Float32Array(3)", "is an instance of Float32Array"],
+    ["new ArrayBuffer(3)", "is an instance of ArrayBuffer"],
+    ["new (class Money { cents = 1 })()", "is an instance of Money"],
+    ["new (class List extends Array {})()", "is an instance of List"],
+    ["new Error()", "is an instance of Error"],
+    ["/x/", "is an instance of RegExp"],
+    ["new Date(NaN)", "is an invalid Date"],
+    ["() => 1", "is a function"],
+    ["2n ** 64n", "is a bigint of more than 64 bits"],
+  ])("refuses %s, and says where it is", (source, problem) => {
+    expect(() => codec.encode({ list: [0, runInThisContext(source)] })).toThrow(`value.list.1 ${problem}`);
+  });
+
+  it("accepts plain data that was created outside Jest's context", () => {
+    const value: unknown = runInThisContext(
+      "({ a: [new Date(5), Uint8Array.of(1), Buffer.of(2), Object.create(null)] })",
+    );
+    expect(codec.decode(codec.encode(value))).toStrictEqual({
+      a: [new Date(5), Uint8Array.of(1), Uint8Array.of(2), {}],
+    });
+  });
+
+  it("encodes a value whose getter uses the same codec", () => {
+    const value = {
+      a: 1,
+      get b() {
+        return codec.encode("inner").length;
+      },
+    };
+    expect(codec.decode(codec.encode(value))).toEqual({ a: 1, b: 6 });
+  });
 
   it("returns a value or throws an Error for random bytes, and no value has a foreign prototype", () => {
     fc.assert(
@@ -206,10 +215,31 @@ describe("msgpackCodec", () => {
     for (let i = 0; i < 70; i += 1) deep = [deep];
     const cyclic: unknown[] = [];
     cyclic.push(cyclic);
-    for (const value of [deep, cyclic, Symbol("s"), 2n ** 70n, JSON.parse('{"__proto__":1}') as unknown])
+    for (const value of [
+      deep,
+      cyclic,
+      new Array(2),
+      new Array(1_000_000).fill(0),
+      Symbol("s"),
+      2n ** 70n,
+      JSON.parse('{"__proto__":1}') as unknown,
+    ])
       expect(() => codec.encode(value)).toThrow(Error);
     expect(codec.decode(codec.encode("still working"))).toBe("still working");
   });
+});
+
+it("a value that is encoded in slices can be decoded from chunks of any size, in a buffer that is used again", async () => {
+  await fc.assert(
+    fc.asyncProperty(values, fc.integer({ min: 1, max: 40 }), async (value, size) => {
+      const bytes = Buffer.concat([...encodeInSlices(value)]);
+      async function* chunks(): AsyncGenerator<Uint8Array> {
+        const buffer = Buffer.alloc(size);
+        for (let at = 0; at < bytes.length; at += size) yield buffer.subarray(0, bytes.copy(buffer, 0, at));
+      }
+      expect(await decodeFrozen(chunks())).toEqual(value);
+    }),
+  );
 });
 
 describe("wirePacker", () => {

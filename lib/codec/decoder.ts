@@ -1,0 +1,262 @@
+import { EXTENSION } from "./encoder.js";
+
+/** The limits that a decoder enforces. */
+export interface MsgpackRules {
+  /** How many levels of arrays and maps a value may have: `1` has none, `[1]` has one, `[[1]]` has two. */
+  readonly maxDepth: number;
+  /** The maximum number of values, including map keys. It limits the memory that decoding uses. */
+  readonly maxValues: number;
+  /** True if maps, `undefined`, dates and 64-bit integers are allowed too. */
+  readonly allowRich: boolean;
+}
+
+/** An array or map whose children are being read. */
+interface OpenContainer {
+  readonly parent: OpenContainer | null;
+  readonly depth: number;
+  readonly container: unknown[] | Record<string, unknown>;
+  readonly count: number;
+  added: number;
+  /** The key whose value comes next; null if a key comes next. Arrays don't use it. */
+  key: string | null;
+}
+
+/** Refuses invalid UTF-8, and keeps a leading U+FEFF. */
+const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const NO_BYTES = new Uint8Array(0);
+
+/** A longer array grows as its children arrive, so that a forged header can't use much memory. */
+const MAX_PREALLOCATED = 1024;
+
+/** The size of the header for each token from 0xc0 to 0xdf, including the token. Numbers consist of a header only. */
+const HEADER_BYTES = [1, 1, 1, 1, 2, 3, 5, 2, 3, 5, 5, 9, 2, 3, 5, 9, 2, 3, 5, 9, 1, 1, 1, 1, 1, 2, 3, 5, 3, 5, 3, 5];
+
+/**
+ * Reads one MessagePack value from untrusted bytes. It keeps a stack instead of recursing, so the bytes may arrive in
+ * chunks. Each item of MessagePack has a header that begins with a token byte. Strings, bytes and extensions also have
+ * a body.
+ */
+export class Decoder {
+  #bytes: Uint8Array = NO_BYTES;
+  #lazyView: DataView | null = null;
+  /** The position of the current item in `#bytes`. */
+  #at = 0;
+  /** The position of `#bytes` in the whole input. */
+  #offset = 0;
+  /** The beginning of an incomplete item, which needs at least `#missingBytes` more. */
+  #waiting: Uint8Array[] = [];
+  #missingBytes = 0;
+  #open: OpenContainer | null = null;
+  #values = 0;
+  #result: { readonly value: unknown } | null = null;
+
+  /**
+   * @param mode with `views`, each `Uint8Array` in the result shares the memory of the input. Otherwise it is a copy.
+   * With `frozen`, all arrays and objects are frozen.
+   */
+  constructor(
+    private readonly rules: MsgpackRules,
+    private readonly mode: "views" | "copies" | "frozen",
+  ) {}
+
+  /** @throws {Error} if the bytes are not exactly one value within the rules. */
+  decode(bytes: Uint8Array): unknown {
+    this.push(bytes);
+    return this.end();
+  }
+
+  /** Reads all complete items. The caller may reuse the chunk afterwards, unless the mode is `views`. */
+  push(chunk: Uint8Array): void {
+    this.#missingBytes -= chunk.length;
+    if (this.#missingBytes > 0) return void this.#waiting.push(new Uint8Array(chunk));
+    const bytes = this.#waiting.length === 0 ? chunk : concatBytes([...this.#waiting.splice(0), chunk]);
+    this.#bytes = bytes;
+    this.#lazyView = null;
+    this.#offset += this.#at;
+    this.#at = 0;
+    while (this.#at < bytes.length) {
+      if (this.#result !== null) throw this.#malformed("trailing bytes");
+      const token = bytes[this.#at] as number;
+      const body = this.#at + (token >= 0xc0 && token < 0xe0 ? (HEADER_BYTES[token - 0xc0] as number) : 1);
+      const end = body > bytes.length ? body : body + this.#bodyBytes(token, body);
+      if (end > bytes.length) {
+        this.#missingBytes = end - bytes.length;
+        return void this.#waiting.push(new Uint8Array(bytes.subarray(this.#at)));
+      }
+      this.#readItem(token, body, end);
+      this.#at = end;
+    }
+  }
+
+  /** Returns the value. @throws {Error} if it is incomplete. */
+  end(): unknown {
+    if (this.#result === null) throw this.#malformed("truncated");
+    return this.#result.value;
+  }
+
+  #bodyBytes(token: number, body: number): number {
+    if (token < 0xc0) return token < 0xa0 ? 0 : token - 0xa0;
+    if ((token >= 0xc4 && token <= 0xc6) || (token >= 0xd9 && token <= 0xdb)) return this.#headerNumber(body);
+    // The body of an extension begins with one byte for its type.
+    if (token >= 0xc7 && token <= 0xc9) return 1 + this.#headerNumber(body);
+    return token >= 0xd4 && token <= 0xd8 ? 1 + (1 << (token - 0xd4)) : 0;
+  }
+
+  /** The unsigned number between the token and the body. */
+  #headerNumber(body: number): number {
+    let number = 0;
+    for (let at = this.#at + 1; at < body; at += 1) number = number * 256 + (this.#bytes[at] as number);
+    return number;
+  }
+
+  #readItem(token: number, body: number, end: number): void {
+    this.#values += 1;
+    if (this.#values > this.rules.maxValues) throw this.#malformed(`more than ${this.rules.maxValues} values`);
+    if (token >= 0x80 && token < 0xa0) this.#openContainer(token < 0x90, token & 0x0f);
+    else if (token >= 0xdc && token < 0xe0) this.#openContainer(token >= 0xde, this.#headerNumber(body));
+    else this.#add(this.#readScalar(token, body, end));
+  }
+
+  #openContainer(isMap: boolean, count: number): void {
+    const { allowRich, maxDepth } = this.rules;
+    const depth = (this.#open?.depth ?? 0) + 1;
+    if (isMap && !allowRich) throw this.#malformed("map");
+    if (depth > maxDepth) throw this.#malformed(`nested deeper than ${maxDepth}`);
+    const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
+    if (count === 0) this.#add(this.#closed(container));
+    else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null };
+  }
+
+  /** Adds a value to the innermost container. If this completes the container, adds the container to its parent. */
+  #add(value: unknown): void {
+    for (let open = this.#open; open !== null; open = this.#open) {
+      const { container, key } = open;
+      if (Array.isArray(container)) {
+        container[open.added] = value;
+      } else if (key !== null) {
+        container[key] = value;
+        open.key = null;
+      } else {
+        if (typeof value !== "string") throw this.#malformed("map key that is no string");
+        if (value === "__proto__") throw this.#malformed("key __proto__");
+        open.key = value;
+        return;
+      }
+      open.added += 1;
+      if (open.added < open.count) return;
+      value = this.#closed(container);
+      this.#open = open.parent;
+    }
+    this.#result = { value };
+  }
+
+  #closed(container: object): object {
+    return this.mode === "frozen" ? Object.freeze(container) : container;
+  }
+
+  #readScalar(token: number, body: number, end: number): unknown {
+    if (token < 0x80) return token;
+    if (token >= 0xe0) return token - 0x100;
+    if (token < 0xc0 || token >= 0xd9) return this.#readString(body, end);
+    switch (token) {
+      case 0xc0:
+        return null;
+      case 0xc2:
+        return false;
+      case 0xc3:
+        return true;
+      case 0xc4:
+      case 0xc5:
+      case 0xc6: {
+        const view = new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + body, end - body);
+        return this.mode === "views" ? view : view.slice();
+      }
+      case 0xca:
+        return this.#view.getFloat32(this.#at + 1);
+      case 0xcb:
+        return this.#view.getFloat64(this.#at + 1);
+      case 0xcc:
+      case 0xcd:
+      case 0xce:
+        return this.#headerNumber(body);
+      case 0xd0:
+        return this.#view.getInt8(this.#at + 1);
+      case 0xd1:
+        return this.#view.getInt16(this.#at + 1);
+      case 0xd2:
+        return this.#view.getInt32(this.#at + 1);
+      default:
+        return this.#readRare(token, body, end);
+    }
+  }
+
+  #readString(start: number, end: number): string {
+    const bytes = this.#bytes;
+    if (end - start <= 12) {
+      // For short ASCII texts, such as most keys, this loop is faster than `TextDecoder`.
+      let text = "";
+      for (let at = start; at < end && (bytes[at] as number) < 0x80; at += 1)
+        text += String.fromCharCode(bytes[at] as number);
+      if (text.length === end - start) return text;
+    }
+    try {
+      return UTF8.decode(bytes.subarray(start, end));
+    } catch {
+      throw this.#malformed("string that is not UTF-8");
+    }
+  }
+
+  /** Reads a 64-bit integer or an extension. */
+  #readRare(token: number, body: number, end: number): unknown {
+    const view = this.#view;
+    const type = end > body ? view.getUint8(body) : null;
+    const start = body + 1;
+    const size = end - start;
+    if (type === EXTENSION.utf16 && size % 2 === 0) return readUtf16(view, start, end);
+    if (this.rules.allowRich) {
+      if (token === 0xcf) return view.getBigUint64(this.#at + 1);
+      if (token === 0xd3) return view.getBigInt64(this.#at + 1);
+      if (type === EXTENSION.undefined && size === 1) return undefined;
+      const date = new Date(type === EXTENSION.timestamp ? readTimestampMs(view, start, size) : NaN);
+      if (!Number.isNaN(date.getTime())) return date;
+    }
+    throw this.#malformed(`type 0x${token.toString(16)} that is not allowed`);
+  }
+
+  get #view(): DataView {
+    return (this.#lazyView ??= new DataView(this.#bytes.buffer, this.#bytes.byteOffset, this.#bytes.length));
+  }
+
+  #malformed(what: string): Error {
+    return new Error(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
+  }
+}
+
+/** Works in blocks, because a function can take only a limited number of arguments. */
+function readUtf16(view: DataView, start: number, end: number): string {
+  let text = "";
+  for (let at = start; at < end;) {
+    const block: number[] = [];
+    for (; at < end && block.length < 4096; at += 2) block.push(view.getUint16(at));
+    text += String.fromCharCode(...block);
+  }
+  return text;
+}
+
+/** MessagePack has three sizes of timestamps. Returns NaN for any other size. */
+function readTimestampMs(view: DataView, at: number, size: number): number {
+  const ms = (seconds: number, nanoseconds: number): number => seconds * 1000 + Math.floor(nanoseconds / 1e6);
+  if (size === 4) return ms(view.getUint32(at), 0);
+  if (size === 8) return ms((view.getUint32(at) & 3) * 2 ** 32 + view.getUint32(at + 4), view.getUint32(at) >>> 2);
+  return size === 12 ? ms(Number(view.getBigInt64(at + 4)), view.getUint32(at)) : NaN;
+}
+
+export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
+  const whole = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
+  }
+  return whole;
+}

@@ -1,0 +1,106 @@
+/** Defines plain data: the values that are the same after they were encoded and decoded. */
+
+/** The most levels of arrays and objects. `1` has no level, `[1]` has one, `[[1]]` has two. */
+export const MAX_DEPTH = 64;
+
+/** Problems that both the encoder and `freezeState` report. */
+export const TOO_DEEP = `contains itself, or is nested deeper than ${MAX_DEPTH} levels`;
+export const PROTO_KEY = "has the key __proto__";
+export const HOLE = "is a hole in an array";
+
+/**
+ * Returns the kind of a value; null if it is not plain data. Does not look inside arrays and objects. Avoids
+ * `instanceof`, because Jest and `node:vm` have their own copies of the built-in classes.
+ */
+export function kindOf(value: unknown): "primitive" | "array" | "object" | "bytes" | "date" | null {
+  if (typeof value === "function" || typeof value === "symbol") return null;
+  if (typeof value === "bigint") return value >= -(2n ** 63n) && value < 2n ** 64n ? "primitive" : null;
+  if (typeof value !== "object" || value === null) return "primitive";
+  const prototype: unknown = Object.getPrototypeOf(value);
+  if (Array.isArray(value)) return Array.isArray(prototype) ? "array" : null; // a subclass's prototype is no array
+  if (prototype === Object.prototype || prototype === null || Object.hasOwn(prototype as object, "isPrototypeOf"))
+    return "object";
+  const name = classOf(value);
+  if (ArrayBuffer.isView(value)) return name === "Uint8Array" || name === "Buffer" ? "bytes" : null;
+  return name === "Date" && Number.isFinite(Number(value)) ? "date" : null;
+}
+
+/** Says why a value is not plain data. */
+export function problemOf(value: unknown): string {
+  if (typeof value === "bigint") return "is a bigint of more than 64 bits";
+  if (typeof value !== "object" || value === null) return `is a ${typeof value}`;
+  const name = classOf(value);
+  return name === "Date" ? "is an invalid Date" : `is an instance of ${name}`;
+}
+
+function classOf(value: object): string {
+  return (value as { constructor?: { name?: string } }).constructor?.name ?? "an unknown class";
+}
+
+/** @param path the name of the whole value, then the keys that lead to the part with the problem. */
+export function notPlainData(path: readonly (string | number)[], problem: string): TypeError {
+  return new TypeError(
+    `${path.join(".").slice(0, 200)} ${problem}, so it can't be replicated unchanged; ` +
+      "use plain objects, arrays, primitives, Date and Uint8Array, or pass a codec of your own",
+  );
+}
+
+/**
+ * Checks that a state is plain data, and freezes all its arrays and objects. A snapshot can then read the state while
+ * later actions are applied. JavaScript can't freeze the content of a `Date` or a `Uint8Array`.
+ * @param previous a state that has passed this check. Parts that are still in the same array or object are skipped.
+ * @throws {TypeError} if a snapshot would not bring the state back unchanged.
+ */
+export function freezeState<S>(state: S, previous?: S): S {
+  if (state !== previous) freeze(state, previous, { path: ["state"], depths: new Map() });
+  return state;
+}
+
+type Container = Readonly<Record<string | number, unknown>>;
+
+interface Walk {
+  /** The keys that lead to the current value. */
+  readonly path: (string | number)[];
+  /** The greatest depth at which each frozen part was checked. A state may contain the same part many times. */
+  readonly depths: Map<object, number>;
+}
+
+function freeze(value: unknown, previous: unknown, walk: Walk): void {
+  const { path } = walk;
+  const kind = kindOf(value);
+  // A command may contain a `Buffer` or an object without a prototype, because all nodes decode the command alike. In a
+  // state, these values would change only on nodes that restore a snapshot.
+  if (kind === null || (kind === "bytes" && classOf(value as object) === "Buffer"))
+    throw notPlainData(path, problemOf(value));
+  if (kind !== "array" && kind !== "object") return;
+  if (Object.getPrototypeOf(value) === null) throw notPlainData(path, "is an object without a prototype");
+  if (Object.hasOwn(value as object, "__proto__")) throw notPlainData(path, PROTO_KEY);
+  if (path.length > MAX_DEPTH) throw notPlainData(path, TOO_DEEP);
+  freezeChildren(value as Container, (kindOf(previous) === kind ? previous : {}) as Container, walk);
+  Object.freeze(value);
+}
+
+function freezeChildren(container: Container, previous: Container, walk: Walk): void {
+  const { path, depths } = walk;
+  const keys = Array.isArray(container) ? null : Object.keys(container);
+  const count = keys?.length ?? (container["length"] as number);
+  let previousChildren: Set<unknown> | undefined;
+  for (let i = 0; i < count; i += 1) {
+    const key = keys?.[i] ?? i;
+    const child = container[key];
+    if (typeof child === "number" || typeof child === "string") continue;
+    if (child === undefined && !(key in container)) throw notPlainData([...path, key], HOLE);
+    if (typeof child === "object") {
+      if (child === null || child === previous[key]) continue;
+      if (Object.isFrozen(child)) {
+        // The child may only have moved, as after `filter`. But the reducer may also have frozen a new child.
+        previousChildren ??= new Set<unknown>(Array.isArray(previous) ? previous : Object.values(previous));
+        if (previousChildren.has(child) || path.length <= (depths.get(child) ?? 0)) continue;
+        depths.set(child, path.length);
+      }
+    }
+    path.push(key);
+    freeze(child, previous[key], walk);
+    path.pop();
+  }
+}
