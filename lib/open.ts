@@ -123,7 +123,10 @@ export interface OpenReplicatedOptions<S, A> {
    * own. It still votes, and applies again after its upgrade. Default 0.
    */
   readonly version?: number;
-  /** Encodes the state in snapshots. Default: MessagePack. */
+  /**
+   * Encodes a state that is not plain data, for snapshots. It blocks the thread until the whole state is encoded. By
+   * default, the store freezes the state, and writes it as MessagePack in slices while actions go on.
+   */
   readonly stateCodec?: Codec<S>;
   /**
    * The limits of the client sessions that `dispatch` uses on this node. Default `DEFAULT_SESSION_LIMITS`.
@@ -135,10 +138,11 @@ export interface OpenReplicatedOptions<S, A> {
  * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
  * it uses the given `storage` and `transport`. Resolves once the node runs. At this time, the store's state may still
  * be old, because the node has not applied the newest entries yet.
+ * @throws {TypeError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.
  */
 export async function openReplicated<S, A>(options: OpenReplicatedOptions<S, A>): Promise<ReplicatedStore<S, A>> {
-  const { reducer, initial, version = 0, stateCodec = msgpackCodec<S>() } = options;
+  const { reducer, initial, version = 0, stateCodec } = options;
   const reduced = replicatedMachine(reducer, initial, stateCodec);
   const machine = withSessions(reduced, { ...options.sessions, version, resultCodec: msgpackCodec<Reduced>() });
   const { clock, requestTimeoutMs, commandCodec = msgpackCodec<A>() } = options.node;

@@ -13,6 +13,9 @@ import {
   takeWhile,
   throwError,
 } from "rxjs";
+import { decodeFrozen, encodeInSlices } from "./codec.js";
+import { concatBytes } from "./codec/decoder.js";
+import { freezeState } from "./codec/plain-data.js";
 import type { LogIndex, Term } from "./core/entry.js";
 import { ActionRefusedError, ProposalIndeterminateError, StorageError } from "./errors.js";
 import { CurrentValue } from "./node/metrics.js";
@@ -21,6 +24,7 @@ import type { Applied, CallOptions, CommittedOptions, ObservableValue, RaftNode 
 import { type CallSignal, type Clock, type Codec, type Committed, type StateMachine, systemClock } from "./ports.js";
 import { type Limits, limitsFrom, ReopeningSession } from "./sessions/retrying-proposer.js";
 import type { SessionCommand, SessionMachine, SessionResult } from "./sessions/session-machine.js";
+import { ByteReader } from "./sessions/session-table.js";
 
 /** The node of a replicated store. */
 export type ReplicatedNode<S, A> = RaftNode<SessionCommand<A>, SessionResult<Reduced>, void, S>;
@@ -106,7 +110,7 @@ export class ReplicatedStore<S, A> {
    * leaders fail meanwhile, because the store uses a client session. If a leader fails, concurrent actions may be
    * applied out of order. If the order matters, await each `dispatch` before the next one.
    *
-   * @throws {ActionRefusedError} if the reducer threw, or returned `undefined` or a promise.
+   * @throws {ActionRefusedError} if the reducer threw, changed the old state, or returned no valid state.
    * @throws {OutdatedError} if this node has an older `version` than the cluster needs: the action has no effect.
    * @throws {ProposalIndeterminateError} if the call ends early and the action may take effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.
@@ -213,8 +217,14 @@ export interface ReplicatedMachine<S, A> extends StateMachine<A, Reduced, void, 
   readonly current: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
 }
 
-/** Makes the state machine of a `ReplicatedStore`. The codec encodes the state in snapshots. */
-export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, codec: Codec<S>): ReplicatedMachine<S, A> {
+/**
+ * Makes the state machine of a `ReplicatedStore`.
+ * @param codec encodes the whole state in one step, which blocks the thread. Without a codec, the state must be plain
+ * data. The machine then freezes every state, including `initial`, and writes and reads snapshots in slices.
+ * @throws {TypeError} if there is no codec and `initial` is not plain data.
+ */
+export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, codec?: Codec<S>): ReplicatedMachine<S, A> {
+  if (codec === undefined) freezeState(initial);
   const current = new BehaviorSubject({ state: initial, index: 0 });
   return {
     current,
@@ -223,7 +233,8 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
       const results = batch.map((action): Reduced => {
         index = action.index;
         try {
-          state = checkedState(reducer(state, action.command));
+          const next = checkedState(reducer(state, action.command));
+          state = codec === undefined ? freezeState(next, state) : next;
           return { ok: true };
         } catch (error) {
           return { ok: false, message: error instanceof Error ? error.message : String(error) };
@@ -233,10 +244,22 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
       return results;
     },
     query: () => current.value.state,
-    snapshot: () => encodeSnapshot(current.value.state, current.value.index, codec),
+    snapshot() {
+      const { state, index } = current.value;
+      // A state that is not frozen is encoded at once, before the reducer runs again.
+      return withIndex(index, codec === undefined ? encodeInSlices(state) : [codec.encode(state)]);
+    },
     async restore(chunks: AsyncIterable<Uint8Array>) {
-      const bytes = await concat(chunks);
-      current.next({ state: codec.decode(bytes.subarray(8)), index: decodeIndex(bytes) });
+      const reader = new ByteReader(chunks);
+      try {
+        await reader.need(8);
+        const index = reader.count();
+        const rest = reader.rest();
+        const state = codec === undefined ? ((await decodeFrozen(rest)) as S) : codec.decode(await allBytes(rest));
+        current.next({ state, index });
+      } finally {
+        await reader.close();
+      }
     },
     reset: () => current.next({ state: initial, index: 0 }),
   };
@@ -251,34 +274,16 @@ function checkedState<S>(state: S): S {
   throw new TypeError("it returned a promise; a reducer must not be async");
 }
 
-/** Encodes the state without copying it first, because reducers never change a state. */
-async function* encodeSnapshot<S>(state: S, index: LogIndex, codec: Codec<S>): AsyncGenerator<Uint8Array> {
-  yield encodeIndex(index);
-  yield await Promise.resolve(codec.encode(state));
-}
-
-function encodeIndex(index: LogIndex): Uint8Array {
+/** A snapshot consists of the index of the last action, as a float64, and the encoded state. */
+async function* withIndex(index: LogIndex, state: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const bytes = new Uint8Array(8);
   new DataView(bytes.buffer).setFloat64(0, index);
-  return bytes;
+  yield bytes;
+  yield* state;
 }
 
-function decodeIndex(bytes: Uint8Array): LogIndex {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength).getFloat64(0);
-}
-
-async function concat(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
+async function allBytes(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
   const parts: Uint8Array[] = [];
-  let length = 0;
-  for await (const chunk of chunks) {
-    parts.push(chunk);
-    length += chunk.length;
-  }
-  const whole = new Uint8Array(length);
-  let at = 0;
-  for (const part of parts) {
-    whole.set(part, at);
-    at += part.length;
-  }
-  return whole;
+  for await (const chunk of chunks) parts.push(chunk);
+  return concatBytes(parts);
 }

@@ -1,26 +1,30 @@
 import type { Clock, Storage } from "../ports.js";
 import type { NodeContext } from "./engine.js";
 
-/** `paced` splits a stream into pieces of at most this size, and lets timers and I/O run after this many bytes. */
+/** The pace for bytes that are only copied. */
 export const PACE_BYTES = 256 << 10;
+
+/** The pace for a state machine, which may need 2 ms to encode or decode this many bytes of small objects. */
+export const MACHINE_PACE_BYTES = 64 << 10;
 
 /** `paced` counts each piece as at least this many bytes, because many tiny pieces also block the thread. */
 const MIN_PIECE_COST_BYTES = 1 << 10;
 
 /**
- * Splits the chunks of a stream into pieces of at most `PACE_BYTES`, and lets timers and I/O run after that many bytes.
+ * Splits the chunks of a stream into pieces of at most `paceBytes`, and lets timers and I/O run after that many bytes.
  * Without these pauses, a stream from memory would block the thread until its end.
  */
 export async function* paced(
   chunks: AsyncIterable<Uint8Array>,
   clock: Pick<Clock, "yield">,
+  paceBytes = PACE_BYTES,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   let spent = 0;
   for await (const chunk of chunks) {
-    for (let from = 0; from < chunk.length; from += PACE_BYTES) {
-      const piece = chunk.subarray(from, from + PACE_BYTES);
+    for (let from = 0; from < chunk.length; from += paceBytes) {
+      const piece = chunk.subarray(from, from + paceBytes);
       const cost = Math.max(piece.length, MIN_PIECE_COST_BYTES);
-      if (spent > 0 && spent + cost > PACE_BYTES) {
+      if (spent > 0 && spent + cost > paceBytes) {
         await new Promise<void>((resolve) => clock.yield(resolve));
         spent = 0;
       }

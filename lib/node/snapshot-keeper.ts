@@ -6,7 +6,7 @@ import type { NodeContext } from "./engine.js";
 import type { SnapshotPolicy } from "./options.js";
 import type { RaftNode, ReadOptions } from "./raft-node.js";
 import { NO_QUERY } from "./reads.js";
-import { checkStorage, paced } from "./snapshot-bytes.js";
+import { checkStorage, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 
 /** If a snapshot can't be taken yet, the keeper checks again after this time. */
 const RETRY_MS = 1;
@@ -136,7 +136,8 @@ export class SnapshotKeeper {
     loop.report({ type: "SnapshotStarted", term: core.term, trigger, last });
     try {
       const meta = { last, configuration, configurationIndex: index };
-      const saved = await storage.saveSnapshot(meta, paced(stateMachine.snapshot(), clock), { replaceLog: false });
+      const chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
+      const saved = await storage.saveSnapshot(meta, chunks, { replaceLog: false });
       // A newer snapshot from the leader is in force. `SnapshotReceiver` tells the core about it.
       if (saved.last.index !== last.index) return saved;
       loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms: clock.now() - startedAt });

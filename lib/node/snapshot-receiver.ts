@@ -5,7 +5,7 @@ import type { SnapshotChunk } from "../core/turn.js";
 import type { StateMachine, Storage, Transport } from "../ports.js";
 import { type Applier, restoreMachine } from "./applier.js";
 import type { NodeContext } from "./engine.js";
-import { ByteQueue, checkStorage, crc32, paced } from "./snapshot-bytes.js";
+import { ByteQueue, checkStorage, crc32, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 import type { SnapshotKeeper } from "./snapshot-keeper.js";
 
 /** If more bytes than this wait for the disk, no further bytes are acknowledged. Then the leader stops sending. */
@@ -178,7 +178,7 @@ export class SnapshotReceiver {
       if (this.hasEnded()) return;
       await stateMachine.reset();
       if (this.hasEnded()) return;
-      const outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock));
+      const outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES));
       if (outdated !== null) fail("restore", outdated); // the node goes on: its log continues after the snapshot
       this.keeper.noteRestored(saved.last);
       loop.enqueue({ type: "snapshotInstalled", snapshot: saved });

@@ -1,3 +1,4 @@
+import { concatBytes } from "../codec/decoder.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { MachineNotice } from "../ports.js";
 import type { SessionId } from "./session-machine.js";
@@ -422,7 +423,9 @@ export class ByteReader {
       parts.push(next.value);
       available += next.value.length;
     }
-    this.hold(parts, available);
+    this.buffer = concatBytes(parts);
+    this.view = new DataView(this.buffer.buffer);
+    this.at = 0;
   }
 
   u32(): number {
@@ -457,17 +460,5 @@ export class ByteReader {
   /** Closes the stream. */
   async close(): Promise<void> {
     await this.source.return?.();
-  }
-
-  private hold(parts: readonly Uint8Array[], length: number): void {
-    const buffer = new Uint8Array(length);
-    let at = 0;
-    for (const part of parts) {
-      buffer.set(part, at);
-      at += part.length;
-    }
-    this.buffer = buffer;
-    this.view = new DataView(buffer.buffer);
-    this.at = 0;
   }
 }
