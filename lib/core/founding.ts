@@ -2,7 +2,7 @@ import { appendEntries } from "./commit.js";
 import { type Configuration, encodeConfiguration, isMember, membersOf } from "./configuration.js";
 import { entriesChecksum, type Entry, type Incarnation, type NodeId } from "./entry.js";
 import { hashOf, introduce } from "./identity.js";
-import { advanceTerm } from "./roles.js";
+import { advanceTerm, setLeader } from "./roles.js";
 import type { RaftState } from "./state.js";
 import type { FoundInput } from "./turn.js";
 
@@ -119,7 +119,10 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   // A leader may have contacted this server and then lost the only copy of the first entry. Its cluster then no longer
   // exists. So after a long silence, this server forgets that cluster.
   const isLeaderGone = raft.now - raft.lastLeaderContactAt > 2 * raft.options.electionTimeoutMaxMs;
-  if (isLeaderGone && raft.restoring === null) raft.joinedHistory = 0;
+  if (isLeaderGone && raft.restoring === null) {
+    raft.joinedHistory = 0;
+    setLeader(raft, null); // a forwarded call would name no cluster, so the leader of another cluster could answer it
+  }
   if (raft.now < founding.listenUntil) return;
   const { voters } = founding.configuration;
   const others = voters.filter((id) => id !== raft.id);

@@ -61,6 +61,25 @@ describe("S80 a member that restarts with an empty disk", () => {
     expect(wordsOf(id)).toEqual(["first second"]);
   });
 
+  test("forwards no call after it has forgotten its cluster, because another cluster could answer", async () => {
+    await found();
+    // The emptied member hears the leader's heartbeats, but gets no entries.
+    cluster.network.intercept((_from, to, { type }) => (to === "b" && type === "append" ? "drop" : "deliver"));
+    cluster.empty("b");
+    await cluster.start("b");
+    await cluster.until(() => cluster.node("b").metrics.value.leaderId === "a");
+    const forwarded: PeerMessage[] = [];
+    cluster.network.intercept((_from, to, message) => {
+      if (message.type === "forwardRequest") forwarded.push(message);
+      return to === "b" ? "drop" : "deliver";
+    });
+    await cluster.advance(5_000);
+    const proposal = outcomeOf(cluster.node("b").propose("second"));
+    await cluster.advance(100);
+    expect(forwarded).toEqual([]);
+    expect(proposal.error).toMatchObject({ name: "NotLeaderError" });
+  });
+
   test("acknowledges nothing", async () => {
     await found();
     cluster.crash("c");

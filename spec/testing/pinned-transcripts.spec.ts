@@ -22,8 +22,8 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "e39b61a77c5e3e1a",
-    committed: 218,
+    digest: "1131f3669c167f62",
+    committed: 219,
   },
 ];
 
