@@ -32,6 +32,9 @@ describe("random histories", () => {
         const reads = calls.filter(({ operation, outcome }) => operation.type === "get" && outcome.type === "returned");
         const victim = reads[choice % Math.max(1, reads.length)];
         fc.pre(victim !== undefined);
+        // A rejection takes exponential time in the number of unanswered calls on a key: about 40,000 steps for 12
+        // calls, and over a million for 24. The checker gives up at its limit, and then names no culprit.
+        fc.pre(calls.filter(({ outcome }) => outcome.type === "open").length <= 12 * shape.keys);
         const verdict = checkLinearizable(
           keyValueModel,
           calls.map((call) =>
