@@ -42,7 +42,7 @@ export interface Codec<T> {
    */
   encode(value: T): Uint8Array;
   /**
-   * The value should not share memory with `bytes`. If they share memory, nobody may change the value, because the log
+   * The value should not share memory with `bytes`. If they share memory, the value must not change, because the log
    * still uses the bytes.
    * @throws {Error} if the bytes are not a valid encoded value.
    */

@@ -26,7 +26,7 @@ import { type LeaderState, plainLogId, type RaftState, visibleRole } from "./sta
 /** Any message between two nodes. */
 export type Addressable = MessageHeader & { readonly type: string };
 
-/** Messages that name the incarnation of their sender. All others name the incarnation of their receiver. */
+/** True if this type of message names the incarnation of its sender, false if it names that of its receiver. */
 function namesSender(type: string): boolean {
   switch (type) {
     case "appendReply":

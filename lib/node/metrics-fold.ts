@@ -5,7 +5,7 @@ import type { LatencySummary, PeerMetrics, RaftCounters, RaftLatencies, RaftMetr
 
 /**
  * Computes a node's metrics from its events. `apply` adds one event to a mutable draft. `snapshot` creates the frozen
- * metrics, and is called only when somebody reads them. For a pure function that does both steps, see `reduceMetrics`.
+ * metrics, and is called only when the metrics are read. For a pure function that does both steps, see `reduceMetrics`.
  */
 export class MetricsFold {
   private readonly draft: MetricsDraft;
