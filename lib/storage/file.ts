@@ -1,10 +1,11 @@
 import { resolve } from "node:path";
-import type { Entry, LogId, LogIndex } from "../core/entry.js";
+import type { Entry, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
 import { RaftError, StorageError } from "../errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { DirectoryLock, doAll, makeDirectory } from "./file/directory.js";
+import { Disk } from "./file/disk.js";
 import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
 import { openSnapshot, type PreparedSnapshot, prepareSnapshot, type SnapshotReader } from "./file/snapshots.js";
@@ -21,6 +22,8 @@ export interface FileStorageOptions {
    */
   readonly aroundWrite?: AroundWrite;
 }
+
+const CLOSE_TIMEOUT_MS = 20_000;
 
 type State =
   | { readonly type: "new" }
@@ -40,7 +43,12 @@ type State =
  * lock-…           a socket that keeps other processes out             file/directory.ts
  * ```
  *
- * Appends that arrive during a write are collected and then written together (file/log-writer.ts).
+ * Appends that arrive during a write are collected and then written together (file/log-writer.ts). The storage makes
+ * its file calls in threads of its own (file/disk.ts).
+ *
+ * **When the disk hangs,** `close` rejects after 20 seconds. A write may still reach the disk, so the directory stays
+ * locked until the disk has answered. Until then only a signal can end the process: Node waits for all its threads,
+ * even in `process.exit()`.
  *
  * **When a write to the log fails,** the storage writes nothing more, and the node stops with a fatal error:
  *
@@ -68,6 +76,7 @@ type State =
 export class FileStorage implements Storage {
   readonly #directory: string;
   readonly #aroundWrite: AroundWrite;
+  readonly #disk = new Disk();
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
   /** Settles when the latest call of `#publish` has ended. The next call waits for this. */
@@ -94,7 +103,7 @@ export class FileStorage implements Storage {
   }
 
   async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
-    const { writer, reader } = this.#store("read");
+    const { segments, writer, reader } = this.#store("read");
     if (writer.isChanging(to)) await writer.submit({ type: "barrier" });
     if (writer.failure !== null) throw writer.failure;
     const { compacted, last } = writer.state;
@@ -102,11 +111,13 @@ export class FileStorage implements Storage {
       const range = `${compacted.index + 1} to ${last.index}`;
       throw new StorageError("read", `entry ${from} is not in the log (${range})`);
     }
-    return withRaftErrors("read", () => reader.read(from, Math.min(to, last.index), maxBytes));
+    return await segments.keepDuring(reader.read(from, Math.min(to, last.index), maxBytes)).catch((error: unknown) => {
+      throw toRaftError("read", error);
+    });
   }
 
   async compact(through: LogIndex): Promise<void> {
-    const { writer, reader, snapshot } = this.#store("compact");
+    const { segments, writer, reader, snapshot } = this.#store("compact");
     const covered = snapshot?.last.index ?? 0;
     if (through > covered || snapshot === null)
       throw new StorageError("compact", `no durable snapshot covers entry ${through}; the latest ends at ${covered}`);
@@ -115,8 +126,10 @@ export class FileStorage implements Storage {
     if (through <= before.index) return;
     if (through > last.index)
       throw new StorageError("compact", `entry ${through} is past the end of the log, ${last.index}`);
-    const compacted: LogId = { index: through, term: withRaftErrors("compact", () => reader.termAt(through)) };
-    await writer.submit({ type: "compact", compacted });
+    const term = await segments.keepDuring(reader.termAt(through)).catch((error: unknown) => {
+      throw writer.fail(toRaftError("compact", error));
+    });
+    await writer.submit({ type: "compact", compacted: { index: through, term } });
     await writer.removeCompacted();
   }
 
@@ -126,7 +139,7 @@ export class FileStorage implements Storage {
     options: { readonly replaceLog: boolean },
   ): Promise<SnapshotMeta> {
     this.#store("saveSnapshot");
-    const prepared = await prepareSnapshot(this.#directory, meta, chunks);
+    const prepared = await prepareSnapshot(this.#directory, meta, chunks, this.#disk.thread("background"));
     const published = this.#publishing.then(() => this.#publish(prepared, options.replaceLog));
     this.#publishing = published.catch(() => undefined);
     return await published;
@@ -136,7 +149,7 @@ export class FileStorage implements Storage {
     offset = 0,
   ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null> {
     this.#store("readSnapshot");
-    const reader = await openSnapshot(this.#directory);
+    const reader = await openSnapshot(this.#directory, this.#disk.thread("background"));
     if (reader === null) return null;
     if (this.#state.type !== "open") {
       await reader.close();
@@ -147,21 +160,30 @@ export class FileStorage implements Storage {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close();
+    this.#closing ??= new Promise((resolve, reject) => {
+      const timer = setTimeout(() => reject(diskHangs(this.#directory)), CLOSE_TIMEOUT_MS);
+      this.#close()
+        .finally(() => {
+          clearTimeout(timer);
+          this.#disk.close();
+        })
+        .then(resolve, reject);
+    });
     return this.#closing;
   }
 
   async #open(identity: StorageIdentity): Promise<RecoveredState> {
     let lock: DirectoryLock | null = null;
     try {
-      await makeDirectory(this.#directory);
-      lock = await DirectoryLock.acquire(this.#directory);
-      const { store, state } = await recover(this.#directory, identity, this.#aroundWrite);
+      await makeDirectory(this.#directory, this.#disk.thread("log"));
+      lock = await DirectoryLock.acquire(this.#directory, this.#disk.thread("log"));
+      const { store, state } = await recover(this.#directory, identity, this.#aroundWrite, this.#disk);
       this.#state = { type: "open", store, lock };
       return state;
     } catch (error) {
       this.#state = { type: "closed" };
       await lock?.release().catch(() => undefined); // the caller gets the first error
+      this.#disk.close();
       throw toRaftError("open", error);
     }
   }
@@ -233,12 +255,11 @@ export class FileStorage implements Storage {
   }
 }
 
-function withRaftErrors<T>(operation: string, read: () => T): T {
-  try {
-    return read();
-  } catch (error) {
-    throw toRaftError(operation, error);
-  }
+function diskHangs(directory: string): StorageError {
+  return new StorageError(
+    "close",
+    `the disk of ${directory} has not finished its work after ${CLOSE_TIMEOUT_MS} ms; the directory stays locked until it has. Check the disk; to end the process now, send it SIGKILL`,
+  );
 }
 
 function toRaftError(operation: string, error: unknown): RaftError {

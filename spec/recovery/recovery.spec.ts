@@ -19,6 +19,7 @@ import { temporaryDirectory } from "../support/file-fixture.js";
 import { flipBit } from "../support/flip-bit.js";
 import { HttpFixture } from "../support/http-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
+import "../support/without-disk-threads.js";
 
 jest.mock("node:fs/promises", () =>
   jest

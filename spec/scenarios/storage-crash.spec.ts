@@ -6,6 +6,7 @@ import { FileStorage } from "../../lib/storage/file.js";
 import { bytesOf, commands, Store } from "../../lib/testing/storage-fixture.js";
 import { Child } from "../support/child.js";
 import { fileFixture, temporaryDirectory } from "../support/file-fixture.js";
+import "../support/without-disk-threads.js";
 import { flipBit } from "../support/flip-bit.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
 

@@ -6,6 +6,7 @@ import { record, whyNoRecording, type Step } from "../storage/crashes/recording.
 import { OperationReport, checkAfterCrash } from "../storage/crashes/verdict.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { transpile } from "../support/transpile.js";
+import "../support/without-disk-threads.js";
 
 const LIVE = "spec/storage/children/live-until-killed.ts";
 /** `RXRAFT_STORAGE_ROUNDS=25` cuts the power 25 times as often. */

@@ -1,6 +1,7 @@
 import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
 import { storageSuite } from "../../lib/testing/storage-suite.js";
 import { fileFixture } from "../support/file-fixture.js";
+import "../support/without-disk-threads.js";
 
 describe("MemoryStorage passes the compliance suite:", () => {
   const fixture = () => {

@@ -124,10 +124,12 @@ describe("FileStorage", () => {
   it("reads entries at once while a write of other entries is pending", () =>
     withStore(async (store, writes) => {
       await store.write({ entries: commands(1, 10, 1) });
+      const release = writes.hold();
       let isDurable = false;
       const write = store.write({ entries: commands(11, 12, 1) }).then(() => (isDurable = true));
       assertEntries(await store.storage.read(3, 4, 1000), commands(3, 4, 1));
       expect(isDurable).toBe(false);
+      release();
       await write;
       expect(writes.failure).toBeNull();
     }));

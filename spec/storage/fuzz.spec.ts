@@ -11,6 +11,7 @@ import { createIdentity, readIdentity } from "../../lib/storage/file/directory.j
 import { BlockReader, encodeBlock, splitIntoBlocks } from "../../lib/storage/file/log-block.js";
 import { decodeState, encodeState } from "../../lib/storage/file/log-record.js";
 import { openSnapshot, prepareSnapshot } from "../../lib/storage/file/snapshots.js";
+import { POOL } from "../../lib/storage/file/disk.js";
 import { bytesOf, chunked, commands, metaOf } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 
@@ -165,7 +166,7 @@ describe("given damaged or random bytes, the following functions return valid da
     afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
     it("the reader of snapshots", async () => {
-      await (await prepareSnapshot(directory, metaOf(5, 1), chunked(bytesOf(700, 1), 100))).publish();
+      await (await prepareSnapshot(directory, metaOf(5, 1), chunked(bytesOf(700, 1), 100), POOL)).publish();
       const file = join(directory, "snapshot");
       const read: Decode = async (bytes) => {
         writeFileSync(file, bytes);
@@ -187,7 +188,7 @@ describe("given damaged or random bytes, the following functions return valid da
 
     it("the reader of the identity", async () => {
       const file = join(directory, "rxraft.json");
-      await createIdentity(file, { clusterId: "c", nodeId: "a" });
+      await createIdentity(file, { clusterId: "c", nodeId: "a" }, POOL);
       const valid = new Uint8Array(readFileSync(file));
       await fuzz(
         valid,

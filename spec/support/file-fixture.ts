@@ -16,11 +16,19 @@ export class FaultyWrites {
   remaining = 0;
   /** The number of writes that were started. */
   count = 0;
+  #held: Promise<void> | null = null;
+
+  /** Delays later writes until the returned function is called. */
+  hold(): () => void {
+    let release: () => void;
+    this.#held = new Promise((resolve) => (release = resolve));
+    return () => release();
+  }
 
   readonly around = (write: () => Promise<void>): Promise<void> => {
     this.count++;
     const isFine = this.failure === null || this.remaining-- > 0;
-    return isFine ? write() : Promise.reject(this.failure ?? new Error("no failure"));
+    return isFine ? (this.#held?.then(write) ?? write()) : Promise.reject(this.failure ?? new Error("no failure"));
   };
 }
 

@@ -1,5 +1,4 @@
 import { createHash, randomInt, randomUUID } from "node:crypto";
-import { mkdir, mkdtemp, open, readdir, readFile, realpath, rename, rm, symlink } from "node:fs/promises";
 import { connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -9,6 +8,7 @@ import type { Move } from "../../core/move.js";
 import { StorageError } from "../../errors.js";
 import type { StorageIdentity } from "../../ports.js";
 import { damage } from "./damage.js";
+import { type Files, POOL } from "./disk.js";
 
 const HELD = "lock-";
 const STARTING = "starting-";
@@ -42,34 +42,35 @@ export class DirectoryLock {
     private readonly server: Server,
     /** The path of the socket file; null for a named pipe. */
     private readonly file: string | null,
+    private readonly files: Files,
   ) {}
 
   /** @throws {StorageError} when the directory is in use, or when no socket can be created in it. */
-  static async acquire(directory: string): Promise<DirectoryLock> {
-    if (process.platform !== "win32") return await DirectoryLock.#acquireSocket(directory);
-    const path = (await realpath(directory)).toLowerCase();
+  static async acquire(directory: string, files: Files): Promise<DirectoryLock> {
+    if (process.platform !== "win32") return await DirectoryLock.#acquireSocket(directory, files);
+    const path = (await files.realpath(directory)).toLowerCase();
     const name = createHash("sha256").update(path).digest("hex").slice(0, 32);
-    return new DirectoryLock(await listen(`\\\\.\\pipe\\rxraft-${name}`, directory), null);
+    return new DirectoryLock(await listen(`\\\\.\\pipe\\rxraft-${name}`, directory), null, files);
   }
 
   async release(): Promise<void> {
     try {
-      if (this.file !== null) await rm(this.file, { force: true });
+      if (this.file !== null) await this.files.rm(this.file, { force: true });
     } finally {
       // Closing the server frees the lock, even if the file could not be removed.
       await new Promise<void>((resolve) => this.server.close(() => resolve()));
     }
   }
 
-  static async #acquireSocket(directory: string): Promise<DirectoryLock> {
+  static async #acquireSocket(directory: string, files: Files): Promise<DirectoryLock> {
     const id = `${process.pid}-${randomUUID().slice(0, 8)}`;
-    const short = await shortPath(directory, `${STARTING}${id}`);
+    const short = await shortPath(directory, `${STARTING}${id}`, files);
     try {
       const server = await listen(join(short.path, `${STARTING}${id}`), directory);
-      const lock = new DirectoryLock(server, join(directory, `${HELD}${id}`));
+      const lock = new DirectoryLock(server, join(directory, `${HELD}${id}`), files);
       try {
-        await rename(join(directory, `${STARTING}${id}`), join(directory, `${HELD}${id}`));
-        await removeStaleSockets(directory, short.path, `${HELD}${id}`);
+        await files.rename(join(directory, `${STARTING}${id}`), join(directory, `${HELD}${id}`));
+        await removeStaleSockets(directory, short.path, `${HELD}${id}`, files);
         return lock;
       } catch (error) {
         await lock.release();
@@ -88,8 +89,8 @@ export class DirectoryLock {
 }
 
 /** @throws {StorageError} when another `DirectoryLock` holds the directory. */
-async function removeStaleSockets(directory: string, shortPath: string, own: string): Promise<void> {
-  const others = (await readdir(directory)).filter(
+async function removeStaleSockets(directory: string, shortPath: string, own: string, files: Files): Promise<void> {
+  const others = (await files.readdir(directory)).filter(
     (name) => name !== own && (name.startsWith(HELD) || name.startsWith(STARTING)),
   );
   const alive = await Promise.all(others.map((name) => isListening(join(shortPath, name))));
@@ -103,7 +104,8 @@ async function removeStaleSockets(directory: string, shortPath: string, own: str
   }
   // This process now holds the lock, so it may remove dead files. This may also remove the socket of a process that is
   // just starting and does not listen yet. That process then reports an error, as it should.
-  for (const [i, name] of others.entries()) if (alive[i] === false) await rm(join(directory, name), { force: true });
+  for (const [i, name] of others.entries())
+    if (alive[i] === false) await files.rm(join(directory, name), { force: true });
 }
 
 /**
@@ -143,13 +145,14 @@ async function listen(path: string, directory: string): Promise<Server> {
 async function shortPath(
   directory: string,
   name: string,
+  files: Files,
 ): Promise<{ readonly path: string; dispose(): Promise<void> }> {
   if (Buffer.byteLength(join(directory, name)) <= MAX_SOCKET_PATH_BYTES)
     return { path: directory, dispose: async () => undefined };
-  const parent = await mkdtemp(join(tmpdir(), "rxraft-"));
+  const parent = await files.mkdtemp(join(tmpdir(), "rxraft-"));
   const path = join(parent, "d");
-  await symlink(await realpath(directory), path);
-  return { path, dispose: () => rm(parent, { recursive: true, force: true }) };
+  await files.symlink(await files.realpath(directory), path);
+  return { path, dispose: () => files.rm(parent, { recursive: true, force: true }) };
 }
 
 export const IDENTITY_FILE = "rxraft.json";
@@ -169,8 +172,8 @@ const FORMAT_VERSION = 3;
  * @throws {CorruptLogError} when the file is damaged
  * @throws {StorageError} when the directory has another format version
  */
-export async function readIdentity(file: string): Promise<StoredIdentity | null> {
-  const text = await readText(file);
+export async function readIdentity(file: string, files = POOL): Promise<StoredIdentity | null> {
+  const text = await readText(file, files);
   if (text === null) return null;
   const { formatVersion, clusterId, nodeId, incarnation, checksum } = parse(text);
   // Check the version first, because other versions may have other fields.
@@ -183,10 +186,14 @@ export async function readIdentity(file: string): Promise<StoredIdentity | null>
 }
 
 /** Writes `rxraft.json` for a new directory, with a new incarnation (a random number that identifies the data). */
-export async function createIdentity(file: string, { clusterId, nodeId }: StorageIdentity): Promise<StoredIdentity> {
+export async function createIdentity(
+  file: string,
+  { clusterId, nodeId }: StorageIdentity,
+  files: Files,
+): Promise<StoredIdentity> {
   const identity = { clusterId, nodeId, incarnation: randomIncarnation() };
   const content = { format: "rxraft", formatVersion: FORMAT_VERSION, ...identity, checksum: checksumOf(identity) };
-  await replaceFile(file, `${JSON.stringify(content, null, 2)}\n`);
+  await replaceFile(file, `${JSON.stringify(content, null, 2)}\n`, files);
   return identity;
 }
 
@@ -235,9 +242,9 @@ export const MOVE_FILE = "addresses.json";
  * Reads the addresses that `rxraft recover --addresses` has stored. Returns null if there are none.
  * @throws {StorageError} when the file is damaged
  */
-export async function readMove(directory: string): Promise<Move | null> {
+export async function readMove(directory: string, files: Files): Promise<Move | null> {
   const file = join(directory, MOVE_FILE);
-  const text = await readText(file);
+  const text = await readText(file, files);
   if (text === null) return null;
   const { move = null, checksum } = parse(text);
   if (checksum === crc32(JSON.stringify(move))) return move as Move;
@@ -247,15 +254,15 @@ export async function readMove(directory: string): Promise<Move | null> {
   );
 }
 
-export function writeMove(directory: string, move: Move): Promise<void> {
+export function writeMove(directory: string, move: Move, files = POOL): Promise<void> {
   const content = { move, checksum: crc32(JSON.stringify(move)) };
-  return replaceFile(join(directory, MOVE_FILE), `${JSON.stringify(content, null, 2)}\n`);
+  return replaceFile(join(directory, MOVE_FILE), `${JSON.stringify(content, null, 2)}\n`, files);
 }
 
 /** Returns null if the file is missing. */
-async function readText(file: string): Promise<string | null> {
+async function readText(file: string, files: Files): Promise<string | null> {
   try {
-    return await readFile(file, "utf8");
+    return await files.readFile(file, "utf8");
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw error;
@@ -263,17 +270,18 @@ async function readText(file: string): Promise<string | null> {
 }
 
 /** Creates a directory and its parents, durably, if they are missing. */
-export async function makeDirectory(directory: string): Promise<void> {
-  const made = await mkdir(directory, { recursive: true });
+export async function makeDirectory(directory: string, files: Files): Promise<void> {
+  const made = await files.mkdir(directory, { recursive: true });
   if (made === undefined) return;
-  for (let name = directory; name.length >= made.length; name = dirname(name)) await syncDirectory(dirname(name));
+  for (let name = directory; name.length >= made.length; name = dirname(name))
+    await syncDirectory(dirname(name), files);
 }
 
 /** Makes creations, renames and removals inside a directory durable. */
-export async function syncDirectory(directory: string): Promise<void> {
+export async function syncDirectory(directory: string, files = POOL): Promise<void> {
   // On Windows, a directory can't be synced and doesn't need to be.
   if (process.platform === "win32") return;
-  const handle = await open(directory, "r");
+  const handle = await files.open(directory, "r");
   try {
     await handle.sync();
   } finally {
@@ -282,22 +290,22 @@ export async function syncDirectory(directory: string): Promise<void> {
 }
 
 /** Replaces a file. After a crash, the file has either the old content or the new content. */
-export async function replaceFile(file: string, content: string): Promise<void> {
+export async function replaceFile(file: string, content: string, files: Files): Promise<void> {
   const temporary = `${file}.tmp`;
   try {
-    const handle = await open(temporary, "w");
+    const handle = await files.open(temporary, "w");
     try {
       await handle.writeFile(content);
       await handle.sync();
     } finally {
       await handle.close();
     }
-    await rename(temporary, file);
+    await files.rename(temporary, file);
   } catch (error) {
-    await rm(temporary, { force: true });
+    await files.rm(temporary, { force: true });
     throw error;
   }
-  await syncDirectory(dirname(file));
+  await syncDirectory(dirname(file), files);
 }
 
 /** Runs all steps in order, even if some of them fail. Then throws the first error. */

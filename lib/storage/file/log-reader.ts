@@ -2,9 +2,10 @@ import { type Entry, entryBytes, type LogIndex, type Term } from "../../core/ent
 import type { CorruptLogError } from "../../errors.js";
 import { LogSummary } from "../log-summary.js";
 import { damage } from "./damage.js";
+import type { Files } from "./disk.js";
 import { BlockReader } from "./log-block.js";
 import { blocksIn, type LogState } from "./log-record.js";
-import type { Segments } from "./segments.js";
+import type { Extent, Segments } from "./segments.js";
 
 /**
  * The maximum size of the entries that one `read` returns, unless the first entry is larger. Reading this much takes
@@ -14,10 +15,15 @@ const MAX_READ_BYTES = 1024 * 1024;
 
 /** Reads durable entries. Verifies the checksum of a block each time it reads the block. */
 export class LogReader {
-  constructor(private readonly segments: Segments) {}
+  constructor(
+    private readonly segments: Segments,
+    private readonly files: Files,
+  ) {}
 
-  termAt(index: LogIndex): Term {
-    for (const block of this.#blocksFrom(index)) while (block.next()) if (block.index === index) return block.term;
+  async termAt(index: LogIndex): Promise<Term> {
+    for await (const [extent, bytes] of this.segments.read(index, index, this.files))
+      for (const block of blocksFrom(index, extent, bytes))
+        while (block.next()) if (block.index === index) return block.term;
     throw missing(index);
   }
 
@@ -25,19 +31,21 @@ export class LogReader {
    * Reads the entries from `from` to `to`, which must be in the log. Returns at least one entry, and further entries
    * only as far as they fit into `maxBytes` and `MAX_READ_BYTES`.
    */
-  read(from: LogIndex, to: LogIndex, maxBytes: number): Entry[] {
+  async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
     const limit = Math.min(maxBytes, MAX_READ_BYTES);
     const entries: Entry[] = [];
     let bytes = 0;
-    for (const block of this.#blocksFrom(from)) {
-      while (block.next() && block.index <= to) {
-        if (block.index < from) continue;
-        const entry = block.entry();
-        bytes += entryBytes(entry);
-        if (bytes > limit && entries.length > 0) return entries;
-        entries.push(entry);
+    for await (const [extent, content] of this.segments.read(from, to, this.files)) {
+      for (const block of blocksFrom(from + entries.length, extent, content)) {
+        while (block.next() && block.index <= to) {
+          if (block.index < from) continue;
+          const entry = block.entry();
+          bytes += entryBytes(entry);
+          if (bytes > limit && entries.length > 0) return entries;
+          entries.push(entry);
+        }
+        if (block.last >= to) return entries;
       }
-      if (block.last >= to) return entries;
     }
     throw missing(from + entries.length);
   }
@@ -45,61 +53,39 @@ export class LogReader {
   /** Verifies the whole log against `state`. Gathers the terms and configurations that `Storage.open` returns. */
   async scan({ compacted, last }: LogState): Promise<LogSummary> {
     const summary = new LogSummary();
-    const slice = new TimeSlice();
     let lastTerm = compacted.term;
     let next = compacted.index + 1;
-    for (const block of next > last.index ? [] : this.#blocksFrom(next)) {
-      while (block.next() && block.index <= last.index) {
-        if (block.index < next) continue;
-        lastTerm = block.term;
-        summary.add(block);
-        next++;
+    for await (const [extent, bytes] of this.segments.read(next, last.index, this.files)) {
+      for (const block of blocksFrom(next, extent, bytes)) {
+        while (block.next() && block.index <= last.index) {
+          if (block.index < next) continue;
+          lastTerm = block.term;
+          summary.add(block);
+          next++;
+        }
+        if (next > last.index) break;
       }
-      if (next > last.index) break;
-      if (slice.isOver()) await slice.rest();
     }
     if (next <= last.index) throw missing(next);
     if (lastTerm !== last.term) throw damage("log", last.index, `its term is ${lastTerm}, not ${last.term}`);
     return summary;
   }
+}
 
-  /** Yields verified blocks, beginning with the block that holds `index`. Their entries have no gap. */
-  *#blocksFrom(index: LogIndex): Generator<BlockReader, void, undefined> {
-    const { extents } = this.segments;
-    let next = index;
-    for (let position = extents.positionOf(index); ; position++) {
-      const extent = extents.get(position);
-      if (extent === undefined || extent.first > next) return;
-      const bytes = this.segments.read(extent);
-      for (const { offset, end, first, last } of blocksIn(bytes, extent.offset, extent.first)) {
-        if (last < next) continue;
-        if (first > extent.last) break;
-        const block = new BlockReader(bytes.subarray(offset - extent.offset, end - extent.offset), first, extent.last);
-        yield block;
-        next = block.last + 1;
-      }
-      if (next <= extent.last) throw missing(next);
-    }
+/** Yields the verified blocks of an extent, beginning with the block that holds `index`. Their entries have no gap. */
+function* blocksFrom(index: LogIndex, extent: Extent, bytes: Uint8Array): Generator<BlockReader, void, undefined> {
+  if (extent.first > index) throw missing(index);
+  let next = index;
+  for (const { offset, end, first, last } of blocksIn(bytes, extent.offset, extent.first)) {
+    if (last < next) continue;
+    if (first > extent.last) break;
+    const block = new BlockReader(bytes.subarray(offset - extent.offset, end - extent.offset), first, extent.last);
+    yield block;
+    next = block.last + 1;
   }
+  if (next <= extent.last) throw missing(next);
 }
 
 function missing(index: LogIndex): CorruptLogError {
   return damage("log", index, "the entry is missing although it was acknowledged");
-}
-
-const SLICE_MS = 4;
-
-/** Divides long work into slices of 4 ms, so that the process can handle timers and I/O in between. */
-export class TimeSlice {
-  #start = performance.now();
-
-  isOver(): boolean {
-    return performance.now() - this.#start > SLICE_MS;
-  }
-
-  /** Lets the event loop run once, then begins the next slice. */
-  async rest(): Promise<void> {
-    await new Promise((resolve) => setImmediate(resolve));
-    this.#start = performance.now();
-  }
 }

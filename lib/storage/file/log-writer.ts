@@ -158,7 +158,8 @@ export class LogWriter {
     if (changes.every(({ type }) => type === "barrier")) return;
     const builder = new RecordBuilder(this.reader, this.#state);
     for (const change of changes) builder.add(change);
-    const record = builder.build();
+    const record = await builder.build();
+    if (this.#failure !== null) throw this.#failure; // `fail` was called while the record was built
     await this.aroundWrite(() => this.segments.append(record));
     this.#state = record.state;
   }
@@ -215,6 +216,8 @@ class RecordBuilder {
       case "append":
         return this.#append(change.write);
       case "compact":
+        if (change.compacted.index > this.#previousIndex + this.#entries.length)
+          throw new StorageError("compact", `entry ${change.compacted.index} was truncated during its compaction`);
         if (change.compacted.index > this.#compacted.index) this.#compacted = change.compacted;
         return;
       case "reset":
@@ -229,8 +232,9 @@ class RecordBuilder {
     }
   }
 
-  build(): LogRecord {
-    const state = { hardState: this.#hardState, compacted: this.#compacted, last: this.#last() };
+  async build(): Promise<LogRecord> {
+    const last = this.#last() ?? { index: this.#previousIndex, term: await this.reader.termAt(this.#previousIndex) };
+    const state = { hardState: this.#hardState, compacted: this.#compacted, last };
     return { previousIndex: this.#previousIndex, entries: this.#entries, state };
   }
 
@@ -254,11 +258,12 @@ class RecordBuilder {
     this.#previousIndex = Math.min(this.#previousIndex, index);
   }
 
-  #last(): LogId {
+  /** Null if the term of the last entry must be read from the disk. */
+  #last(): LogId | null {
     const entry = this.#entries.at(-1);
     if (entry !== undefined) return { index: entry.index, term: entry.term };
     if (this.#previousIndex === this.#compacted.index) return this.#compacted;
     if (this.#previousIndex === this.before.last.index) return this.before.last;
-    return { index: this.#previousIndex, term: this.reader.termAt(this.#previousIndex) };
+    return null;
   }
 }

@@ -1,4 +1,3 @@
-import { readdir, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { type LogId, ORIGIN } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
@@ -14,7 +13,8 @@ import {
   readMove,
   syncDirectory,
 } from "./directory.js";
-import { LogReader, TimeSlice } from "./log-reader.js";
+import type { Disk, Files } from "./disk.js";
+import { LogReader } from "./log-reader.js";
 import {
   blocksOf,
   isTorn,
@@ -66,23 +66,25 @@ export async function recover(
   directory: string,
   identity: StorageIdentity,
   aroundWrite: AroundWrite,
+  disk: Disk,
 ): Promise<{ readonly store: OpenedStore; readonly state: RecoveredState }> {
+  const files = disk.thread("log");
   const identityFile = join(directory, IDENTITY_FILE);
-  const owner = await readIdentity(identityFile);
+  const owner = await readIdentity(identityFile, files);
   if (owner !== null) checkIdentity(owner, identity, directory);
-  await finishReplacement(directory);
-  const move = await readMove(directory);
-  await removeTemporaries(directory);
-  await rm(`${identityFile}.tmp`, { force: true });
-  const numbers = await listSegments(directory);
+  await finishReplacement(directory, files);
+  const move = await readMove(directory, files);
+  await removeTemporaries(directory, files);
+  await files.rm(`${identityFile}.tmp`, { force: true });
+  const numbers = await listSegments(directory, files);
   if (owner !== null && numbers.length === 0) throw logIsMissing(directory);
   const { segments, state } =
     numbers.length === 0
-      ? { segments: await Segments.create(directory), state: null }
-      : await openLog(directory, numbers);
+      ? { segments: await Segments.create(directory, disk), state: null }
+      : await openLog(directory, numbers, disk);
   try {
     if (owner !== null && state === null) throw logIsMissing(directory);
-    if (owner === null && ((state !== null && !isNew(state)) || (await snapshotMeta(directory)) !== null)) {
+    if (owner === null && ((state !== null && !isNew(state)) || (await snapshotMeta(directory, files)) !== null)) {
       throw new StorageError(
         "open",
         `${directory} holds data but no rxraft.json, which names the cluster and the node. ${START_EMPTY}`,
@@ -92,10 +94,10 @@ export async function recover(
     let incarnation = owner?.incarnation;
     if (incarnation === undefined) {
       // An earlier process may have created the directory and died before the directory was durable.
-      await syncDirectory(dirname(directory));
-      ({ incarnation } = await createIdentity(identityFile, identity));
+      await syncDirectory(dirname(directory), files);
+      ({ incarnation } = await createIdentity(identityFile, identity, files));
     }
-    const { store, state: verified } = await verifyLog(directory, segments, state ?? NEW_STATE, aroundWrite);
+    const { store, state: verified } = await verifyLog(directory, segments, state ?? NEW_STATE, aroundWrite, disk);
     return { store, state: { ...verified, incarnation, ...(move === null ? {} : { move }) } };
   } catch (error) {
     await segments.close().catch(() => undefined); // the caller gets the first error
@@ -108,11 +110,13 @@ async function verifyLog(
   segments: Segments,
   found: LogState,
   aroundWrite: AroundWrite,
+  disk: Disk,
 ): Promise<{ readonly store: OpenedStore; readonly state: Omit<RecoveredState, "incarnation"> }> {
+  const files = disk.thread("log");
   // An earlier process may have renamed files and died before the new names were durable.
-  await syncDirectory(directory);
-  const snapshot = await snapshotMeta(directory);
-  const reader = new LogReader(segments);
+  await syncDirectory(directory, files);
+  const snapshot = await snapshotMeta(directory, files);
+  const reader = new LogReader(segments, files);
   const writer = new LogWriter(segments, reader, found, aroundWrite);
   segments.extents.compact(found.compacted.index);
   const covered = snapshot?.last.index ?? 0;
@@ -122,14 +126,14 @@ async function verifyLog(
       found.compacted.index,
       `the log begins after this index, but the snapshot ends at ${covered}`,
     );
-  if (snapshot !== null && !containsEntry(found, snapshot.last, reader))
+  if (snapshot !== null && !(await containsEntry(found, snapshot.last, reader)))
     await writer.submit({ type: "reset", last: snapshot.last });
 
   const { terms, configurations } = await reader.scan(writer.state);
   await writer.removeCompacted();
   const { hardState, compacted, last } = writer.state;
   return {
-    store: { segments, reader, writer, snapshot },
+    store: { segments, reader: new LogReader(segments, disk.thread("background")), writer, snapshot },
     state: { hardState, snapshot, compacted, lastLog: last, terms, configurations },
   };
 }
@@ -138,13 +142,17 @@ async function verifyLog(
  * True if the last entry of the snapshot is in the log, or is the last entry that was compacted. If the result is
  * false, the caller must empty the log (§7).
  */
-function containsEntry({ compacted, last }: LogState, { index, term }: LogId, reader: LogReader): boolean {
+async function containsEntry(
+  { compacted, last }: LogState,
+  { index, term }: LogId,
+  reader: LogReader,
+): Promise<boolean> {
   if (index > last.index) return false;
-  return term === (index === compacted.index ? compacted.term : reader.termAt(index));
+  return term === (index === compacted.index ? compacted.term : await reader.termAt(index));
 }
 
-async function snapshotMeta(directory: string): Promise<SnapshotMeta | null> {
-  const reader = await openSnapshot(directory);
+async function snapshotMeta(directory: string, files: Files): Promise<SnapshotMeta | null> {
+  const reader = await openSnapshot(directory, files);
   await reader?.close();
   return reader?.meta ?? null;
 }
@@ -158,12 +166,12 @@ function logIsMissing(directory: string): CorruptLogError {
 }
 
 /** Returns the numbers of the segments in a directory, ascending. Removes segments whose creation was interrupted. */
-async function listSegments(directory: string): Promise<number[]> {
+async function listSegments(directory: string, files: Files): Promise<number[]> {
   const numbers: number[] = [];
-  for (const name of await readdir(directory)) {
+  for (const name of await files.readdir(directory)) {
     const number = segmentNumber(name);
     if (number !== null) numbers.push(number);
-    else if (isUnfinishedSegment(name)) await rm(join(directory, name), { force: true });
+    else if (isUnfinishedSegment(name)) await files.rm(join(directory, name), { force: true });
   }
   return numbers.sort((a, b) => a - b);
 }
@@ -178,29 +186,35 @@ async function listSegments(directory: string): Promise<number[]> {
 async function openLog(
   directory: string,
   numbers: readonly number[],
+  disk: Disk,
 ): Promise<{ readonly segments: Segments; readonly state: LogState | null }> {
+  const files = disk.thread("log");
   const [oldest = 1] = numbers;
   const log = new LogScan();
   for (const [i, number] of numbers.entries()) {
     if (number !== oldest + i) throw segmentIsMissing(directory, oldest + i);
-    const { header, bytes } = await readSegment(directory, number);
+    const { header, bytes } = await readSegment(directory, number, files);
     await log.add(bytes, header, join(directory, segmentName(number)));
   }
   const { end, extents, state, latest, lastWrite } = log;
   if (end === null) throw segmentIsMissing(directory, oldest + numbers.length);
-  if (lastWrite !== null) await rewrite(directory, lastWrite);
+  if (lastWrite !== null) await rewrite(directory, lastWrite, files);
   if (end.tornBytes > 0)
-    await rewrite(directory, { segment: end.segment, offset: end.position, bytes: new Uint8Array(end.tornBytes) });
-  const active = await Segment.open(directory, end.segment);
+    await rewrite(
+      directory,
+      { segment: end.segment, offset: end.position, bytes: new Uint8Array(end.tornBytes) },
+      files,
+    );
+  const active = await Segment.open(directory, end.segment, files);
   const sequence = log.sequence ?? 0;
   return {
-    segments: new Segments(directory, { oldest, active, latest, position: end.position, sequence, extents }),
+    segments: new Segments(directory, { oldest, active, latest, position: end.position, sequence, extents }, disk),
     state,
   };
 }
 
-async function rewrite(directory: string, { segment: header, offset, bytes }: Write): Promise<void> {
-  const segment = await Segment.open(directory, header);
+async function rewrite(directory: string, { segment: header, offset, bytes }: Write, files: Files): Promise<void> {
+  const segment = await Segment.open(directory, header, files);
   await doAll([() => segment.write(bytes, offset), () => segment.close()]);
 }
 
@@ -332,4 +346,21 @@ function damagedRecord(file: string, offset: number, what: string): CorruptLogEr
 
 function segmentIsMissing(directory: string, number: number): CorruptLogError {
   return damage("log", null, `${join(directory, segmentName(number))} is missing`);
+}
+
+const SLICE_MS = 4;
+
+/** Divides long work into slices of 4 ms, so that the process can handle timers and I/O in between. */
+class TimeSlice {
+  #start = performance.now();
+
+  isOver(): boolean {
+    return performance.now() - this.#start > SLICE_MS;
+  }
+
+  /** Lets the event loop run once, then begins the next slice. */
+  async rest(): Promise<void> {
+    await new Promise((resolve) => setImmediate(resolve));
+    this.#start = performance.now();
+  }
 }

@@ -1,7 +1,7 @@
-import { readdir, readFile, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { Term } from "../../core/entry.js";
 import { IDENTITY_FILE, makeDirectory, MOVE_FILE, replaceFile, syncDirectory } from "./directory.js";
+import { type Files, POOL } from "./disk.js";
 import { segmentNumber } from "./segment.js";
 
 /**
@@ -26,10 +26,11 @@ export async function prepareReplacement(
   directory: string,
   term: Term,
   write: (folder: string) => Promise<void>,
+  files = POOL,
 ): Promise<void> {
   await write(join(directory, INCOMPLETE));
-  await rename(join(directory, INCOMPLETE), join(directory, `recovery-${term}.ready`));
-  await syncDirectory(directory);
+  await files.rename(join(directory, INCOMPLETE), join(directory, `recovery-${term}.ready`));
+  await syncDirectory(directory, files);
 }
 
 /** The folder that keeps the old data. It is a complete data directory. */
@@ -38,30 +39,30 @@ export function oldDataFolder(directory: string, term: Term): string {
 }
 
 /** Puts complete new data in place, and removes incomplete new data. The caller must hold the lock of the directory. */
-export async function finishReplacement(directory: string): Promise<void> {
-  for (const name of await readdir(directory)) {
-    if (name === INCOMPLETE) await rm(join(directory, name), { recursive: true });
+export async function finishReplacement(directory: string, files: Files): Promise<void> {
+  for (const name of await files.readdir(directory)) {
+    if (name === INCOMPLETE) await files.rm(join(directory, name), { recursive: true });
     const [, term, step] = /^recovery-(\d+)\.(ready|moving)$/.exec(name) ?? [];
     if (term === undefined) continue;
     const moving = join(directory, `recovery-${term}.moving`);
-    await syncDirectory(directory); // an earlier process may have died before the folder's name was durable
+    await syncDirectory(directory, files); // an earlier process may have died before the folder's name was durable
     if (step === "ready") {
       const old = oldDataFolder(directory, Number(term));
-      await makeDirectory(old);
-      await replaceFile(join(old, IDENTITY_FILE), await readFile(join(directory, IDENTITY_FILE), "utf8"));
-      await moveData(directory, old);
-      await rename(join(directory, name), moving);
-      await syncDirectory(directory);
+      await makeDirectory(old, files);
+      await replaceFile(join(old, IDENTITY_FILE), await files.readFile(join(directory, IDENTITY_FILE), "utf8"), files);
+      await moveData(directory, old, files);
+      await files.rename(join(directory, name), moving);
+      await syncDirectory(directory, files);
     }
-    await moveData(moving, directory);
-    await rm(moving, { recursive: true });
+    await moveData(moving, directory, files);
+    await files.rm(moving, { recursive: true });
   }
 }
 
-async function moveData(from: string, to: string): Promise<void> {
-  for (const name of await readdir(from))
+async function moveData(from: string, to: string, files: Files): Promise<void> {
+  for (const name of await files.readdir(from))
     if (name === "snapshot" || name === MOVE_FILE || segmentNumber(name) !== null)
-      await rename(join(from, name), join(to, name));
-  await syncDirectory(to);
-  await syncDirectory(from);
+      await files.rename(join(from, name), join(to, name));
+  await syncDirectory(to, files);
+  await syncDirectory(from, files);
 }

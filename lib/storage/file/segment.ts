@@ -1,11 +1,11 @@
 import { randomBytes } from "node:crypto";
-import { constants, fdatasync, write } from "node:fs";
-import { type FileHandle, open, rename, rm } from "node:fs/promises";
+import { constants } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import { CorruptLogError } from "../../errors.js";
 import { damage } from "./damage.js";
 import { syncDirectory } from "./directory.js";
+import type { Files, OpenFile } from "./disk.js";
 import { SECTOR_BYTES } from "./log-record.js";
 
 const MAGIC = 0x73627872;
@@ -67,18 +67,24 @@ export class Segment implements SegmentHeader {
     readonly number: number,
     readonly length: number,
     readonly salt: number,
-    private readonly handle: FileHandle,
+    private readonly handle: OpenFile,
   ) {}
 
-  /** Creates a segment durably and opens it. Replaces any segment with the same number. */
-  static async create(directory: string, number: number, length: number): Promise<Segment> {
+  /** Creates a segment durably with `files`, and opens it with `writer`. Replaces any segment with the same number. */
+  static async create(
+    directory: string,
+    number: number,
+    length: number,
+    files: Files,
+    writer = files,
+  ): Promise<Segment> {
     const file = join(directory, segmentName(number));
     const header: SegmentHeader = { number, length, salt: randomBytes(4).readUInt32LE() };
     const temporary = `${file}.tmp`;
     try {
       // The zeros are written in pieces. On Linux, `O_DSYNC` syncs each piece separately. So an append to another
       // segment waits for one piece, not for the whole file. This makes a series of 16 kB appends 20 % faster.
-      const handle = await open(temporary, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC);
+      const handle = await files.open(temporary, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC);
       try {
         const piece = new Uint8Array(ZEROS_BYTES);
         piece.set(encodeHeader(header));
@@ -90,35 +96,23 @@ export class Segment implements SegmentHeader {
       } finally {
         await handle.close();
       }
-      await rename(temporary, file);
+      await files.rename(temporary, file);
     } catch (error) {
-      await rm(temporary, { force: true }).catch(() => undefined); // if this fails, the next start removes the file
+      await files.rm(temporary, { force: true }).catch(() => undefined); // if this fails, the next start removes the file
       throw error;
     }
-    await syncDirectory(directory);
-    return await Segment.open(directory, header);
+    await syncDirectory(directory, files);
+    return await Segment.open(directory, header, writer);
   }
 
-  static async open(directory: string, { number, length, salt }: SegmentHeader): Promise<Segment> {
+  static async open(directory: string, { number, length, salt }: SegmentHeader, files: Files): Promise<Segment> {
     const file = join(directory, segmentName(number));
-    return new Segment(file, number, length, salt, await open(file, constants.O_RDWR | DSYNC));
+    return new Segment(file, number, length, salt, await files.open(file, constants.O_RDWR | DSYNC));
   }
 
-  /** Resolves when the bytes are durable. Uses the callbacks of `node:fs`, because `node:fs/promises` is slower. */
+  /** Resolves when the bytes are durable. */
   write(bytes: Uint8Array, position: number): Promise<void> {
-    this.#writing = new Promise((resolve, reject) => {
-      const { fd } = this.handle;
-      const writeFrom = (done: number): void => {
-        write(fd, bytes, done, bytes.length - done, position + done, (error, count) => {
-          if (error !== null) reject(error);
-          else if (count === 0) reject(new Error(`${this.file} takes no more bytes`));
-          else if (done + count < bytes.length) writeFrom(done + count);
-          else if (DSYNC === 0) fdatasync(fd, (failure) => (failure === null ? resolve() : reject(failure)));
-          else resolve();
-        });
-      };
-      writeFrom(0);
-    });
+    this.#writing = this.#write(bytes, position);
     return this.#writing;
   }
 
@@ -130,6 +124,15 @@ export class Segment implements SegmentHeader {
     await this.#writing.catch(() => undefined); // the caller of `write` gets the error
     await this.handle.close();
   }
+
+  async #write(bytes: Uint8Array, position: number): Promise<void> {
+    for (let done = 0; done < bytes.length;) {
+      const { bytesWritten } = await this.handle.write(bytes, done, bytes.length - done, position + done);
+      if (bytesWritten === 0) throw new Error(`${this.file} takes no more bytes`);
+      done += bytesWritten;
+    }
+    if (DSYNC === 0) await this.handle.datasync();
+  }
 }
 
 /**
@@ -140,9 +143,10 @@ export class Segment implements SegmentHeader {
 export async function readSegment(
   directory: string,
   number: number,
+  files: Files,
 ): Promise<{ readonly header: SegmentHeader; readonly bytes: Uint8Array }> {
   const file = join(directory, segmentName(number));
-  const handle = await open(file, "r");
+  const handle = await files.open(file, "r");
   try {
     const { size } = await handle.stat();
     const first = new Uint8Array(SECTOR_BYTES);
@@ -150,16 +154,21 @@ export async function readSegment(
     const header = decodeHeader(first, file);
     if (header.number !== number) throw damage("log", null, `${file} contains segment ${header.number} instead`);
     if (header.length !== size) throw damage("log", null, `${file} has ${size} bytes instead of ${header.length}`);
-    const bytes = new Uint8Array(size);
-    for (let done = 0; done < size;) {
-      const { bytesRead } = await handle.read(bytes, done, size - done, done);
-      if (bytesRead === 0) break; // the file ends early; the missing bytes stay zero
-      done += bytesRead;
-    }
-    return { header, bytes };
+    return { header, bytes: await readPart(handle, 0, size) };
   } finally {
     await handle.close();
   }
+}
+
+/** If the file ends early, the missing bytes are zeros, which match no checksum. */
+export async function readPart(handle: OpenFile, offset: number, end: number): Promise<Uint8Array> {
+  const bytes = new Uint8Array(end - offset);
+  for (let done = 0; done < bytes.length;) {
+    const { bytesRead } = await handle.read(bytes, done, bytes.length - done, offset + done);
+    if (bytesRead === 0) break;
+    done += bytesRead;
+  }
+  return bytes;
 }
 
 function encodeHeader({ number, length, salt }: SegmentHeader): Uint8Array {

@@ -1,9 +1,8 @@
-import { closeSync, openSync, readSync } from "node:fs";
-import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { LogIndex } from "../../core/entry.js";
 import { StorageError } from "../../errors.js";
 import { doAll, syncDirectory } from "./directory.js";
+import type { Disk, Files } from "./disk.js";
 import {
   type BlockLocation,
   encodeEndOfSegment,
@@ -12,7 +11,7 @@ import {
   placeRecord,
   SECTOR_BYTES,
 } from "./log-record.js";
-import { Segment, segmentName } from "./segment.js";
+import { readPart, Segment, segmentName } from "./segment.js";
 
 /**
  * Each segment is twice as long as the previous segment, within these bounds. If a record would not fit, the segment is
@@ -60,14 +59,15 @@ export class Segments {
    * too many files were open.
    */
   #next: Promise<Segment | null> | null = null;
-  /** Settles when the latest call of `#removeUnused` has ended. The next call waits for this. */
-  #removing: Promise<void> = Promise.resolve();
-  /** The open file of the segment that was read last. It stays open for the next read. */
-  #reading: { readonly segment: number; readonly file: number } | null = null;
+  /** Settles when all removals and reads that have begun have ended. The next removal waits for this. */
+  #inUse: Promise<unknown> = Promise.resolve();
+  /** The error of a failed removal. The next append throws it. */
+  #removalError: Error | null = null;
 
   constructor(
     private readonly directory: string,
     { oldest, active, latest, position, sequence, extents }: LogEnd,
+    private readonly disk: Disk,
   ) {
     this.#oldest = oldest;
     this.#active = active;
@@ -78,10 +78,10 @@ export class Segments {
   }
 
   /** Creates a log without records. */
-  static async create(directory: string): Promise<Segments> {
-    const active = await Segment.create(directory, 1, MIN_SEGMENT_BYTES);
+  static async create(directory: string, disk: Disk): Promise<Segments> {
+    const active = await Segment.create(directory, 1, MIN_SEGMENT_BYTES, disk.thread("log"));
     const end = { oldest: 1, active, latest: null, position: SECTOR_BYTES, sequence: 0, extents: new Extents() };
-    return new Segments(directory, end);
+    return new Segments(directory, end, disk);
   }
 
   /**
@@ -90,6 +90,7 @@ export class Segments {
    * @throws when the write failed; the record may be on the disk or not
    */
   async append(record: LogRecord): Promise<void> {
+    if (this.#removalError !== null) throw this.#removalError;
     const { bytes, blocks } = encodeRecord(record);
     // Keep one sector free for the end mark.
     if (this.#position + bytes.length + SECTOR_BYTES > this.#active.length) await this.#beginNext(bytes.length);
@@ -114,25 +115,32 @@ export class Segments {
     if (this.#position > length / 2) this.#next ??= this.#createAhead();
     // Records without entries (terms and votes) fill segments, too. Without new entries, no compaction runs to remove
     // these segments, so they are removed here.
-    if (isFirstOfSegment) await this.removeUnused();
+    if (isFirstOfSegment) this.removeUnused().catch((error: unknown) => (this.#removalError = error as Error));
   }
 
   /**
-   * Synchronously reads an extent (a contiguous part of a segment). An extent has at most 64 KiB, unless it holds a
-   * single larger entry.
+   * Reads the extents that hold the entries from `from` to `to`. An extent has at most 64 KiB, unless it holds a single
+   * larger entry. Records are never overwritten, so a truncation during the read does not change the result.
    */
-  read({ segment, offset, end }: Extent): Uint8Array {
-    if (this.#reading?.segment !== segment) {
-      this.#stopReading();
-      this.#reading = { segment, file: openSync(join(this.directory, segmentName(segment)), "r") };
+  async *read(from: LogIndex, to: LogIndex, files: Files): AsyncGenerator<[Extent, Uint8Array], void, undefined> {
+    const extents = this.extents.between(from, to).values();
+    let extent = extents.next().value;
+    while (extent !== undefined) {
+      const { segment } = extent;
+      const handle = await files.open(join(this.directory, segmentName(segment)), "r");
+      try {
+        for (; extent?.segment === segment; extent = extents.next().value)
+          yield [extent, await readPart(handle, extent.offset, extent.end)];
+      } finally {
+        await handle.close();
+      }
     }
-    const bytes = Buffer.allocUnsafeSlow(end - offset);
-    for (let done = 0; done < bytes.length;) {
-      const count = readSync(this.#reading.file, bytes, done, bytes.length - done, offset + done);
-      if (count === 0) return bytes.fill(0, done); // the file ends early; the zeros will not match the checksum
-      done += count;
-    }
-    return bytes;
+  }
+
+  /** Makes later removals and `close` wait for a read that has just begun. */
+  keepDuring<T>(read: Promise<T>): Promise<T> {
+    this.#inUse = Promise.allSettled([this.#inUse, read]).then(() => undefined);
+    return read;
   }
 
   /**
@@ -140,28 +148,27 @@ export class Segments {
    * @throws {StorageError} when a segment can't be deleted
    */
   removeUnused(): Promise<void> {
-    const removed = this.#removing.then(() => this.#removeUnused());
-    this.#removing = removed.catch(() => undefined);
+    // The last record holds the current term and vote, so its segment must stay. If the active segment is still empty,
+    // the last record is in the previous segment.
+    const firstUsed = Math.min(this.extents.get(0)?.segment ?? Infinity, this.#latest ?? 0);
+    const removed = this.#inUse.then(() => this.#removeBefore(firstUsed));
+    this.#inUse = removed.catch(() => undefined);
     return removed;
   }
 
   async close(): Promise<void> {
-    this.#stopReading();
-    await this.#removing;
+    await this.#inUse;
     const next = await this.#next?.catch(() => null); // an error is irrelevant: the segment is not needed any more
     await doAll([async () => next?.close(), () => this.#active.close()]);
   }
 
-  async #removeUnused(): Promise<void> {
-    // The last record holds the current term and vote, so its segment must stay. If the active segment is still empty,
-    // the last record is in the previous segment.
-    const firstUsed = Math.min(this.extents.get(0)?.segment ?? Infinity, this.#latest ?? 0);
+  async #removeBefore(firstUsed: number): Promise<void> {
+    const files = this.disk.thread("background");
     while (this.#oldest < firstUsed) {
-      if (this.#reading?.segment === this.#oldest) this.#stopReading();
       const file = join(this.directory, segmentName(this.#oldest));
       try {
-        await rm(file, { force: true });
-        await syncDirectory(this.directory);
+        await files.rm(file, { force: true });
+        await syncDirectory(this.directory, files);
       } catch (error) {
         throw new StorageError(
           "compact",
@@ -196,11 +203,22 @@ export class Segments {
     const ready = await createdAhead;
     if (ready !== null && ready.length >= minBytes) return ready;
     await ready?.close();
-    return await Segment.create(this.directory, this.#active.number + 1, Math.max(this.#nextLength(), minBytes));
+    return await Segment.create(
+      this.directory,
+      this.#active.number + 1,
+      Math.max(this.#nextLength(), minBytes),
+      this.disk.thread("log"),
+    );
   }
 
   #createAhead(): Promise<Segment | null> {
-    const created = Segment.create(this.directory, this.#active.number + 1, this.#nextLength());
+    const created = Segment.create(
+      this.directory,
+      this.#active.number + 1,
+      this.#nextLength(),
+      this.disk.thread("nextSegment"),
+      this.disk.thread("log"),
+    );
     const next = created.catch((error: unknown) => {
       // After these errors, `#nextOf` tries again when the segment is needed. Any other error makes `#nextOf` throw.
       if (/^(ENOSPC|EDQUOT|EMFILE|ENFILE)$/.test((error as NodeJS.ErrnoException).code ?? "")) return null;
@@ -213,17 +231,12 @@ export class Segments {
   #nextLength(): number {
     return Math.min(2 * this.#active.length, MAX_SEGMENT_BYTES);
   }
-
-  #stopReading(): void {
-    if (this.#reading !== null) closeSync(this.#reading.file);
-    this.#reading = null;
-  }
 }
 
 const MAX_EXTENT_BYTES = 64 * 1024;
 
 /** A contiguous part of one segment. It may span several records, and its blocks hold consecutive entries. */
-interface Extent {
+export interface Extent {
   readonly segment: number;
   readonly offset: number;
   readonly end: number;
@@ -251,6 +264,11 @@ export class Extents {
 
   get(position: number): Extent | undefined {
     return this.#extents[position];
+  }
+
+  /** Returns a copy of the list of the extents that hold the entries from `from` to `to`. */
+  between(from: LogIndex, to: LogIndex): Extent[] {
+    return this.#extents.slice(this.positionOf(from), this.positionOf(to) + 1);
   }
 
   /**

@@ -1,11 +1,11 @@
 import { randomUUID } from "node:crypto";
-import { type FileHandle, open, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import type { SnapshotMeta } from "../../core/messages.js";
 import { type CorruptLogError, StorageError } from "../../errors.js";
 import { damage } from "./damage.js";
 import { syncDirectory } from "./directory.js";
+import { type Files, type OpenFile, POOL } from "./disk.js";
 
 /**
  * A snapshot is one file. A new snapshot is written to a temporary file and synced, then renamed over the old one.
@@ -37,9 +37,9 @@ export interface PreparedSnapshot {
 }
 
 /** Removes the temporary files that a crash has left. The caller must hold the lock of the directory. */
-export async function removeTemporaries(directory: string): Promise<void> {
-  for (const name of await readdir(directory))
-    if (name.startsWith(TEMPORARY)) await rm(join(directory, name), { force: true });
+export async function removeTemporaries(directory: string, files: Files): Promise<void> {
+  for (const name of await files.readdir(directory))
+    if (name.startsWith(TEMPORARY)) await files.rm(join(directory, name), { force: true });
 }
 
 /**
@@ -50,11 +50,12 @@ export async function prepareSnapshot(
   directory: string,
   meta: Omit<SnapshotMeta, "bytes">,
   chunks: AsyncIterable<Uint8Array>,
+  files: Files,
 ): Promise<PreparedSnapshot> {
   const temporary = join(directory, `${TEMPORARY}${randomUUID()}`);
-  const discard = (): Promise<void> => onDisk(rm(temporary, { force: true }));
+  const discard = (): Promise<void> => onDisk(files.rm(temporary, { force: true }));
   try {
-    const handle = await onDisk(open(temporary, "wx"));
+    const handle = await onDisk(files.open(temporary, "wx"));
     try {
       const bytes = await writeChunks(handle, chunks);
       const complete: SnapshotMeta = {
@@ -65,7 +66,7 @@ export async function prepareSnapshot(
       };
       await onDisk(handle.writeFile(footerOf(complete)));
       await onDisk(handle.sync());
-      return { meta: complete, publish: () => publish(directory, temporary), discard };
+      return { meta: complete, publish: () => publish(directory, temporary, files), discard };
     } finally {
       await onDisk(handle.close());
     }
@@ -80,10 +81,10 @@ export async function prepareSnapshot(
  * @throws {CorruptLogError} when the metadata is damaged or the file has the wrong length. The data is verified later,
  * when it is read.
  */
-export async function openSnapshot(directory: string): Promise<SnapshotReader | null> {
-  let handle: FileHandle;
+export async function openSnapshot(directory: string, files = POOL): Promise<SnapshotReader | null> {
+  let handle: OpenFile;
   try {
-    handle = await open(join(directory, NAME), "r");
+    handle = await files.open(join(directory, NAME), "r");
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw error;
@@ -99,7 +100,7 @@ export async function openSnapshot(directory: string): Promise<SnapshotReader | 
 /** Reads an open snapshot, even after a newer snapshot has replaced the file. */
 export class SnapshotReader {
   constructor(
-    private readonly handle: FileHandle,
+    private readonly handle: OpenFile,
     readonly meta: SnapshotMeta,
   ) {}
 
@@ -130,9 +131,9 @@ export class SnapshotReader {
   }
 }
 
-async function publish(directory: string, temporary: string): Promise<void> {
-  await rename(temporary, join(directory, NAME));
-  await syncDirectory(directory);
+async function publish(directory: string, temporary: string, files: Files): Promise<void> {
+  await files.rename(temporary, join(directory, NAME));
+  await syncDirectory(directory, files);
 }
 
 /** Wraps a file-system error in a `StorageError`. */
@@ -148,7 +149,7 @@ async function onDisk<T>(io: Promise<T>): Promise<T> {
   }
 }
 
-async function writeChunks(handle: FileHandle, chunks: AsyncIterable<Uint8Array>): Promise<number> {
+async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>): Promise<number> {
   const record = new Uint8Array(CRC_BYTES + SNAPSHOT_CHUNK_BYTES);
   let filled = 0;
   let number = 0;
@@ -182,7 +183,7 @@ function footerOf(meta: SnapshotMeta): Uint8Array {
   return bytes;
 }
 
-async function readMeta(handle: FileHandle): Promise<SnapshotMeta> {
+async function readMeta(handle: OpenFile): Promise<SnapshotMeta> {
   const { size } = await handle.stat();
   if (size < FOOTER_BYTES) throw corrupt(null, "the file is cut short");
   const footer = viewOf(await readExactly(handle, size - FOOTER_BYTES, FOOTER_BYTES));
@@ -213,7 +214,7 @@ function parseMeta(json: Uint8Array): SnapshotMeta {
   throw corrupt(null, "its metadata is not valid");
 }
 
-async function readExactly(handle: FileHandle, position: number, length: number): Promise<Uint8Array> {
+async function readExactly(handle: OpenFile, position: number, length: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(length);
   for (let filled = 0; filled < length;) {
     const { bytesRead } = await handle.read(bytes, filled, length - filled, position + filled);

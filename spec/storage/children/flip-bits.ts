@@ -5,6 +5,7 @@ import { RaftError } from "../../../lib/errors.js";
 import type { RecoveredState } from "../../../lib/ports.js";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { assertEntries, bytesOf, commands, Store } from "../../../lib/testing/storage-fixture.js";
+import "../../support/without-disk-threads.js";
 import { numbers } from "./random.js";
 
 /**

@@ -1,4 +1,3 @@
-import type * as CallbackFileSystem from "node:fs";
 import type { FileHandle } from "node:fs/promises";
 import type * as FileSystem from "node:fs/promises";
 
@@ -15,7 +14,7 @@ export interface Faults {
   mostBytes: number;
 }
 
-/** The faults of the mocked modules `node:fs/promises` and `node:fs`. */
+/** The faults of the mocked module `node:fs/promises`. */
 export const FAULTS: Faults = { calls: 0, failing: 0, code: "EIO", failed: null, mostBytes: Infinity };
 
 const HANDLED = ["open", "rename", "rm", "readdir", "mkdir", "readFile", "access"] as const;
@@ -28,25 +27,6 @@ function counted(name: string, faults: Faults): Error | null {
   if (faults.calls !== faults.failing) return null;
   faults.failed = name;
   return Object.assign(new Error(`${faults.code}: injected, ${name}`), { code: faults.code });
-}
-
-type Written = (error: Error | null, count: number, bytes: Uint8Array) => void;
-
-/** Returns `node:fs` with a `write` that can fail. A failed `write` writes nothing. */
-export function failingCallbacks(actual: typeof CallbackFileSystem, faults = FAULTS): typeof CallbackFileSystem {
-  const write = (
-    file: number,
-    bytes: Uint8Array,
-    offset: number,
-    length: number,
-    position: number,
-    written: Written,
-  ): void => {
-    const failure = counted("write", faults);
-    if (failure === null) actual.write(file, bytes, offset, Math.min(length, faults.mostBytes), position, written);
-    else setImmediate(written, failure, 0, bytes);
-  };
-  return { ...actual, write: write as typeof actual.write };
 }
 
 /**
@@ -66,6 +46,9 @@ export function failingFileSystem(actual: typeof FileSystem, faults = FAULTS): t
         const value: unknown = Reflect.get(target, key);
         if (typeof value !== "function") return value;
         const perform: Call = (...args) => Reflect.apply(value, target, args) as Promise<unknown>;
+        if (key === "write")
+          return (bytes: Uint8Array, offset: number, length: number, position: number) =>
+            call(key, [bytes, offset, Math.min(length, faults.mostBytes), position], perform, null);
         if (!OF_HANDLES.includes(key)) return perform;
         const halfOf: Call = (data) =>
           perform(

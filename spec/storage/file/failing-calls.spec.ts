@@ -1,4 +1,3 @@
-import type * as CallbackFileSystem from "node:fs";
 import { rmSync } from "node:fs";
 import type * as FileSystem from "node:fs/promises";
 import { RaftError } from "../../../lib/errors.js";
@@ -6,6 +5,7 @@ import type { RecoveredState } from "../../../lib/ports.js";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { rejectionsReported } from "../../support/unhandled.js";
+import "../../support/without-disk-threads.js";
 import type * as FailingCalls from "../crashes/failing-calls.js";
 import { FAULTS } from "../crashes/failing-calls.js";
 import { after, type Content, EMPTY, type Operation, perform } from "../crashes/history.js";
@@ -15,11 +15,6 @@ jest.mock("node:fs/promises", () =>
   jest
     .requireActual<typeof FailingCalls>("../crashes/failing-calls.js")
     .failingFileSystem(jest.requireActual<typeof FileSystem>("node:fs/promises")),
-);
-jest.mock("node:fs", () =>
-  jest
-    .requireActual<typeof FailingCalls>("../crashes/failing-calls.js")
-    .failingCallbacks(jest.requireActual<typeof CallbackFileSystem>("node:fs")),
 );
 
 const write = (term: number, count: number, truncateAfter: number | null = null): Operation => ({

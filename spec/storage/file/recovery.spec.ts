@@ -11,9 +11,11 @@ import {
   SECTOR_BYTES,
 } from "../../../lib/storage/file/log-record.js";
 import { readSegment, Segment } from "../../../lib/storage/file/segment.js";
+import { POOL } from "../../../lib/storage/file/disk.js";
 import { assertEntries, commands, IDENTITY, Store } from "../../../lib/testing/storage-fixture.js";
 import { defined } from "../../support/defined.js";
 import { fileFixture } from "../../support/file-fixture.js";
+import "../../support/without-disk-threads.js";
 
 /** An entry that fills two sectors and part of a third one. No sector is all zeros. */
 const DENSE: readonly Entry[] = commands(3, 3, 1, 1200);
@@ -109,12 +111,12 @@ describe("the last write of a killed process, which may not be on the disk yet,"
 
   it("is written again when it is the end mark of a segment", async () => {
     await withLog(DENSE, async ({ path, file, bytes, last }) => {
-      const { salt } = (await readSegment(path, 1)).header;
+      const { salt } = (await readSegment(path, 1, POOL)).header;
       const at = last.offset + last.length;
       const mark = encodeEndOfSegment();
       placeRecord(mark, { salt, offset: at, sequence: last.sequence + 1 });
       writeFileSync(file, Buffer.concat([bytes.subarray(0, at), mark, bytes.subarray(at + mark.length)]));
-      await (await Segment.create(path, 2, 64 * 1024)).close();
+      await (await Segment.create(path, 2, 64 * 1024, POOL)).close();
       const write = jest.spyOn(Segment.prototype, "write");
       const storage = new FileStorage({ path });
       expect((await storage.open(IDENTITY)).lastLog.index).toBe(3);
@@ -199,7 +201,7 @@ async function withLog(entries: readonly Entry[], body: (log: Log) => Promise<vo
     await store.storage.close();
     const file = join(fixture.path, "log-0000000001");
     const bytes = readFileSync(file);
-    const { salt } = (await readSegment(fixture.path, 1)).header;
+    const { salt } = (await readSegment(fixture.path, 1, POOL)).header;
     const records: RecordHeader[] = [];
     for (
       let at = SECTOR_BYTES, head = readRecordHeader(bytes, salt, at);

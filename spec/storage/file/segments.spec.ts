@@ -4,13 +4,14 @@ import { crc32 } from "node:zlib";
 import type { Entry } from "../../../lib/core/entry.js";
 import { readSegment, Segment } from "../../../lib/storage/file/segment.js";
 import { Segments } from "../../../lib/storage/file/segments.js";
+import { Disk, POOL } from "../../../lib/storage/file/disk.js";
 import { commands } from "../../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 
 describe("a log of several segments", () => {
   it("waits for the current write before it closes a segment", async () => {
     const path = temporaryDirectory();
-    const segment = await Segment.create(path, 1, 256 * 1024);
+    const segment = await Segment.create(path, 1, 256 * 1024, POOL);
     let isWritten = false;
     void segment.write(new Uint8Array(128 * 1024), 1024).then(() => (isWritten = true));
     await segment.close();
@@ -20,13 +21,13 @@ describe("a log of several segments", () => {
 
   it("refuses a segment of a newer version, and does not tell the user to replace the server", async () => {
     const path = temporaryDirectory();
-    await (await Segment.create(path, 1, 256 * 1024)).close();
+    await (await Segment.create(path, 1, 256 * 1024, POOL)).close();
     const file = join(path, "log-0000000001");
     const bytes = readFileSync(file);
     bytes.writeUInt32BE(2, 8); // the version
     bytes.writeUInt32BE(crc32(bytes.subarray(4, 32)), 0);
     writeFileSync(file, bytes);
-    await expect(readSegment(path, 1)).rejects.toThrow(
+    await expect(readSegment(path, 1, POOL)).rejects.toThrow(
       /log-0000000001 is a segment of version 2, .*; use the newer version of rxraft that wrote it$/,
     );
     rmSync(path, { recursive: true });
@@ -34,7 +35,7 @@ describe("a log of several segments", () => {
 
   it("keeps the last record, which has the state, until the next segment has a record", async () => {
     const path = temporaryDirectory();
-    const segments = await Segments.create(path);
+    const segments = await Segments.create(path, new Disk());
     const append = async (last: number, compacted: number, entries: Entry[]): Promise<void> => {
       const state = {
         hardState: { term: 7, votedFor: "a" },

@@ -6,6 +6,7 @@ import {
   SNAPSHOT_CHUNK_BYTES,
   type SnapshotReader,
 } from "../../../lib/storage/file/snapshots.js";
+import { POOL } from "../../../lib/storage/file/disk.js";
 import { bytesOf, chunked, metaOf } from "../../../lib/testing/storage-fixture.js";
 import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
@@ -20,7 +21,7 @@ describe("the snapshot file", () => {
       .map((name) => (name.startsWith("snapshot.tmp-") ? "temporary" : name))
       .sort();
   const prepared = (index: number, content: Uint8Array) =>
-    prepareSnapshot(directory, metaOf(index, 1), chunked(content, 100_000));
+    prepareSnapshot(directory, metaOf(index, 1), chunked(content, 100_000), POOL);
   const opened = async (): Promise<SnapshotReader> => defined(await openSnapshot(directory), "the snapshot");
   const rest = async (reader: SnapshotReader, offset = 0): Promise<Buffer> => {
     const parts: Uint8Array[] = [];
@@ -59,7 +60,7 @@ describe("the snapshot file", () => {
       yield newer;
       throw new RangeError("no more");
     };
-    await expect(prepareSnapshot(directory, metaOf(6, 1), broken())).rejects.toThrow("no more");
+    await expect(prepareSnapshot(directory, metaOf(6, 1), broken(), POOL)).rejects.toThrow("no more");
     expect(names()).toEqual(["snapshot"]);
     expect((await rest(await opened(), 7)).equals(older.subarray(7))).toBe(true);
   });
@@ -67,7 +68,7 @@ describe("the snapshot file", () => {
   it("is removed by `removeTemporaries` if a crash left it unfinished", async () => {
     await (await prepared(5, older)).publish();
     await prepared(6, newer);
-    await removeTemporaries(directory);
+    await removeTemporaries(directory, POOL);
     expect(names()).toEqual(["snapshot"]);
     expect((await rest(await opened())).equals(older)).toBe(true);
   });

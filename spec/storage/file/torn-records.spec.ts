@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
+import "../../support/without-disk-threads.js";
 import { numbers } from "../children/random.js";
 import { after, EMPTY, nextOperation, perform, type Content } from "../crashes/history.js";
 import { IDENTITY, checkAfterCrash } from "../crashes/verdict.js";

@@ -1,0 +1,251 @@
+import * as promises from "node:fs/promises";
+import { Worker } from "node:worker_threads";
+
+/** The part of `node:fs/promises` that the storage uses. */
+export interface Files {
+  open(path: string, flags: string | number): Promise<OpenFile>;
+  readFile(path: string, encoding: "utf8"): Promise<string>;
+  readdir(path: string): Promise<string[]>;
+  mkdir(path: string, options: { recursive: true }): Promise<string | undefined>;
+  mkdtemp(prefix: string): Promise<string>;
+  realpath(path: string): Promise<string>;
+  symlink(target: string, path: string): Promise<void>;
+  rename(from: string, to: string): Promise<void>;
+  rm(path: string, options: { force?: boolean; recursive?: boolean }): Promise<void>;
+}
+
+/** The part of `FileHandle` that the storage uses. */
+export interface OpenFile {
+  read(bytes: Uint8Array, offset: number, length: number, position: number): Promise<{ bytesRead: number }>;
+  write(bytes: Uint8Array, offset: number, length: number, position: number): Promise<{ bytesWritten: number }>;
+  writeFile(content: Uint8Array | string): Promise<void>;
+  stat(): Promise<{ size: number }>;
+  sync(): Promise<void>;
+  datasync(): Promise<void>;
+  close(): Promise<void>;
+}
+
+/** Makes its calls in Node's thread pool. For work outside a `FileStorage`, such as backups and repairs. */
+export const POOL: Files = promises;
+
+/** A thread without calls and without open files ends after this time, to free its memory. */
+const IDLE_MS = 10_000;
+
+/**
+ * The threads that make the file calls of one storage. Node's thread pool is shared with the application: there, eight
+ * calls of `crypto.scrypt` delay an append from 0.24 ms to 123 ms. Each thread starts with its first call.
+ */
+export class Disk {
+  readonly #threads = {
+    /** Opens the storage and writes the log. */
+    log: new DiskThread(),
+    /** Creates the next segment. Appends will need that segment, so it must not wait behind a read, either. */
+    nextSegment: new DiskThread(),
+    /** Reads old entries, reads and writes snapshots, and removes segments. */
+    background: new DiskThread(),
+  };
+
+  thread(name: "log" | "nextSegment" | "background"): Files {
+    return this.#threads[name];
+  }
+
+  /** From now on, each thread ends as soon as it has no calls and no open files. */
+  close(): void {
+    for (const thread of Object.values(this.#threads)) thread.close();
+  }
+}
+
+/** Makes file calls in order, in a worker that runs only while it is needed. */
+class DiskThread implements Files {
+  #worker: DiskWorker | null = null;
+  #idleMs = IDLE_MS;
+
+  readonly readFile = this.#method<string>("readFileSync");
+  readonly readdir = this.#method<string[]>("readdirSync");
+  readonly mkdir = this.#method<string | undefined>("mkdirSync");
+  readonly mkdtemp = this.#method<string>("mkdtempSync");
+  readonly realpath = this.#method<string>("realpathSync");
+  readonly symlink = this.#method<undefined>("symlinkSync");
+  readonly rename = this.#method<undefined>("renameSync");
+  readonly rm = this.#method<undefined>("rmSync");
+
+  async open(path: string, flags: string | number): Promise<OpenFile> {
+    return await this.#running().open(path, flags);
+  }
+
+  close(): void {
+    this.#idleMs = 0;
+    this.#worker?.endWhenIdle(0);
+  }
+
+  #method<T>(name: string): (...args: unknown[]) => Promise<T> {
+    return async (...args) => await this.#running().call<T>(name, args);
+  }
+
+  #running(): DiskWorker {
+    if (this.#worker === null || this.#worker.hasEnded) this.#worker = new DiskWorker(this.#idleMs);
+    return this.#worker;
+  }
+}
+
+/**
+ * The memory that a worker shares with its owner. Calls travel as messages, but a write travels through this memory if
+ * it fits and no other call is pending. This saves about a fifth of the CPU time of a small append.
+ */
+class SharedMemory {
+  /** The number of calls that the worker has not begun. The worker sleeps while it is 0. */
+  readonly calls = new Int32Array(new SharedArrayBuffer(4));
+  /** The descriptor, length and position of a write of `data`. The length is 0 unless this write is the next call. */
+  readonly write = new Float64Array(new SharedArrayBuffer(3 * 8));
+  readonly data = new Uint8Array(new SharedArrayBuffer(2 * 1024 * 1024));
+}
+
+/** The worker's code is a string, so that it works with every loader and bundler. */
+const WORKER_CODE = `
+const fs = process.getBuiltinModule("node:fs");
+const { parentPort, receiveMessageOnPort, workerData } = process.getBuiltinModule("node:worker_threads");
+const { calls, write, data } = workerData;
+function writeShared() {
+  const [fd, length, position] = write;
+  write[1] = 0;
+  parentPort.postMessage(fs.writeSync(fd, data, 0, length, position));
+}
+function perform([name, args]) {
+  if (name !== "read") return parentPort.postMessage({ value: fs[name](...args) });
+  const [fd, length, position] = args;
+  const bytes = new Uint8Array(length);
+  parentPort.postMessage({ value: bytes.subarray(0, fs.readSync(fd, bytes, 0, length, position)) }, [bytes.buffer]);
+}
+for (;;) {
+  while (Atomics.load(calls, 0) === 0) Atomics.wait(calls, 0, 0);
+  Atomics.sub(calls, 0, 1);
+  try {
+    if (write[1] > 0) writeShared();
+    else perform(receiveMessageOnPort(parentPort).message);
+  } catch (error) {
+    parentPort.postMessage({ error: { ...error, message: error.message } });
+  }
+}`;
+
+const CURRENT_POSITION = -1;
+/** Replaces the descriptor of a closed file. */
+const CLOSED = -1;
+
+type Answer = number | { readonly value: unknown } | { readonly error: { readonly message: string } };
+
+/** One worker thread. It keeps the process running only while a call is pending. */
+class DiskWorker {
+  readonly #worker: Worker;
+  readonly #shared = new SharedMemory();
+  /** The calls without an answer, oldest first. */
+  readonly #pending: { resolve(value: unknown): void; reject(error: Error): void }[] = [];
+  #openFiles = 0;
+  #idleTimer: NodeJS.Timeout | undefined;
+  /** The error for calls after the end of the worker; null while the worker runs. */
+  #ended: Error | null = null;
+
+  constructor(private idleMs: number) {
+    this.#worker = new Worker(WORKER_CODE, {
+      eval: true,
+      workerData: this.#shared,
+      // Without options and without NODE_OPTIONS, the worker doesn't run the application's preloaded modules.
+      execArgv: [],
+      env: {},
+      resourceLimits: { maxYoungGenerationSizeMb: 1 },
+    });
+    let reason = "it was terminated";
+    this.#worker.on("message", (answer: Answer) => this.#settle(answer));
+    this.#worker.on("error", (error) => (reason = error.message));
+    // Calls are rejected only at the exit, because no write can reach the disk afterwards.
+    this.#worker.on("exit", () => {
+      this.#ended = new Error(`the disk thread has ended: ${reason}`);
+      for (const call of this.#pending.splice(0)) call.reject(this.#ended);
+    });
+  }
+
+  get hasEnded(): boolean {
+    return this.#ended !== null;
+  }
+
+  /**
+   * Node closes a worker's files when the worker ends, and the system reuses their descriptors. So only this worker may
+   * use the descriptor, and only until the file is closed.
+   */
+  async open(path: string, flags: string | number): Promise<OpenFile> {
+    let fd = await this.call<number>("openSync", [path, flags]);
+    this.#openFiles++;
+    return {
+      read: async (bytes, offset, length, position) => {
+        const found = await this.call<Uint8Array>("read", [fd, length, position]);
+        bytes.set(found, offset);
+        return { bytesRead: found.length };
+      },
+      write: async (bytes, offset, length, position) => ({
+        bytesWritten: await this.#write(fd, bytes.subarray(offset, offset + length), position),
+      }),
+      writeFile: async (content) => {
+        const bytes = typeof content === "string" ? Buffer.from(content) : content;
+        for (let done = 0; done < bytes.length;) {
+          const count = await this.#write(fd, bytes.subarray(done), CURRENT_POSITION);
+          if (count === 0) throw new Error(`${path} takes no more bytes`);
+          done += count;
+        }
+      },
+      stat: () => this.call("fstatSync", [fd]),
+      sync: () => this.call("fsyncSync", [fd]),
+      datasync: () => this.call("fdatasyncSync", [fd]),
+      close: async () => {
+        if (fd === CLOSED || this.hasEnded) return;
+        const closed = this.call("closeSync", [fd]);
+        fd = CLOSED;
+        this.#openFiles--;
+        await closed;
+      },
+    };
+  }
+
+  call<T>(name: string, args: readonly unknown[]): Promise<T> {
+    if (args[0] === CLOSED) return Promise.reject(new Error("the file is closed"));
+    this.#worker.postMessage([name, args]);
+    return this.#wake();
+  }
+
+  endWhenIdle(idleMs: number): void {
+    this.idleMs = idleMs;
+    clearTimeout(this.#idleTimer);
+    this.#idleTimer = setTimeout(() => {
+      if (this.#pending.length > 0 || this.#openFiles > 0) return;
+      this.#ended = new Error("the disk thread has ended: it was idle");
+      void this.#worker.terminate();
+    }, idleMs).unref();
+  }
+
+  #write(fd: number, bytes: Uint8Array, position: number): Promise<number> {
+    const { write, data } = this.#shared;
+    if (this.#pending.length > 0 || bytes.length === 0 || bytes.length > data.length)
+      return this.call("writeSync", [fd, bytes, 0, bytes.length, position]);
+    data.set(bytes);
+    write.set([fd, bytes.length, position]);
+    return this.#wake();
+  }
+
+  /** Tells the worker that it has another call, and returns the answer. */
+  #wake<T>(): Promise<T> {
+    return new Promise((resolve, reject) => {
+      if (this.#ended !== null) return reject(this.#ended);
+      if (this.#pending.push({ resolve, reject }) === 1) this.#worker.ref();
+      Atomics.add(this.#shared.calls, 0, 1);
+      Atomics.notify(this.#shared.calls, 0);
+    });
+  }
+
+  #settle(answer: Answer): void {
+    const call = this.#pending.shift();
+    if (typeof answer === "number") call?.resolve(answer);
+    else if ("value" in answer) call?.resolve(answer.value);
+    else call?.reject(Object.assign(new Error(answer.error.message), answer.error));
+    if (this.#pending.length > 0) return;
+    this.#worker.unref();
+    if (this.#openFiles === 0) this.endWhenIdle(this.idleMs);
+  }
+}
