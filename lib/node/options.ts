@@ -57,8 +57,8 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   /**
    * The greatest length of an encoded command, bytes. `propose` rejects a longer command with CommandTooLargeError. The
    * option must have the same value on every node. A command must fit into one message of the transport
-   * (`maxFrameBytes`). Default 64 MiB, or less if the transport's messages are smaller. Keep commands much smaller: if
-   * a command takes longer than an election timeout to send or to write, the leader can lose its leadership.
+   * (`maxFrameBytes`). Default 8 MiB, or less if the transport's messages are smaller. Later commands wait while a
+   * large command is sent and written.
    */
   readonly maxCommandBytes?: number;
   /** The greatest number of pending proposals. A further proposal rejects with OverloadedError. Default 100 000. */
@@ -117,7 +117,7 @@ type Numbers = Record<keyof NodeLimits | Exclude<keyof CoreOptions, "id" | "seed
 
 export const DEFAULT_LIMITS = {
   requestTimeoutMs: 10_000,
-  maxCommandBytes: 64 << 20,
+  maxCommandBytes: 8 << 20,
   maxPendingProposals: 100_000,
   maxPendingReads: 100_000,
   maxQueuedMessages: 20_000,

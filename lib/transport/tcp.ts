@@ -3,9 +3,10 @@ import { wirePacker } from "../codec.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../ports.js";
 import { Dialer, Listener, plainSockets, type TransportContext } from "./tcp/connections.js";
-import { FRAME_HEADER_BYTES, FRAME_TYPE, sealFrame } from "./tcp/frames.js";
-import type { Link, SendQueue } from "./tcp/link.js";
+import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
+import type { Link } from "./tcp/link.js";
 import { type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
+import type { SendQueue } from "./tcp/send-queue.js";
 import { TlsSockets } from "./tcp/tls.js";
 import { isUrgent, MAX_PAYLOAD_OVERHEAD_BYTES, WireEncoder } from "./wire.js";
 
@@ -38,8 +39,9 @@ type State =
  * Messages to such a node use the connection that it has opened.
  *
  * `send` only queues a message. The queued messages are sent together when the node calls `flush()`, or at the latest
- * in the next microtask. Heartbeats, votes and acknowledgements are urgent: they overtake bulk messages, such as
- * appends and snapshots. Urgent messages stay in order, and so do bulk messages.
+ * in the next microtask. Heartbeats, votes and replies are urgent: they overtake bulk messages, such as appends and
+ * snapshots, even a long message that is partly sent. Urgent messages stay in order, and so do bulk messages. A bulk
+ * message never overtakes an urgent message.
  *
  * Without `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
  * configuration mistakes, not against attackers.
@@ -175,6 +177,8 @@ export class TcpTransport implements Transport {
     let bytes = 0;
     for (const part of parts) bytes += part.length;
     if (bytes - FRAME_HEADER_BYTES > this.#settings.maxFrameBytes) return false; // the peer would refuse the frame
+    if (bytes - FRAME_HEADER_BYTES > PIECE_BYTES && !isUrgent(message))
+      return queue.pushPieces(splitIntoPieces(parts), bytes);
     sealFrame(parts, bytes, FRAME_TYPE.message);
     return queue.push(parts, bytes, isUrgent(message));
   }

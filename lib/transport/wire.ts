@@ -49,18 +49,19 @@ export const WIRE_KIND = Object.freeze({
 }) satisfies Record<PeerMessage["type"], number>;
 
 /** Messages that carry commands or other data of any length. */
-type BulkMessage = Extract<PeerMessage, { type: "append" | "installSnapshot" | "forwardRequest" | "forwardReply" }>;
-type UrgentMessage = Exclude<PeerMessage, BulkMessage>;
+type VariableMessage = Extract<PeerMessage, { type: "append" | "installSnapshot" | "forwardRequest" | "forwardReply" }>;
+/** Messages that consist of numbers and booleans. */
+type FixedMessage = Exclude<PeerMessage, VariableMessage>;
 
 type FieldType<T> = T extends number ? "uint" : T extends boolean ? "boolean" : "logId";
 type FieldTypes<T> = { readonly [Name in keyof T]: FieldType<T[Name]> };
 
 /**
- * The fields of each urgent message, in the order in which they are sent. A log id is sent as its index and its term.
+ * The fields of each fixed message, in the order in which they are sent. A log id is sent as its index and its term.
  */
-const URGENT_FIELDS: {
-  readonly [Type in UrgentMessage["type"]]: FieldTypes<
-    Omit<Extract<UrgentMessage, { type: Type }>, "type" | keyof MessageHeader>
+const FIXED_FIELDS: {
+  readonly [Type in FixedMessage["type"]]: FieldTypes<
+    Omit<Extract<FixedMessage, { type: Type }>, "type" | keyof MessageHeader>
   >;
 } = {
   preVoteRequest: { term: "uint", lastLog: "logId" },
@@ -85,9 +86,7 @@ const URGENT_FIELDS: {
   introduction: { term: "uint", wantsReply: "boolean", founders: "uint", removedAt: "logId" },
 };
 
-const URGENT_FIELD_LISTS = new Map(
-  Object.entries(URGENT_FIELDS).map(([type, fields]) => [type, Object.entries(fields)]),
-);
+const FIXED_FIELD_LISTS = new Map(Object.entries(FIXED_FIELDS).map(([type, fields]) => [type, Object.entries(fields)]));
 
 /** A value from one of these lists is sent as its position in the list. So new values must be added at the end. */
 const ENTRY_KINDS: readonly EntryKind[] = Object.freeze(["command", "noop", "configuration"]);
@@ -116,10 +115,15 @@ const ENTRY_FIELDS = 4;
 /**
  * True if a message must not wait behind bulk data. Heartbeats, votes and acknowledgements are urgent. An append is
  * never urgent, even without entries: the leader sends an empty append to ask if the earlier appends have arrived, so
- * the empty append must not overtake them.
+ * the empty append must not overtake them. A `forwardReply` is urgent, because it must arrive before the appends and
+ * heartbeats that were sent after it.
  */
-export function isUrgent(message: PeerMessage): message is UrgentMessage {
-  return URGENT_FIELD_LISTS.has(message.type);
+export function isUrgent({ type }: PeerMessage): boolean {
+  return type !== "append" && type !== "installSnapshot" && type !== "forwardRequest";
+}
+
+function isFixed(message: PeerMessage): message is FixedMessage {
+  return FIXED_FIELD_LISTS.has(message.type);
 }
 
 /**
@@ -140,7 +144,7 @@ export class WireEncoder {
    * shared with other messages.
    */
   encode(message: PeerMessage): Uint8Array[] {
-    if (isUrgent(message)) return [this.#pack(urgentElements(message))];
+    if (isFixed(message)) return [this.#pack(fixedElements(message))];
     switch (message.type) {
       case "append": {
         const { term, round, previous, commit } = message;
@@ -220,10 +224,10 @@ function headOf({ type, history = 0, incarnation = 0 }: PeerMessage): unknown[] 
   return [WIRE_KIND[type], history, incarnation];
 }
 
-function urgentElements(message: UrgentMessage): unknown[] {
+function fixedElements(message: FixedMessage): unknown[] {
   const elements = headOf(message);
   const values = message as unknown as Readonly<Record<string, number | boolean | LogId>>;
-  for (const [name] of URGENT_FIELD_LISTS.get(message.type) ?? []) {
+  for (const [name] of FIXED_FIELD_LISTS.get(message.type) ?? []) {
     const value = values[name];
     if (typeof value === "object") elements.push(value.index, value.term);
     else elements.push(value);
@@ -309,8 +313,8 @@ const TYPES: ReadonlyMap<unknown, PeerMessage["type"]> = new Map(
  * @throws {Error} that says what is wrong
  */
 export function decodeMessage(packer: WirePacker, bytes: Uint8Array, isOwned: boolean): PeerMessage {
-  // The second byte is the kind. Urgent messages contain no byte arrays, so they need no copy.
-  const keepsBytes = !URGENT_FIELD_LISTS.has(TYPES.get(bytes[1]) ?? "");
+  // The second byte is the kind. Fixed messages contain no byte arrays, so they need no copy.
+  const keepsBytes = !FIXED_FIELD_LISTS.has(TYPES.get(bytes[1]) ?? "");
   const elements = packer.unpack(keepsBytes && !isOwned ? new Uint8Array(bytes) : bytes, RULES);
   if (!Array.isArray(elements)) throw new Error("message is not an array");
   const [kind, ...fields] = elements as unknown[];
@@ -345,8 +349,8 @@ function readMessage(type: PeerMessage["type"], fields: FieldReader): PeerMessag
       return readForwardReply(fields);
     default: {
       const message: Record<string, unknown> = { type };
-      for (const [name, fieldType] of URGENT_FIELD_LISTS.get(type) ?? []) message[name] = fields[fieldType](name);
-      return message as unknown as PeerMessage; // it has the fields that `URGENT_FIELDS` lists for its type
+      for (const [name, fieldType] of FIXED_FIELD_LISTS.get(type) ?? []) message[name] = fields[fieldType](name);
+      return message as unknown as PeerMessage; // it has the fields that `FIXED_FIELDS` lists for its type
     }
   }
 }

@@ -81,8 +81,8 @@ describe("greetings", () => {
     bytes[4] = 1;
     const socket = await dialRaw(a.address);
     const answer = once(socket, "data");
-    expect(await provoke(socket, bytes)).toEqual({ from: null, reason: "protocol version 1; this build speaks 3" });
-    expect((await answer).toString()).toBe("RXRF\x03\0\0"); // so the client learns that `a` speaks version 3
+    expect(await provoke(socket, bytes)).toEqual({ from: null, reason: "protocol version 1; this build speaks 4" });
+    expect((await answer).toString()).toBe("RXRF\x04\0\0"); // so the client learns that `a` speaks version 4
   });
 
   it("S76 a truncated greeting is reported when the connection ends", async () => {
@@ -203,6 +203,9 @@ describe("frames", () => {
       `frame of ${MAX_FRAME_BYTES + 1} bytes; at most ${MAX_FRAME_BYTES}`,
     ],
     ["an unknown frame type", frame(new Uint8Array(), 0, 77), "frame of unknown type 77"],
+    ["a receipt that was not requested", frame(new Uint8Array(), 0, 4), "receipt without a request"],
+    ["a receipt with a body", frame(new Uint8Array(9), 9, 4), "receipt with a body"],
+    ["a short piece", frame(new Uint8Array(9), 9, 5), "piece of 9 bytes; expected 65536"],
     ["a ping with a body", frame(new Uint8Array(9), 9, 1), "ping with a body"],
     ["an empty message", frame(new Uint8Array()), /truncated/],
     ["garbage", frame(Buffer.from("c1c1c1c1c1", "hex")), /type 0xc1/],

@@ -1,12 +1,14 @@
-import net, { createServer, type Server, type Socket } from "node:net";
+import dns from "node:dns";
+import net, { createServer, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Subject } from "rxjs";
 import type { WirePacker } from "../../codec.js";
 import type { NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../ports.js";
 import { awaitGreeting, CLOSED_EARLY, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
-import { Link, SendQueue } from "./link.js";
+import { Link } from "./link.js";
 import { formatAddress, parseAddress, type TcpSettings } from "./options.js";
+import { SendQueue } from "./send-queue.js";
 
 /** The settings and objects that all connections of a transport share. */
 export interface TransportContext {
@@ -44,6 +46,7 @@ export class Dialer {
   /** How many reconnects were scheduled since the connection was last open. Each one doubles the next wait. */
   #failures = 0;
   #hasMetAnotherCluster = false;
+  readonly #lookup = lookupWithFallback();
 
   constructor(
     readonly peer: NodeId,
@@ -79,7 +82,7 @@ export class Dialer {
 
     const { identity, settings, sockets } = this.context;
     const queue = new SendQueue(settings.maxQueueBytes, settings.maxSocketBytes);
-    const socket = sockets.connect(target.host, target.port, this.peer, () => {
+    const socket = sockets.connect({ ...target, lookup: this.#lookup }, this.peer, () => {
       socket.write(encodeGreeting(greetingTo(this.peer, identity)));
     });
     const giveUp = awaitGreeting(socket, settings.handshakeTimeoutMs, {
@@ -157,6 +160,39 @@ export class Dialer {
     this.#isUp = isUp;
     this.context.connections.next({ peer: this.peer, up: isUp, error });
   }
+}
+
+/** The time that a dialer waits for a look-up before it uses the last known addresses. */
+const LOOKUP_WAIT_MS = 20;
+
+/**
+ * Returns the look-up function for one dialer. `dns.lookup` needs Node's thread pool, which the application may occupy
+ * for seconds. If a look-up is slow, the dialer uses the last known addresses, and the late answer serves the next
+ * attempt. The short wait avoids dialing an outdated address, which can take all of `handshakeTimeoutMs`.
+ */
+function lookupWithFallback(): LookupFunction {
+  type Callback = Parameters<LookupFunction>[2];
+  let known: Parameters<Callback> | null = null;
+  let waiting: Callback | null = null; // only the dialer's latest attempt needs an answer
+  let isLookingUp = false;
+  const answer: Callback = (...result) => {
+    const callback = waiting;
+    waiting = null;
+    callback?.(...result);
+  };
+  return (host, options, callback) => {
+    waiting = callback;
+    setTimeout(() => {
+      if (known !== null && waiting === callback) answer(...known);
+    }, LOOKUP_WAIT_MS).unref();
+    if (isLookingUp) return;
+    isLookingUp = true;
+    dns.lookup(host, options, (error, addresses, family) => {
+      isLookingUp = false;
+      if (error === null) known = [null, addresses, family];
+      answer(error, addresses, family);
+    });
+  };
 }
 
 /**
@@ -393,6 +429,12 @@ export interface AcceptOutcome {
   failed(reason: string, isSilent: boolean): void;
 }
 
+export interface DialTarget {
+  readonly host: string;
+  readonly port: number;
+  readonly lookup: LookupFunction;
+}
+
 /** Opens sockets, either without TLS (`plainSockets`) or with TLS (`TlsSockets`). */
 export interface Sockets {
   readonly isSecure: boolean;
@@ -402,7 +444,7 @@ export interface Sockets {
    */
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null;
   /** Connects to a peer. Calls `ready` when data may be written. After a failure, the socket emits `error`. */
-  connect(host: string, port: number, peer: NodeId, ready: () => void): Socket;
+  connect(target: DialTarget, peer: NodeId, ready: () => void): Socket;
 }
 
 /** Sockets without TLS. The other side may use any node id. */
@@ -412,6 +454,5 @@ export const plainSockets: Sockets = Object.freeze({
     outcome.ready(raw, () => "");
     return null;
   },
-  connect: (host: string, port: number, _peer: NodeId, ready: () => void) =>
-    net.connect({ host, port, noDelay: true }, ready),
+  connect: (target: DialTarget, _peer: NodeId, ready: () => void) => net.connect({ ...target, noDelay: true }, ready),
 });

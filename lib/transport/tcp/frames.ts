@@ -21,8 +21,27 @@ export const LENGTH_AT = 4;
 const COMPLEMENT_AT = 8;
 export const TYPE_AT = 12;
 
-/** Only a `message` has a body. A `pong` answers a `ping`. */
-export const FRAME_TYPE = Object.freeze({ message: 0, ping: 1, pong: 2 });
+/**
+ * A long bulk message travels as `piece` frames and one `lastPiece`, so that urgent frames can be sent in between. Only
+ * messages and pieces have a body. A `pong` answers a `ping`, and a `receipt` answers a `receiptRequest`.
+ */
+export const FRAME_TYPE = Object.freeze({
+  message: 0,
+  ping: 1,
+  pong: 2,
+  receiptRequest: 3,
+  receipt: 4,
+  piece: 5,
+  lastPiece: 6,
+});
+
+/** The length of the body of every `piece`. A `lastPiece` may be shorter. */
+export const PIECE_BYTES = 64 << 10;
+
+export interface Frame {
+  readonly parts: readonly Uint8Array[];
+  readonly bytes: number;
+}
 
 /**
  * Writes the header of a frame. The first part must begin with `FRAME_HEADER_BYTES` unused bytes for the header.
@@ -42,6 +61,32 @@ export function sealFrame(parts: readonly Uint8Array[], bytes: number, type: num
 /** Extends the checksum `before` with `bytes`. Skips an empty array, for which `crc32` may reset the checksum. */
 function checksum(bytes: Uint8Array, before: number): number {
   return bytes.length === 0 ? before : crc32(bytes, before);
+}
+
+/** Splits a message into sealed pieces, without copying it. The first part begins with an unused header. */
+export function splitIntoPieces(parts: readonly Uint8Array[]): Frame[] {
+  const pieces: Frame[] = [];
+  let body: Uint8Array[] = [];
+  let length = 0;
+  const seal = (type: number): void => {
+    const piece = { parts: [Buffer.allocUnsafe(FRAME_HEADER_BYTES), ...body], bytes: FRAME_HEADER_BYTES + length };
+    sealFrame(piece.parts, piece.bytes, type);
+    pieces.push(piece);
+    body = [];
+    length = 0;
+  };
+  for (const [place, part] of parts.entries()) {
+    let at = place === 0 ? FRAME_HEADER_BYTES : 0;
+    while (at < part.length) {
+      if (length === PIECE_BYTES) seal(FRAME_TYPE.piece);
+      const taken = part.subarray(at, at + PIECE_BYTES - length);
+      body.push(taken);
+      length += taken.length;
+      at += taken.length;
+    }
+  }
+  seal(FRAME_TYPE.lastPiece);
+  return pieces;
 }
 
 /** A frame without a body. */
@@ -65,7 +110,8 @@ const NOTHING: Uint8Array = new Uint8Array(0);
 
 /**
  * Splits a stream of chunks into frames. Allocates memory for the bytes that have arrived, not for the length that a
- * header claims. `next` verifies the checksum before it returns true.
+ * header claims. `next` verifies the checksum before it returns true. The pieces of a message are joined and
+ * returned as one `message` frame.
  *
  * @example
  * reader.push(chunk);
@@ -91,6 +137,8 @@ export class FrameReader {
   #partial: Uint8Array | null = null;
   #filled = 0;
   #sum = 0;
+  /** The pieces of the message whose last piece has not arrived. */
+  #pieces: Uint8Array[] = [];
 
   constructor(maxFrameBytes: number) {
     this.#maxFrameBytes = maxFrameBytes;
@@ -102,10 +150,10 @@ export class FrameReader {
   }
 
   /**
-   * The memory that an incomplete frame takes: at most 64 KiB or twice the bytes that have arrived, whichever is more.
+   * The memory that incomplete messages take: at most 64 KiB or twice the bytes that have arrived, whichever is more.
    */
   get heldBytes(): number {
-    return (this.#partial?.length ?? 0) + this.#chunk.length - this.#at;
+    return this.#pieces.length * PIECE_BYTES + (this.#partial?.length ?? 0) + this.#chunk.length - this.#at;
   }
 
   /** Adds the next chunk. Before this call, `next` must have returned false for the previous chunk. */
@@ -127,10 +175,35 @@ export class FrameReader {
    * @throws {Error} when the frame is damaged, too long or of an unknown type. The caller must not call `next` again.
    */
   next(): boolean {
+    while (this.#nextFrame()) {
+      if (this.type < FRAME_TYPE.piece || this.#addPiece()) return true;
+    }
+    return false;
+  }
+
+  /** Keeps the current piece. Returns true if it completes a message, which then becomes the current frame. */
+  #addPiece(): boolean {
+    const bytes = this.#pieces.length * PIECE_BYTES + this.#length;
+    if (bytes > this.#maxFrameBytes) throw new Error(`pieces of ${bytes} bytes; at most ${this.#maxFrameBytes}`);
+    if (this.type === FRAME_TYPE.piece) {
+      if (this.#length !== PIECE_BYTES) throw new Error(`piece of ${this.#length} bytes; expected ${PIECE_BYTES}`);
+      this.#pieces.push(this.isOwned ? this.body : new Uint8Array(this.body));
+      return false;
+    }
+    const joined = Buffer.concat([...this.#pieces, this.body], bytes);
+    this.#pieces = [];
+    this.type = FRAME_TYPE.message;
+    this.body = new Uint8Array(joined.buffer, joined.byteOffset, bytes);
+    this.isOwned = true;
+    return true;
+  }
+
+  #nextFrame(): boolean {
     if (this.#partial === null) {
       const available = this.#chunk.length - this.#at - FRAME_HEADER_BYTES;
       if (available < 0) {
-        if (this.#at > 0) this.#chunk = this.#chunk.slice(this.#at); // so that the chunk can be freed
+        // Copies the rest, so that the chunk can be freed. The `slice` of a `Buffer` would not copy.
+        this.#chunk = this.#at === this.#chunk.length ? NOTHING : new Uint8Array(this.#chunk.subarray(this.#at));
         this.#at = 0;
         return false;
       }
@@ -168,8 +241,9 @@ export class FrameReader {
   #check(sum: number): void {
     if (sum !== this.#checksum)
       throw new Error(`damaged on the way: the checksum of a frame of ${this.#length} bytes does not match`);
-    if (this.type > FRAME_TYPE.pong) throw new Error(`frame of unknown type ${this.type}`);
-    if (this.type !== FRAME_TYPE.message && this.#length > 0) throw new Error("ping with a body");
+    if (this.type > FRAME_TYPE.lastPiece) throw new Error(`frame of unknown type ${this.type}`);
+    if (this.type !== FRAME_TYPE.message && this.type < FRAME_TYPE.piece && this.#length > 0)
+      throw new Error(`${this.type <= FRAME_TYPE.pong ? "ping" : "receipt"} with a body`);
   }
 
   #fill(partial: Uint8Array): boolean {

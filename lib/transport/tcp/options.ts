@@ -25,8 +25,8 @@ export interface TcpTransportOptions {
    */
   readonly maxQueueBytes?: number;
   /**
-   * A bulk message is handed to the socket only while the socket buffers fewer bytes than this. The other bulk messages
-   * wait in the queue, where heartbeats can overtake them. Default 256 KiB.
+   * Bulk data is handed to the socket only while the socket buffers fewer bytes than this. The other bulk data waits in
+   * the queue, where heartbeats can overtake it. Default 256 KiB.
    */
   readonly maxSocketBytes?: number;
   /**

@@ -4,7 +4,7 @@ import tls from "node:tls";
 import { createSecureContext, type SecureContextOptions } from "node:tls";
 import type { NodeId } from "../../core/entry.js";
 import type { TransportIdentity } from "../../ports.js";
-import type { AcceptOutcome, Sockets, VerifyName } from "./connections.js";
+import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connections.js";
 
 /**
  * Mutual TLS: each side of a connection checks the other side's certificate. The dialing node knows which peer it
@@ -77,7 +77,7 @@ export class TlsSockets implements Sockets {
     return (reason) => settle(null, reason);
   }
 
-  connect(host: string, port: number, peer: NodeId, ready: () => void): Socket {
+  connect(target: DialTarget, peer: NodeId, ready: () => void): Socket {
     try {
       this.#refresh();
     } catch (error) {
@@ -89,7 +89,7 @@ export class TlsSockets implements Sockets {
       return problem === "" ? undefined : new Error(problem);
     };
     return tls
-      .connect({ host, port, secureContext: this.#context, rejectUnauthorized: true, checkServerIdentity }, ready)
+      .connect({ ...target, secureContext: this.#context, rejectUnauthorized: true, checkServerIdentity }, ready)
       .setNoDelay(true);
   }
 

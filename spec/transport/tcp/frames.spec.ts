@@ -4,6 +4,8 @@ import {
   FRAME_HEADER_BYTES,
   FRAME_TYPE,
   FrameReader,
+  PIECE_BYTES,
+  splitIntoPieces,
   LENGTH_AT,
   sealFrame,
   TYPE_AT,
@@ -73,8 +75,8 @@ describe("FrameReader", () => {
 
   it("refuses unknown types and pings with a body", () => {
     const reader = new FrameReader(1000);
-    reader.push(frame(new Uint8Array(), 0, 3));
-    expect(() => reader.next()).toThrow("frame of unknown type 3");
+    reader.push(frame(new Uint8Array(), 0, 7));
+    expect(() => reader.next()).toThrow("frame of unknown type 7");
     const other = new FrameReader(1000);
     other.push(frame(Uint8Array.of(1), 1, FRAME_TYPE.ping));
     expect(() => other.next()).toThrow("ping with a body");
@@ -163,5 +165,32 @@ describe("sealFrame", () => {
   it("writes the documented layout", () => {
     // The first eight digits are the CRC-32 of all other bytes.
     expect(frame(Buffer.from("123")).toString("hex")).toBe("e82c1a2c00000003fffffffc00313233");
+  });
+});
+
+describe("the pieces of a message", () => {
+  const piecesOf = (body: Buffer): Buffer[] =>
+    splitIntoPieces([Buffer.concat([Buffer.alloc(FRAME_HEADER_BYTES), body.subarray(0, 9)]), body.subarray(9)]).map(
+      ({ parts }) => Buffer.concat(parts),
+    );
+
+  it.each([-1, 0, 1])("are joined, with other frames in between (two pieces and %i bytes)", (extra) => {
+    const body = Buffer.alloc(2 * PIECE_BYTES + extra, "abcdefg");
+    const pieces = piecesOf(body);
+    const reader = new FrameReader(body.length);
+    reader.push(Buffer.concat(pieces.flatMap((piece) => [frame(Buffer.from("urgent")), piece])));
+    const bodies: string[] = [];
+    while (reader.next()) bodies.push(Buffer.from(reader.body).toString());
+    expect(bodies).toEqual([...pieces.map(() => "urgent"), body.toString()]);
+    expect(reader.heldBytes).toBe(0);
+  });
+
+  it("count as held memory, and are refused when they exceed `maxFrameBytes` together", () => {
+    const pieces = piecesOf(Buffer.alloc(4 * PIECE_BYTES));
+    const reader = new FrameReader(2 * PIECE_BYTES);
+    reader.push(Buffer.concat(pieces.slice(0, 2)));
+    expect([reader.next(), reader.heldBytes]).toEqual([false, 2 * PIECE_BYTES]);
+    reader.push(Buffer.concat(pieces.slice(2)));
+    expect(() => reader.next()).toThrow("pieces of 196608 bytes; at most 131072");
   });
 });

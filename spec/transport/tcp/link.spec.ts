@@ -4,13 +4,14 @@ import { Subject } from "rxjs";
 import { wirePacker } from "../../../lib/codec.js";
 import type { ConnectionChange, Inbound, Rejection } from "../../../lib/ports.js";
 import { FRAME_TYPE } from "../../../lib/transport/tcp/frames.js";
-import { Link, SendQueue } from "../../../lib/transport/tcp/link.js";
+import { Link } from "../../../lib/transport/tcp/link.js";
 import { plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
+import { SendQueue } from "../../../lib/transport/tcp/send-queue.js";
 import { frame } from "./raw-peer.js";
 
 /** Opens a link. Its peer reads only when `read` is called. */
-function open(): { link: Link; socket: Duplex; sent: Buffer[]; read: () => void } {
+function open(maxQueueBytes = 32 << 20): { link: Link; socket: Duplex; sent: Buffer[]; read: () => void } {
   const sent: Buffer[] = [];
   let taken: () => void = () => undefined;
   const socket = new Duplex({
@@ -20,7 +21,7 @@ function open(): { link: Link; socket: Duplex; sent: Buffer[]; read: () => void 
       taken = done;
     },
   });
-  const settings = tcpSettings({ listen: "127.0.0.1:0" });
+  const settings = tcpSettings({ listen: "127.0.0.1:0", maxQueueBytes });
   const context = {
     identity: { clusterId: "test", nodeId: "a" },
     settings,
@@ -55,6 +56,12 @@ describe("Link", () => {
     link.open(ping);
     read();
     expect(sent).toEqual([pong]);
+  });
+
+  it("closes when the peer requests receipts but never reads them", () => {
+    const { link, socket } = open(1024);
+    link.open(Buffer.concat(Array<Buffer>(50_000).fill(frame(new Uint8Array(), 0, FRAME_TYPE.receiptRequest))));
+    expect(socket.destroyed).toBe(true);
   });
 
   it("queues no pongs while the peer does not read, and answers again when it reads", () => {
@@ -165,6 +172,35 @@ describe("SendQueue", () => {
     queue.writeTo(socket);
     expect(socket.bytes.length).toBe(5 * taken);
     expect(queue.push([filled(99_999, 1)], 99_999, true)).toBe(true); // the whole queue is free again
+  });
+
+  it.each([
+    [25, 1],
+    [100, 1],
+    [100, 50],
+    [1000, 50],
+    [100, 200],
+  ])("fills a link of %i Mbit/s with a round trip of %i ms, and lets little data wait", (mbits, roundTripMs) => {
+    let now = 0;
+    const clock = jest.spyOn(performance, "now").mockImplementation(() => now);
+    const { window } = new SendQueue(1000, 1000);
+    const sendMs = window.bytesUntilRequest / (mbits * 125);
+    const receiptsAt: number[] = [];
+    let [freeAt, busyMs, longestWaitMs] = [0, 0, 0];
+    while (now < 20_000) {
+      while (window.isOpen) {
+        window.recordSent(window.bytesUntilRequest);
+        freeAt = Math.max(freeAt, now) + sendMs;
+        receiptsAt.push(freeAt + roundTripMs);
+      }
+      longestWaitMs = Math.max(longestWaitMs, freeAt - now);
+      now = receiptsAt.shift() ?? Infinity;
+      window.recordReceipt();
+      busyMs += sendMs;
+    }
+    clock.mockRestore();
+    expect(busyMs / now).toBeGreaterThan(0.9);
+    expect(longestWaitMs).toBeLessThan(Math.max(100, 4 * sendMs + 1));
   });
 
   it("keeps the order of thousands of frames", () => {

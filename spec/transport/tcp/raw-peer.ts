@@ -109,7 +109,7 @@ export class RawServer {
     return typeof address === "object" && address !== null ? `127.0.0.1:${address.port}` : "";
   }
 
-  /** Reads the frames of a greeted socket, answers pings, and calls `onMessage` after each message. */
+  /** Reads the frames of a greeted socket, answers pings and requests for receipts, and calls `onMessage` after each message. */
   serve(socket: net.Socket, onMessage: () => void = () => undefined): void {
     const reader = new FrameReader(1 << 30);
     const packer = wirePacker();
@@ -117,6 +117,7 @@ export class RawServer {
       reader.push(chunk);
       while (reader.next()) {
         if (reader.type === FRAME_TYPE.ping) socket.write(frame(new Uint8Array(), 0, FRAME_TYPE.pong));
+        if (reader.type === FRAME_TYPE.receiptRequest) socket.write(frame(new Uint8Array(), 0, FRAME_TYPE.receipt));
         if (reader.type !== FRAME_TYPE.message) continue;
         this.received.push(decodeMessage(packer, reader.body, reader.isOwned));
         onMessage();

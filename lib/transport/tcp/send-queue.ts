@@ -1,0 +1,176 @@
+import type { Writable } from "node:stream";
+import { emptyFrame, type Frame, FRAME_HEADER_BYTES, FRAME_TYPE } from "./frames.js";
+
+/**
+ * Urgent frames may fill the socket's buffer this far beyond `maxSocketBytes`. Without a limit, they would pile up in
+ * the buffer of a dead connection.
+ */
+const URGENT_EXTRA_BYTES = 256 << 10;
+
+/**
+ * The approximate memory that a queued frame needs in addition to its bytes. The queue counts this overhead, because
+ * millions of tiny frames would otherwise take far more memory than the queue's limit.
+ */
+const FRAME_COST_BYTES = 128;
+
+/**
+ * If the parts of a write are shorter than this on average, they are copied into one buffer. The copy costs less than a
+ * system call with many buffers.
+ */
+const COPY_BELOW_BYTES = 8 << 10;
+
+/**
+ * The frames that wait to be sent on one connection, in two queues. Urgent frames are sent first. Bulk frames are moved
+ * to the socket only while it buffers less than `maxSocketBytes` and the `SendWindow` is open. So a heartbeat
+ * waits behind little bulk data, and a bulk frame never overtakes an urgent frame.
+ */
+export class SendQueue {
+  readonly window = new SendWindow();
+  readonly #urgent: FrameQueue;
+  readonly #bulk: FrameQueue;
+
+  /** @param maxQueueBytes the maximum size of each of the two queues */
+  constructor(
+    maxQueueBytes: number,
+    private readonly maxSocketBytes: number,
+  ) {
+    this.#urgent = new FrameQueue(maxQueueBytes);
+    this.#bulk = new FrameQueue(maxQueueBytes);
+  }
+
+  /** Queues a frame. Returns false if the queue is full and the frame was dropped. */
+  push(parts: readonly Uint8Array[], bytes: number, isUrgent: boolean): boolean {
+    const queue = isUrgent ? this.#urgent : this.#bulk;
+    if (!queue.hasRoomFor(bytes)) return false;
+    queue.push({ parts, bytes });
+    return true;
+  }
+
+  /** Queues all pieces of a bulk message of `bytes` bytes. Returns false if the queue is full and all were dropped. */
+  pushPieces(pieces: readonly Frame[], bytes: number): boolean {
+    if (!this.#bulk.hasRoomFor(bytes)) return false;
+    for (const piece of pieces) this.#bulk.push(piece);
+    return true;
+  }
+
+  /** Moves as many frames to the socket as the limits allow. Must be called again after `drain` and after a receipt. */
+  writeTo(socket: Writable): void {
+    const parts: Uint8Array[] = [];
+    let bytes = socket.writableLength;
+    bytes = this.#urgent.takeInto(parts, bytes, this.maxSocketBytes + URGENT_EXTRA_BYTES);
+    while (this.window.isOpen) {
+      const before = bytes;
+      bytes = this.#bulk.takeInto(parts, bytes, Math.min(this.maxSocketBytes, bytes + this.window.bytesUntilRequest));
+      if (!this.window.recordSent(bytes - before)) break;
+      parts.push(emptyFrame(FRAME_TYPE.receiptRequest));
+      bytes += FRAME_HEADER_BYTES;
+    }
+    bytes -= socket.writableLength;
+    if (parts.length === 0) return;
+    if (bytes < parts.length * COPY_BELOW_BYTES) {
+      socket.write(parts.length === 1 ? parts[0] : Buffer.concat(parts, bytes));
+    } else {
+      socket.cork();
+      for (const part of parts) socket.write(part);
+      socket.uncork();
+    }
+  }
+}
+
+/** The sender requests a receipt after this many bytes of bulk frames. */
+const RECEIPT_BYTES = 128 << 10;
+/** The limits of the window, in receipts: 512 KiB (42 ms at 100 Mbit/s) and 16 MiB. */
+const MIN_WINDOW_RECEIPTS = 4;
+const MAX_WINDOW_RECEIPTS = 128;
+/** The time that an urgent frame should wait behind bulk data at most. */
+const TARGET_DELAY_MS = 50;
+
+/**
+ * Limits the bulk data that was sent but has not arrived. The buffers of kernels and proxies hold megabytes, and a
+ * heartbeat can't overtake the data in them.
+ *
+ * A fixed window would be too large for a slow link or too small for a long one. So the window is as large as the data
+ * that has arrived within the last round trip plus `TARGET_DELAY_MS`. It grows until data waits that long on the way.
+ */
+class SendWindow {
+  bytesUntilRequest = RECEIPT_BYTES;
+  /** The times of the unanswered requests, oldest first. */
+  readonly #requestedAt: number[] = [];
+  /** The times of the latest receipts, oldest first. */
+  readonly #receivedAt: number[] = [];
+  #shortestRoundTripMs = Infinity;
+
+  get awaitsReceipt(): boolean {
+    return this.#requestedAt.length > 0;
+  }
+
+  /** True if more bulk data may be sent. */
+  get isOpen(): boolean {
+    const unanswered = this.#requestedAt.length;
+    if (unanswered < MIN_WINDOW_RECEIPTS) return true;
+    const since = performance.now() - this.#shortestRoundTripMs - TARGET_DELAY_MS;
+    return (this.#receivedAt.at(-1 - unanswered) ?? -Infinity) > since; // more recent receipts than unanswered requests
+  }
+
+  /** Counts bulk data. Returns true if the caller must request a receipt now. */
+  recordSent(bytes: number): boolean {
+    this.bytesUntilRequest -= bytes;
+    if (this.bytesUntilRequest > 0) return false;
+    this.bytesUntilRequest = RECEIPT_BYTES;
+    this.#requestedAt.push(performance.now());
+    return true;
+  }
+
+  /** Returns false if no receipt was requested. */
+  recordReceipt(): boolean {
+    const requestedAt = this.#requestedAt.shift();
+    if (requestedAt === undefined) return false;
+    const now = performance.now();
+    this.#shortestRoundTripMs = Math.min(this.#shortestRoundTripMs, now - requestedAt);
+    if (this.#receivedAt.push(now) > MAX_WINDOW_RECEIPTS) this.#receivedAt.shift();
+    return true;
+  }
+}
+
+const TAKEN: Frame = Object.freeze({ parts: Object.freeze([]), bytes: 0 });
+
+/** A bounded first-in, first-out queue. */
+class FrameQueue {
+  readonly #frames: Frame[] = [];
+  /** The position of the oldest frame in `#frames`. */
+  #next = 0;
+  #bytes = 0;
+
+  constructor(private readonly maxBytes: number) {}
+
+  /** An empty queue has room for a message of any size. */
+  hasRoomFor(bytes: number): boolean {
+    return this.#bytes === 0 || this.#bytes + bytes <= this.maxBytes;
+  }
+
+  push(frame: Frame): void {
+    this.#frames.push(frame);
+    this.#bytes += frame.bytes + FRAME_COST_BYTES;
+  }
+
+  /**
+   * Moves frames to `parts` while `bytes` is below `maxBytes`. `bytes` counts the bytes in the socket and in `parts`.
+   * Returns the new count.
+   */
+  takeInto(parts: Uint8Array[], bytes: number, maxBytes: number): number {
+    while (bytes < maxBytes) {
+      const frame = this.#frames[this.#next];
+      if (frame === undefined) break;
+      this.#frames[this.#next] = TAKEN; // frees the memory of the frame
+      this.#next += 1;
+      this.#bytes -= frame.bytes + FRAME_COST_BYTES;
+      bytes += frame.bytes;
+      for (const part of frame.parts) parts.push(part);
+    }
+    if (this.#next === this.#frames.length || this.#next > 1024) {
+      this.#frames.splice(0, this.#next);
+      this.#next = 0;
+    }
+    return bytes;
+  }
+}
