@@ -15,7 +15,7 @@ export default {
     "^rxraft/(storage|transport)/(.*)$": "<rootDir>/lib/$1/$2.ts",
     "^rxraft/(core|recovery|testing)$": "<rootDir>/lib/$1/index.ts",
     // A worker thread needs JavaScript, and the file that says where it is needs `import.meta`.
-    "^\\./worker-url\\.js$": "<rootDir>/spec/support/worker-url.ts",
+    "^\\./worker-code\\.js$": "<rootDir>/spec/support/worker-code.ts",
     "^(\\.{1,2}/.*)\\.js$": "$1",
   },
   transform: {

@@ -2,6 +2,7 @@
  * Packs the package, installs it into a new project with `npm install`, and loads every entry point as a user would:
  * with `import` and with `require()`. Runs the command by its name.
  */
+import { buildSync } from "esbuild";
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -25,7 +26,7 @@ try {
   if (version !== manifest.version)
     throw new Error(`rxraft --version says ${version}; package.json says ${manifest.version}`);
   console.log(`rxraft --version: ${version}`);
-  for (const type of ["module", "commonjs"]) isolate(type);
+  for (const type of ["module", "commonjs"]) for (const isBundled of [false, true]) isolate(type, isBundled);
 } finally {
   rmSync(project, { recursive: true, force: true });
 }
@@ -70,19 +71,34 @@ function load(entryPoint) {
 }
 
 /** A node in a thread of its own finds the thread's code, and the process ends by itself. */
-function isolate(type) {
+function isolate(type, isBundled) {
+  const name = `${type}${isBundled ? "-bundled" : ""}`;
   const code = `
     const live = async ({ openReplicated }) => {
-      const node = { id: 'a', peers: { a: '127.0.0.1:1' }, listen: '127.0.0.1:0', dataDir: ${JSON.stringify(join(project, `isolated-${type}`))}, isolate: true };
+      const node = { id: 'a', peers: { a: '127.0.0.1:1' }, listen: '127.0.0.1:0', dataDir: ${JSON.stringify(join(project, name))} };
       const store = await openReplicated({ node, reducer: (sum, by) => sum + by, initial: 0 });
       await store.dispatch(7);
       console.log(store.state.value);
       await store.stop();
     };
     ${type === "module" ? `import * as all from 'rxraft'; await live(all);` : `live(require('rxraft'));`}`;
-  const printed = node(type, code);
-  if (printed !== "7") throw new Error(`an isolated node, ${type}: ${printed}`);
-  console.log(`isolated, ${type}: it runs`);
+  const printed = isBundled ? runBundled(type, code) : node(type, code);
+  if (printed !== "7") throw new Error(`an isolated node, ${name}: ${printed}`);
+  console.log(`isolated, ${name}: it runs`);
+}
+
+function runBundled(type, contents) {
+  const [format, outfile] = type === "module" ? ["esm", "bundle.mjs"] : ["cjs", "bundle.cjs"];
+  buildSync({
+    stdin: { contents, resolveDir: project },
+    absWorkingDir: project,
+    bundle: true,
+    minify: true,
+    platform: "node",
+    format,
+    outfile,
+  });
+  return run(process.execPath, outfile).trim();
 }
 
 function node(type, code) {

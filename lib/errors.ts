@@ -3,10 +3,8 @@ import type { LogIndex, NodeId } from "./core/entry.js";
 
 /** The base class of all error classes that `rxraft` exports. */
 export abstract class RaftError extends Error {
-  constructor(message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.name = new.target.name;
-  }
+  /** Each class spells out its name, because a minifier renames classes. */
+  abstract override readonly name: string;
 }
 
 /**
@@ -14,16 +12,16 @@ export abstract class RaftError extends Error {
  * `leaderId`. If `leaderId` is null, retry shortly.
  */
 export class NotLeaderError extends RaftError {
+  override readonly name = "NotLeaderError";
+
   constructor(
     readonly leaderId: NodeId | null,
     readonly leaderAddress: string | null,
-    whyNoLeader = "no leader is known at the moment; retry shortly",
+    message = leaderId === null
+      ? "no leader is known at the moment; retry shortly"
+      : `this node is not the leader; ask ${leaderId}${leaderAddress ? ` at ${leaderAddress}` : ""}`,
   ) {
-    super(
-      leaderId === null
-        ? whyNoLeader
-        : `this node is not the leader; ask ${leaderId}${leaderAddress ? ` at ${leaderAddress}` : ""}`,
-    );
+    super(message);
   }
 }
 
@@ -31,6 +29,8 @@ export class NotLeaderError extends RaftError {
  * The outcome of the command is unknown. The command may or may not take effect, so retry it only if it is idempotent.
  */
 export class ProposalIndeterminateError extends RaftError {
+  override readonly name = "ProposalIndeterminateError";
+
   constructor(
     readonly reason:
       | "timeout"
@@ -52,6 +52,8 @@ export class ProposalIndeterminateError extends RaftError {
 
 /** The command did not take effect and never will. A retry is safe. */
 export class ProposalRejectedError extends RaftError {
+  override readonly name = "ProposalRejectedError";
+
   constructor(readonly reason: string) {
     super(`the proposal did not take effect (${reason}); it is safe to retry`);
   }
@@ -59,6 +61,8 @@ export class ProposalRejectedError extends RaftError {
 
 /** The command's session has expired, was closed or never existed. The command did not take effect. */
 export class SessionExpiredError extends RaftError {
+  override readonly name = "SessionExpiredError";
+
   constructor(
     readonly session: LogIndex,
     readonly reason: "expired" | "closed" = "expired",
@@ -74,6 +78,8 @@ export class SessionExpiredError extends RaftError {
  * the log, but did not change the state.
  */
 export class ActionRefusedError extends RaftError {
+  override readonly name = "ActionRefusedError";
+
   constructor(readonly reason: string) {
     super(`the reducer refused the action: ${reason}`);
   }
@@ -84,6 +90,8 @@ export class ActionRefusedError extends RaftError {
  * nothing more, but still votes and stores entries. A call that fails with this error had no effect.
  */
 export class OutdatedError extends RaftError {
+  override readonly name = "OutdatedError";
+
   /** @param index the first entry that needs the newer version; null if a snapshot needs it. */
   constructor(
     readonly version: number,
@@ -101,6 +109,8 @@ export class OutdatedError extends RaftError {
  * this error had no effect.
  */
 export class OverloadedError extends RaftError {
+  override readonly name = "OverloadedError";
+
   /** @param limit the limit that was reached; Infinity if only the leader knows the limit. */
   constructor(
     readonly resource: string,
@@ -119,6 +129,8 @@ export class OverloadedError extends RaftError {
  * too.
  */
 export class CommandTooLargeError extends RaftError {
+  override readonly name = "CommandTooLargeError";
+
   /** @param bytes the length of the encoded command. */
   constructor(
     readonly bytes: number,
@@ -134,6 +146,8 @@ export class CommandTooLargeError extends RaftError {
  * The call did not finish within its time limit. A command whose `propose` fails with this error never takes effect.
  */
 export class TimeoutError extends RaftError {
+  override readonly name = "TimeoutError";
+
   constructor(
     readonly operation: string,
     readonly timeoutMs: number,
@@ -148,6 +162,8 @@ export class TimeoutError extends RaftError {
  * may refer to the leader. `start()` also rejects with this error if the node was started or stopped before.
  */
 export class StoppedError extends RaftError {
+  override readonly name = "StoppedError";
+
   constructor(
     readonly state: string,
     message = `the node is ${state}; only a running node takes commands and reads`,
@@ -162,6 +178,8 @@ export class StoppedError extends RaftError {
  * the same data.
  */
 export class StorageError extends RaftError {
+  override readonly name = "StorageError";
+
   constructor(
     readonly operation: string,
     message: string,
@@ -176,6 +194,8 @@ export class StorageError extends RaftError {
  * how the node gets its data back from the leader.
  */
 export class CorruptLogError extends RaftError {
+  override readonly name = "CorruptLogError";
+
   constructor(
     readonly where: string,
     readonly index: LogIndex | null,
@@ -194,6 +214,8 @@ export interface ConfigProblem {
 
 /** One or more options are wrong. `problems` describes each of them. */
 export class ConfigError extends RaftError {
+  override readonly name = "ConfigError";
+
   constructor(readonly problems: readonly ConfigProblem[]) {
     super(
       `invalid options:\n${problems.map((p) => `  ${p.option} is ${show(p.value)}; allowed: ${p.allowed}`).join("\n")}`,
@@ -211,6 +233,8 @@ export class ConfigError extends RaftError {
  *   saw.
  */
 export class MembershipChangeError extends RaftError {
+  override readonly name = "MembershipChangeError";
+
   constructor(
     readonly reason: string,
     readonly current: Configuration,
@@ -232,6 +256,8 @@ export class MembershipChangeError extends RaftError {
  * if the leader has already told it to campaign.
  */
 export class TransferError extends RaftError {
+  override readonly name = "TransferError";
+
   constructor(
     readonly outcome: "refused" | "aborted" | "timedOut",
     readonly reason: string,
@@ -242,6 +268,8 @@ export class TransferError extends RaftError {
 
 /** The node failed and has stopped. `cause` is the reason. The `FatalErrorRaised` event has the same reason. */
 export class FatalError extends RaftError {
+  override readonly name = "FatalError";
+
   constructor(
     readonly operation: string,
     options: ErrorOptions,

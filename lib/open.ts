@@ -16,9 +16,9 @@ import { sessionCodec, withSessions } from "./sessions/session-machine.js";
 import type { SessionLimits } from "./sessions/session-table.js";
 import type { TlsSource } from "./transport/tcp.js";
 
-/** The options of a node. The default codecs are MessagePack. */
-export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec" | "valueCodec"> &
-  Partial<Pick<NodeOptions<C, R, Q, A>, "commandCodec" | "valueCodec">>;
+/** The options of a node. The default codec is MessagePack. */
+export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec"> &
+  Partial<Pick<NodeOptions<C, R, Q, A>, "commandCodec">>;
 
 /**
  * Creates a node with the given storage and transport. The node does nothing before `start()`.
@@ -29,7 +29,7 @@ export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R,
  * await node.start();
  */
 export function createRaftNode<C, R, Q = never, A = never>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
-  return createNode({ commandCodec: msgpackCodec<C>(), valueCodec: msgpackCodec<unknown>(), ...options });
+  return createNode({ commandCodec: msgpackCodec<C>(), ...options });
 }
 
 /** The options of a node that stores its data in files and communicates over TCP. */
@@ -55,7 +55,8 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   /**
    * Runs protocol, storage and network in a worker thread, so that the node does not lose leadership while the
    * application is busy. State machine, codecs, reporter and subscribers stay in the application's thread. Can't be
-   * combined with `clock`, `turnObserver` or a function as `tls`. Default false.
+   * combined with `clock` or `turnObserver`. Default: true, unless one of these two is given. With false, calls are
+   * faster, but a leader loses its leadership if the application blocks the thread for an election timeout.
    */
   readonly isolate?: boolean;
 }
@@ -69,7 +70,8 @@ export async function openRaftNode<C, R, Q = never, A = never>(
   options: OpenNodeOptions<C, R, Q, A>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
-  const node = await (options.isolate === true ? isolatedNode(options) : nodeHere(options));
+  const { isolate = options.clock === undefined && options.turnObserver === undefined } = options;
+  const node = await (isolate ? isolatedNode(options) : nodeHere(options));
   onCreated?.(node);
   await node.start();
   return node;
@@ -95,7 +97,6 @@ async function isolatedNode<C, R, Q, A>(options: OpenNodeOptions<C, R, Q, A>): P
   const { IsolatedNode } = await import("./isolate/isolated-node.js");
   return new IsolatedNode<C, R, Q, A>({
     commandCodec: msgpackCodec<C>(),
-    valueCodec: msgpackCodec<unknown>(),
     ...options,
     listen: options.listen ?? addressOf(options.peers?.[options.id]),
   });

@@ -233,8 +233,9 @@ export interface ForwardReply extends MessageHeader {
 }
 
 /**
- * `index` is the command's index or the read index. `value` is the encoded result, empty for a read index. `code` tells
- * the follower which error to create.
+ * For a command, `index` and `term` are its place in the leader's log; the command is not committed yet. For a read,
+ * `index` is the read index. `value` is the encoded outcome of an administrative request, and otherwise empty. `code`
+ * tells the follower which error to create.
  */
 export type ForwardOutcome =
   | { readonly ok: true; readonly index: LogIndex; readonly term: Term; readonly value: Uint8Array }

@@ -1,28 +1,14 @@
-import {
-  BehaviorSubject,
-  catchError,
-  concatWith,
-  defer,
-  filter,
-  firstValueFrom,
-  ignoreElements,
-  map,
-  NEVER,
-  Observable,
-  race,
-  takeWhile,
-  throwError,
-} from "rxjs";
+import { BehaviorSubject, defer, filter, map, type Observable } from "rxjs";
 import { decodeFrozen, encodeInSlices } from "./codec.js";
 import { concatBytes } from "./codec/decoder.js";
 import { freezeState } from "./codec/plain-data.js";
 import type { LogIndex, Term } from "./core/entry.js";
-import { ActionRefusedError, ProposalIndeterminateError, StorageError } from "./errors.js";
+import { ActionRefusedError, StorageError } from "./errors.js";
 import { CurrentValue } from "./node/metrics.js";
 import { DEFAULT_LIMITS } from "./node/options.js";
 import type { Applied, CallOptions, CommittedOptions, ObservableValue, RaftNode } from "./node/raft-node.js";
-import { type CallSignal, type Clock, type Codec, type Committed, type StateMachine, systemClock } from "./ports.js";
-import { type Limits, limitsFrom, ReopeningSession } from "./sessions/retrying-proposer.js";
+import { type Clock, type Codec, type Committed, type StateMachine, systemClock } from "./ports.js";
+import { ReopeningSession } from "./sessions/retrying-proposer.js";
 import type { SessionCommand, SessionMachine, SessionResult } from "./sessions/session-machine.js";
 import { ByteReader } from "./sessions/session-table.js";
 
@@ -71,8 +57,6 @@ export class ReplicatedStore<S, A> {
 
   private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
   private readonly session: ReopeningSession<A, Reduced>;
-  private readonly clock: Clock;
-  private readonly requestTimeoutMs: number;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
 
   constructor({
@@ -84,8 +68,6 @@ export class ReplicatedStore<S, A> {
   }: ReplicatedStoreParts<S, A>) {
     this.node = node;
     this.machine = machine;
-    this.clock = clock;
-    this.requestTimeoutMs = requestTimeoutMs;
     this.session = new ReopeningSession(node, { clock, requestTimeoutMs });
     const shown = new BehaviorSubject(reduced.current.value);
     // The node resets the state machine before it restores a snapshot. The filter hides this reset, because subscribers
@@ -117,10 +99,8 @@ export class ReplicatedStore<S, A> {
    * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason: the action has no effect.
    */
   async dispatch(action: A, options: CallOptions = {}): Promise<Omit<Applied<void>, "value">> {
-    const limits = limitsFrom(options, this.requestTimeoutMs, this.clock);
     const { index, term, value } = await this.session.propose(action, options);
     if (!value.ok) throw new ActionRefusedError(value.message);
-    if (this.shown.value.index < index) await this.whenShown(index, limits);
     return { index, term };
   }
 
@@ -159,48 +139,10 @@ export class ReplicatedStore<S, A> {
     }
     await this.node.stop();
   }
-
-  /**
-   * Waits until `state` contains the entry at `index`. A follower may get the leader's answer before it applies the
-   * entry itself.
-   */
-  private async whenShown(index: LogIndex, limits: Limits): Promise<void> {
-    const here = this.shown.pipe(filter((shown) => shown.index >= index));
-    await firstValueFrom(race(here, this.ended(), expired(this.clock, limits), aborted(limits.signal)));
-  }
-
-  /** Errors if the node stops, fails or stops applying. The action is committed, but `state` will not contain it. */
-  private ended(): Observable<never> {
-    const stopped = throwError(() => new ProposalIndeterminateError("stopped"));
-    return this.node.metrics.pipe(
-      takeWhile(({ isOutdated }) => !isOutdated),
-      ignoreElements(),
-      catchError((cause: unknown) => throwError(() => new ProposalIndeterminateError("fatalError", { cause }))),
-      concatWith(stopped),
-    );
-  }
 }
 
 /** The longest time that `stop` waits for the session to close. */
 const CLOSE_TIMEOUT_MS = 1_000;
-
-/** Errors at the deadline. */
-function expired(clock: Clock, { deadline }: Limits): Observable<never> {
-  return new Observable((subscriber) =>
-    clock.schedule(deadline - clock.now(), () => subscriber.error(new ProposalIndeterminateError("timeout"))),
-  );
-}
-
-/** Errors when the signal aborts. */
-function aborted(signal: CallSignal | undefined): Observable<never> {
-  if (signal === undefined) return NEVER;
-  return new Observable((subscriber) => {
-    const abort = (): void => subscriber.error(new ProposalIndeterminateError("aborted", { cause: signal.reason }));
-    if (signal.aborted) return abort();
-    signal.addEventListener("abort", abort);
-    return () => signal.removeEventListener("abort", abort);
-  });
-}
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
 export type Reducer<S, A> = (state: S, action: A) => S;

@@ -22,6 +22,9 @@ export function commitByCounting(raft: RaftState, leadership: LeaderState): void
     for (const peer of leadership.peers.values()) if (peer.match >= index) reportProgress(raft, peer);
     advanceCommit(raft, index);
   }
+  // The peers can commit entries without the leader's disk. Such entries stay in memory, so they still count towards
+  // `maxUncommittedBytes`.
+  releaseUncommitted(leadership, Math.min(raft.commitIndex, raft.durability.persistedIndex));
 }
 
 /** Raises the commit index; never lowers it. */
@@ -32,7 +35,6 @@ export function advanceCommit(raft: RaftState, index: LogIndex): void {
   raft.emit({ type: "CommitAdvanced", term: raft.term, from, to: plainLogId(raft.log.idAt(index)) });
   const membership = raft.membership.commit(index);
   if (membership !== null) raft.emit({ type: "MembershipCommitted", term: raft.term, ...membership });
-  if (raft.leadership !== null) releaseUncommitted(raft.leadership, index);
 }
 
 function releaseUncommitted(leadership: LeaderState, index: LogIndex): void {

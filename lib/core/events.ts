@@ -259,7 +259,7 @@ export interface EventBodies {
   };
 
   // — Clients —
-  /** ⊞ The leader appended proposals to its log. */
+  /** ⊞ Commands that were proposed on this node have entered the leader's log. */
   ProposalsAccepted: { readonly count: number; readonly first: LogIndex };
   /**
    * ⊞ This node did not append proposals to its log. If the reason is `notLeader` and the leader is known, the node

@@ -107,7 +107,7 @@ export function handlePropose(raft: RaftState, { payloads, hasRemoteCaller = fal
   if (accepted > 0) {
     appendOwnEntries(raft, leadership, entries, "proposal");
     if (hasRemoteCaller) leadership.urgentCommitIndex = raft.log.last.index;
-    raft.emit({ type: "ProposalsAccepted", term, count: accepted, first });
+    else raft.emit({ type: "ProposalsAccepted", term, count: accepted, first });
   }
   if (accepted < payloads.length) refuseProposals(raft, payloads.length - accepted, accepted, "overloaded");
   else raft.outbox.proposals.push({ term, firstIndex: first, accepted, refusal: null });

@@ -43,8 +43,8 @@ export interface CoreOptions {
   /** A peer gets no further entries while this many bytes of entries are unacknowledged. Default 16 MiB. */
   readonly maxInflightBytes: number;
   /**
-   * The maximum size of the uncommitted entries that a leader has appended in its term. The leader refuses proposals
-   * that would exceed this size, but always accepts one command if nothing is uncommitted. Default 64 MiB.
+   * The maximum size of a leader's new entries that are uncommitted or not yet on its own disk. The leader refuses
+   * proposals that would exceed this size, but always accepts one command if it has no such entries. Default 64 MiB.
    */
   readonly maxUncommittedBytes: number;
   /**

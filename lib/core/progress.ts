@@ -7,6 +7,8 @@ export class PeerProgress {
   /** The next entry to send; always above `match`. */
   next: LogIndex;
   state: PeerState = { type: "probe", waitsFor: null };
+  /** The last entry of the latest snapshot that this leader began to send to the peer; 0 for none. */
+  sentSnapshot: LogIndex = 0;
   /** True while storage reads old entries for this peer. */
   isReading = false;
   /** The commit index that the peer can reach once it has received the leader's last message. */

@@ -23,6 +23,14 @@ export class Queue<T> {
     this.#places.push(element);
   }
 
+  /** Adds an element to a sorted queue. Searches from the end, so it is fast if the element belongs near the end. */
+  insert(element: T, compare: (a: T, b: T) => number): void {
+    let place = this.#places.length;
+    for (; place > this.#head && compare(this.#places[place - 1] as T, element) > 0; place -= 1)
+      this.#places[place] = this.#places[place - 1];
+    this.#places[place] = element;
+  }
+
   /** Removes and returns the first element. Returns undefined if the queue is empty. */
   shift(): T | undefined {
     if (this.length === 0) return undefined;

@@ -40,6 +40,7 @@ import {
 } from "./replication.js";
 import { becomeFollower, setLeader } from "./roles.js";
 import {
+  catchUpIndex,
   handleCompact,
   handleInstallSnapshot,
   handleInstallSnapshotReply,
@@ -139,6 +140,11 @@ export class RaftCore {
     return this.#raft.log.compacted.index;
   }
 
+  /** The last entry that can be compacted without harm to peers that catch up from a snapshot. May be Infinity. */
+  get catchUpIndex(): number {
+    return catchUpIndex(this.#raft);
+  }
+
   /** The latest durable snapshot. */
   get snapshot(): SnapshotMeta | null {
     return this.#raft.snapshot;
@@ -160,8 +166,15 @@ export class RaftCore {
   }
 
   /**
-   * The history id that a transport may demand from its peers; 0 if it must accept all peers. The history id is a
-   * random number that a cluster gets when it is founded. It tells apart two clusters with the same `clusterId`.
+   * The history id is a random number that a cluster gets when it is founded. It tells apart two clusters with the same
+   * `clusterId`. It is 0 while this server knows no cluster.
+   */
+  get history(): number {
+    return historyOf(this.#raft);
+  }
+
+  /**
+   * The history id that a transport may demand from its peers; 0 if it must accept all peers.
    *
    * A server that has founded a cluster alone accepts all peers. It may be a member of another cluster that was
    * restarted with an empty directory. It must hear from that cluster to notice the mistake.

@@ -177,7 +177,8 @@ function needsSnapshot(raft: RaftState, peer: PeerProgress): boolean {
 /** Sends the latest snapshot, because the next entry that the peer needs is compacted away (§7). */
 function sendSnapshot(raft: RaftState, peer: PeerProgress): void {
   if (raft.snapshot === null) return;
-  enterState(raft, peer, { type: "snapshot", through: raft.snapshot.last.index });
+  peer.sentSnapshot = raft.snapshot.last.index;
+  enterState(raft, peer, { type: "snapshot", through: peer.sentSnapshot });
   raft.outbox.snapshotSends.push({ peer: peer.id });
 }
 

@@ -27,6 +27,23 @@ export function handleCompact(raft: RaftState, through: LogIndex): void {
   raft.emit({ type: "LogCompacted", term: raft.term, through: plainLogId(raft.log.compacted) });
 }
 
+/** The leader keeps no entries for a peer that has been silent for this many election timeouts. */
+const MAX_SILENT_TIMEOUTS = 4;
+
+/**
+ * Returns the lowest index that a peer has reached, among the peers that got a snapshot from this leader; Infinity if
+ * there are none. If later entries are compacted, this peer needs another snapshot, and under load never catches up.
+ */
+export function catchUpIndex({ leadership, log, now, options }: RaftState): LogIndex {
+  let index = Infinity;
+  for (const { sentSnapshot, match, lastContactAt } of leadership?.peers.values() ?? []) {
+    const isInTouch = now - (lastContactAt ?? -Infinity) < MAX_SILENT_TIMEOUTS * options.electionTimeoutMaxMs;
+    const reached = Math.max(sentSnapshot, match);
+    if (sentSnapshot > 0 && isInTouch && reached >= log.compacted.index) index = Math.min(index, reached);
+  }
+  return index;
+}
+
 /**
  * Handles InstallSnapshot (§7, figure 13). If this server already has the snapshot's last entry, it needs no snapshot:
  * it commits this entry, keeps its log, and replies that the snapshot is installed. Otherwise the core passes the chunk

@@ -211,7 +211,8 @@ export class LeaderState {
   /** True if the commit index may move, so that `commitByCounting` must run in this turn. */
   isCommitDue = false;
   /**
-   * The uncommitted entries of this term, oldest first. Each element stands for entries that were appended together.
+   * The entries of this term that are uncommitted or not yet durable on this server, oldest first. Each element stands
+   * for entries that were appended together.
    */
   readonly uncommitted = new Queue<{ readonly through: LogIndex; readonly bytes: number }>();
   uncommittedBytes = 0;

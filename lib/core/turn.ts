@@ -45,7 +45,7 @@ export interface ProposeInput {
   readonly type: "propose";
   readonly payloads: readonly Uint8Array[];
   /**
-   * True if a caller on another server may be waiting for one of the commands. The leader then tells its peers of the
+   * True if other servers have forwarded the commands. Their callers wait there, so the leader tells its peers of the
    * commit at once.
    */
   readonly hasRemoteCaller?: boolean;

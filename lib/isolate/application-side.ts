@@ -1,16 +1,24 @@
 import { Observable, type Subscriber, Subscription } from "rxjs";
-import type { LogIndex } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
-import { ConfigError, OverloadedError, TimeoutError } from "../errors.js";
+import { OverloadedError, TimeoutError } from "../errors.js";
 import { Deadlines, PendingCall } from "../node/call.js";
 import { EventPublisher, type EventPublisherOptions } from "../node/event-publisher.js";
 import { MetricsStream } from "../node/metrics.js";
-import type { CallOptions, CommittedOptions } from "../node/raft-node.js";
+import type { NodeLimits } from "../node/options.js";
+import { limitError } from "../node/proposals.js";
+import type { CommittedOptions } from "../node/raft-node.js";
 import { NO_QUERY } from "../node/reads.js";
 import { SlotMap } from "../node/slot-map.js";
+import { MACHINE_PACE_BYTES, paced } from "../node/snapshot-bytes.js";
 import { type CallSignal, type Codec, type Committed, type StateMachine, systemClock } from "../ports.js";
-import type { ApplyRun, ByteStreams, EncodedValue, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
-import { entryCost } from "./worker-adapters.js";
+import {
+  type ApplyRun,
+  type ByteStreams,
+  entryCost,
+  type ErrorCodec,
+  type ToApplication,
+  type ToWorker,
+} from "./messages.js";
 
 /**
  * The kind of a call. If the node's thread ends without an answer, the kind determines the error of the call
@@ -26,9 +34,11 @@ export class WorkerCall extends PendingCall<unknown> {
   constructor(
     readonly kind: CallKind,
     readonly signal: CallSignal | undefined,
-    /** The query of a read, or the encoded command of a proposal. Undefined for other calls. */
+    /** The query of a read, or the command of a proposal. Undefined for other calls. */
     readonly content: unknown,
     timeoutMs: number,
+    /** The length of the encoded command. */
+    readonly bytes = 0,
   ) {
     // Only reads need a deadline in this thread. For other calls, the start time is 0, because reading the clock costs
     // as much as the rest of this constructor.
@@ -36,33 +46,28 @@ export class WorkerCall extends PendingCall<unknown> {
   }
 }
 
-/** Returns the timeout of a call, or the node's default. @throws {ConfigError} when the timeout is not above 0 */
-export function timeoutOf(
-  { timeoutMs }: CallOptions,
-  { requestTimeoutMs }: { readonly requestTimeoutMs: number },
-): number {
-  if (timeoutMs === undefined) return requestTimeoutMs;
-  if (timeoutMs > 0) return timeoutMs;
-  throw new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: "a number above 0" }]);
-}
-
 /** The application's unanswered calls, by their ids. */
 export class WorkerCalls {
   private readonly calls = new SlotMap<WorkerCall>();
   private readonly counts = { propose: 0, read: 0 };
+  private commandBytes = 0;
   /** Reads that wait for an asynchronous query of the state machine. `expire` checks their deadlines. */
   private readonly answering = new Set<WorkerCall>();
   private readonly deadlines = new Deadlines(systemClock, (now) => this.expire(now));
 
-  constructor(private readonly bounds: { readonly propose: number; readonly read: number }) {}
+  constructor(private readonly limits: NodeLimits) {}
 
-  /** @throws {OverloadedError} when too many calls of this kind wait */
+  /** @throws {OverloadedError | CommandTooLargeError} if the call exceeds a limit */
   add(call: WorkerCall): WorkerCall {
-    const { kind } = call;
-    if (kind === "propose" || kind === "read") {
-      if (this.counts[kind] >= this.bounds[kind])
-        throw new OverloadedError(kind === "propose" ? "maxPendingProposals" : "maxPendingReads", this.bounds[kind]);
-      this.counts[kind] += 1;
+    const { counts, limits } = this;
+    if (call.kind === "propose") {
+      const error = limitError(limits, call.bytes, counts.propose, this.commandBytes);
+      if (error !== null) throw error;
+      counts.propose += 1;
+      this.commandBytes += call.bytes;
+    } else if (call.kind === "read") {
+      if (counts.read >= limits.maxPendingReads) throw new OverloadedError("maxPendingReads", limits.maxPendingReads);
+      counts.read += 1;
     }
     call.id = this.calls.add(call);
     call.whenDone(() => this.forget(call));
@@ -73,11 +78,11 @@ export class WorkerCalls {
     return this.calls.get(id);
   }
 
-  /** Returns the encoded command of an unanswered proposal. */
-  commandOf(id: number): Uint8Array {
+  /** Returns the command of an unanswered proposal. */
+  commandOf(id: number): unknown {
     const call = this.calls.get(id);
     if (call?.kind !== "propose") throw new Error(`there is no proposal with id ${id}`);
-    return call.content as Uint8Array;
+    return call.content;
   }
 
   /** Settles a read with the state machine's answer or error, unless the deadline of the read passes first. */
@@ -100,6 +105,7 @@ export class WorkerCalls {
   private forget(call: WorkerCall): void {
     this.calls.delete(call.id);
     if (call.kind === "read") this.answering.delete(call);
+    this.commandBytes -= call.bytes;
     if (call.kind === "propose" || call.kind === "read") this.counts[call.kind] -= 1;
   }
 
@@ -113,31 +119,34 @@ export class WorkerCalls {
   }
 }
 
-type Answer = Extract<ToApplication, { type: "proposed" | "forwarded" | "readable" | "answered" | "refused" }>;
+type Answer = Extract<ToApplication, { type: "readable" | "answered" | "refused" }>;
 
-/** Settles the application's calls with the answers of the node and the results of the state machine. */
+/** Settles the application's calls with the answers of the node. `MachineHost` settles successful proposals. */
 export class Answers<C, R, Q, A> {
   /** The last time at which the state machine was known to be up to date, in monotonic milliseconds. */
-  freshAt = -Infinity;
+  private freshAt = -Infinity;
+  /** The same moment by the wall clock, which goes on while the machine is suspended. */
+  private freshWallTime = -Infinity;
 
   constructor(
     private readonly calls: WorkerCalls,
     private readonly host: MachineHost<C, R, Q, A>,
     private readonly errors: ErrorCodec,
-    private readonly valueCodec: Codec<unknown>,
   ) {}
 
+  get stalenessMs(): number {
+    return Math.max(systemClock.now() - this.freshAt, systemClock.wallTime() - this.freshWallTime);
+  }
+
   handle(answer: Answer): void {
-    if (answer.type === "proposed") return this.resolveRun(answer);
-    if (answer.type === "readable") this.freshAt = Math.max(this.freshAt, answer.freshAt);
+    if (answer.type === "readable" && answer.freshAt > this.freshAt) {
+      this.freshAt = answer.freshAt;
+      this.freshWallTime = systemClock.wallTime() - (systemClock.now() - answer.freshAt);
+    }
     const call = this.calls.get(answer.id);
     if (call === undefined) return;
     try {
       switch (answer.type) {
-        case "forwarded": {
-          const { index, term, value } = answer;
-          return call.resolve({ index, term, value: this.valueCodec.decode(value) });
-        }
         case "readable": {
           if (call.content === NO_QUERY) return call.resolve(undefined);
           const given = this.host.query(call.content as Q);
@@ -151,40 +160,23 @@ export class Answers<C, R, Q, A> {
           return answer satisfies never;
       }
     } catch (error) {
-      call.reject(error); // the query threw, or the leader's result can't be decoded
+      call.reject(error); // the query threw
     }
-  }
-
-  private resolveRun({ id, count, index, term }: Extract<Answer, { type: "proposed" }>): void {
-    for (let i = 0; i < count; i += 1)
-      this.calls.get(id + i)?.resolve({ index: index + i, term, value: this.host.resultAt(index + i) });
   }
 }
 
 interface MachineHostOptions<C, R, Q, A> {
   readonly machine: StateMachine<C, R, Q, A>;
   readonly commandCodec: Codec<C>;
-  readonly valueCodec: Codec<unknown>;
-  /** Holds the encoded commands of the application's proposals. The node refers to these commands by their ids. */
+  /** Holds the commands of the application's proposals. The node refers to these commands by their ids. */
   readonly calls: WorkerCalls;
   readonly post: (message: ToWorker) => void;
   readonly errors: ErrorCodec;
   readonly streams: ByteStreams;
 }
 
-/** A batch of commands with its results. */
-interface AppliedBatch<R> {
-  readonly entries: readonly Committed<unknown>[];
-  readonly results: readonly R[];
-}
-
 /** Runs the application's state machine in the application's thread, on behalf of the node. */
 export class MachineHost<C, R, Q, A> {
-  /**
-   * The last two batches, newest first. Older results are not needed: before the node sends batch n, it has answered
-   * all proposals of batch n − 2.
-   */
-  private recent: readonly AppliedBatch<R>[] = [];
   private readonly subscription = new Subscription();
 
   constructor(private readonly options: MachineHostOptions<C, R, Q, A>) {
@@ -192,26 +184,15 @@ export class MachineHost<C, R, Q, A> {
     this.subscription.add(machine.notices?.subscribe((notice) => post({ type: "notice", notice })));
   }
 
-  handle(message: Extract<ToApplication, { type: "apply" | "machine" | "check" }>): void {
+  handle(message: Extract<ToApplication, { type: "apply" | "machine" }>): void {
     switch (message.type) {
       case "apply":
-        return this.apply(message.runs, message.wantsValues);
+        return this.apply(message.runs);
       case "machine":
         return this.operate(message.request, message.operation);
-      case "check":
-        return this.check(message.request, message.payload);
       default:
         return message satisfies never;
     }
-  }
-
-  /** Returns the result of the command at `index`, which must be in one of the last two batches. */
-  resultAt(index: LogIndex): R {
-    for (const { entries, results } of this.recent) {
-      const at = placeOf(index, entries);
-      if (at !== -1) return results[at] as R; // the node has checked that each command has a result
-    }
-    throw new Error(`the result of the command at index ${index} is no longer kept`);
   }
 
   query(query: Q): A | Promise<A> {
@@ -225,13 +206,19 @@ export class MachineHost<C, R, Q, A> {
     this.subscription.unsubscribe();
   }
 
-  private apply(runs: readonly ApplyRun[], wantsValues: boolean): void {
+  private apply(runs: readonly ApplyRun[]): void {
     try {
+      const startedAt = systemClock.now();
       const entries: Committed<C>[] = [];
       for (const run of runs) this.read(run, entries);
       const results = this.options.machine.apply(entries);
-      if (!(results instanceof Promise)) return this.finish(entries, results, wantsValues);
-      results.then((late) => this.finish(entries, late, wantsValues)).catch((error: unknown) => this.failed(0, error));
+      const blockedMs = systemClock.now() - startedAt;
+      const finish = (values: readonly R[]): void => {
+        this.options.post({ type: "applied", count: values.length, blockedMs });
+        if (values.length === entries.length) this.answer(runs, values); // otherwise the node fails
+      };
+      if (results instanceof Promise) results.then(finish).catch((error: unknown) => this.failed(0, error));
+      else finish(results);
     } catch (error) {
       this.failed(0, error);
     }
@@ -245,21 +232,17 @@ export class MachineHost<C, R, Q, A> {
       return;
     }
     for (let i = 0; i < run.count; i += 1)
-      entries.push({ index: index + i, term, command: commandCodec.decode(calls.commandOf(run.id + i)) });
+      entries.push({ index: index + i, term, command: calls.commandOf(run.id + i) as C });
   }
 
-  private finish(entries: readonly Committed<C>[], results: readonly R[], wantsValues: boolean): void {
-    this.recent = [{ entries, results }, ...this.recent.slice(0, 1)];
-    const values = wantsValues ? results.map((result) => this.encode(result)) : null;
-    this.options.post({ type: "applied", count: results.length, values });
-  }
-
-  /** Encodes a result for another node. If this fails, returns the reason as a text. */
-  private encode(result: R): EncodedValue {
-    try {
-      return this.options.valueCodec.encode(result);
-    } catch (error) {
-      return error instanceof Error ? error.message : String(error);
+  /** Gives the application's own proposals their results. */
+  private answer(runs: readonly ApplyRun[], results: readonly R[]): void {
+    let at = 0;
+    for (const run of runs) {
+      if ("command" in run) at += 1;
+      else
+        for (let i = 0; i < run.count; i += 1, at += 1)
+          this.options.calls.get(run.id + i)?.resolve({ index: run.index + i, term: run.term, value: results[at] });
     }
   }
 
@@ -267,14 +250,16 @@ export class MachineHost<C, R, Q, A> {
     const { machine, streams, errors, post } = this.options;
     if (operation === "snapshot") {
       try {
-        void streams.send(request, machine.snapshot()); // `send` never rejects: it sends the error to the node
+        void streams.send(request, paced(machine.snapshot(), systemClock, MACHINE_PACE_BYTES)); // `send` never rejects: it sends the error to the node
       } catch (error) {
         post({ type: "streamEnded", stream: request, error: errors.encode(error) });
       }
       return;
     }
     const begin = async (): Promise<void> =>
-      operation === "reset" ? machine.reset() : machine.restore(streams.receive(request));
+      operation === "reset"
+        ? machine.reset()
+        : machine.restore(paced(streams.receive(request), systemClock, MACHINE_PACE_BYTES));
     begin().then(
       () => post({ type: "machineDone", request, error: null }),
       (error: unknown) => this.failed(request, error),
@@ -284,45 +269,15 @@ export class MachineHost<C, R, Q, A> {
   private failed(request: number, error: unknown): void {
     this.options.post({ type: "machineDone", request, error: this.options.errors.encode(error) });
   }
-
-  private check(request: number, payload: Uint8Array): void {
-    let problem: string | null = null;
-    try {
-      this.options.commandCodec.decode(payload);
-    } catch (error) {
-      problem = error instanceof Error ? error.message : String(error);
-    }
-    this.options.post({ type: "checked", request, error: problem });
-  }
 }
 
-/** Returns the position of the entry with this index, or -1. Needs a binary search only if the indexes have gaps. */
-function placeOf(index: LogIndex, entries: readonly Committed<unknown>[]): number {
-  const guess = index - (entries[0]?.index ?? 0);
-  if (entries[guess]?.index === index) return guess;
-  let low = 0;
-  let high = entries.length - 1;
-  while (low <= high) {
-    const middle = (low + high) >> 1;
-    const found = entries[middle]?.index ?? 0;
-    if (found === index) return middle;
-    if (found < index) low = middle + 1;
-    else high = middle - 1;
-  }
-  return -1;
-}
-
-/** Each time a subscriber has taken this many bytes, this thread tells the node's thread, which may then send more. */
+/** Each time the subscribers have taken this many bytes, this thread tells the node, which may then send more. */
 const ACKNOWLEDGE_BYTES = 128 << 10;
-
-interface LogSubscriber<C> {
-  readonly subscriber: Subscriber<Committed<C>>;
-  unacknowledgedBytes: number;
-}
 
 /** The subscriptions of `committed()`. `LogFeeds` in the node's thread sends their entries. */
 export class LogSubscriptions<C> {
-  private readonly subscribers = new Map<number, LogSubscriber<C>>();
+  private readonly subscribers = new Map<number, Subscriber<Committed<C>>>();
+  private unacknowledgedBytes = 0;
   private nextId = 1;
 
   constructor(
@@ -336,7 +291,7 @@ export class LogSubscriptions<C> {
       const abort = (): void => subscriber.complete();
       if (signal?.aborted === true) return abort();
       const id = this.nextId++;
-      this.subscribers.set(id, { subscriber, unacknowledgedBytes: 0 });
+      this.subscribers.set(id, subscriber);
       this.post({ type: "subscribeLog", id, from });
       signal?.addEventListener("abort", abort, { once: true });
       subscriber.add(() => {
@@ -348,9 +303,9 @@ export class LogSubscriptions<C> {
 
   handle(message: Extract<ToApplication, { type: "entry" | "logEnded" }>): void {
     const { id } = message;
-    const found = this.subscribers.get(id);
-    if (found === undefined) return;
-    const { subscriber } = found;
+    if (message.type === "entry") this.acknowledge(entryCost(message.payload));
+    const subscriber = this.subscribers.get(id);
+    if (subscriber === undefined) return;
     if (message.type === "logEnded") {
       this.subscribers.delete(id);
       if (message.error === null) subscriber.complete();
@@ -361,19 +316,22 @@ export class LogSubscriptions<C> {
     try {
       subscriber.next({ index, term, command: this.codec.decode(payload) });
     } catch (error) {
-      return subscriber.error(error); // the command can't be decoded
+      subscriber.error(error); // the command can't be decoded
     }
-    found.unacknowledgedBytes += entryCost(payload);
-    if (found.unacknowledgedBytes < ACKNOWLEDGE_BYTES || !this.subscribers.has(id)) return;
-    this.post({ type: "entriesTaken", id, bytes: found.unacknowledgedBytes });
-    found.unacknowledgedBytes = 0;
+  }
+
+  private acknowledge(bytes: number): void {
+    this.unacknowledgedBytes += bytes;
+    if (this.unacknowledgedBytes < ACKNOWLEDGE_BYTES) return;
+    this.post({ type: "entriesTaken", bytes: this.unacknowledgedBytes });
+    this.unacknowledgedBytes = 0;
   }
 
   /**
    * Ends all subscriptions after the node's thread has ended. `fault` is null if the node was stopped without an error.
    */
   end(fault: unknown): void {
-    for (const { subscriber } of [...this.subscribers.values()]) {
+    for (const subscriber of [...this.subscribers.values()]) {
       if (fault === null) subscriber.complete();
       else subscriber.error(fault);
     }

@@ -1,6 +1,6 @@
 import { deserialize, serialize } from "node:v8";
 import type { RaftEventBody } from "../core/events.js";
-import type { ApplyRun, EncodedValue, Message } from "./messages.js";
+import type { ApplyRun, Message } from "./messages.js";
 
 /** The methods of `Worker`, `parentPort` and `MessagePort` that a channel uses. */
 export interface FramePort {
@@ -231,13 +231,9 @@ const KIND = {
   applied: 3,
   chunk: 4,
   events: 5,
-  proposed: 6,
-  readable: 7,
-  apply: 8,
-  check: 9,
-  checked: 10,
-  entry: 11,
-  forwarded: 12,
+  readable: 6,
+  apply: 7,
+  entry: 8,
 } as const;
 
 export function pack(writer: BatchWriter, message: Message): void {
@@ -251,9 +247,7 @@ export function pack(writer: BatchWriter, message: Message): void {
       writer.byte(message.isAbortable ? 1 : 0);
       return writer.byte(CONSISTENCIES.indexOf(message.consistency));
     case "applied":
-      begin(writer, KIND.applied, message.count, message.values?.length ?? -1);
-      for (const value of message.values ?? []) packValue(writer, value);
-      return;
+      return begin(writer, KIND.applied, message.count, message.blockedMs);
     case "chunk":
       begin(writer, KIND.chunk, message.stream);
       return writer.data(message.data);
@@ -262,25 +256,11 @@ export function pack(writer: BatchWriter, message: Message): void {
       begin(writer, KIND.events, message.at, message.wallTime);
       return writer.text(text);
     }
-    case "proposed":
-      return begin(writer, KIND.proposed, message.id, message.count, message.index, message.term);
-    case "forwarded":
-      begin(writer, KIND.forwarded, message.id, message.index, message.term);
-      return writer.data(message.value);
     case "readable":
       return begin(writer, KIND.readable, message.id, message.freshAt);
     case "apply":
       begin(writer, KIND.apply, message.runs.length);
-      writer.byte(message.wantsValues ? 1 : 0);
       for (const run of message.runs) packRun(writer, run);
-      return;
-    case "check":
-      begin(writer, KIND.check, message.request);
-      return writer.data(message.payload);
-    case "checked":
-      begin(writer, KIND.checked, message.request);
-      writer.byte(message.error === null ? 0 : 1);
-      if (message.error !== null) writer.text(message.error);
       return;
     case "entry":
       begin(writer, KIND.entry, message.id, message.index, message.term);
@@ -314,7 +294,7 @@ export function unpack(reader: BatchReader): Message {
         consistency: CONSISTENCIES[reader.byte()] ?? "linearizable",
       };
     case KIND.applied:
-      return { type: "applied", count: reader.number(), values: unpackMany(reader, unpackValue) };
+      return { type: "applied", count: reader.number(), blockedMs: reader.number() };
     case KIND.chunk:
       return { type: "chunk", stream: reader.number(), data: reader.data() };
     case KIND.events:
@@ -324,30 +304,10 @@ export function unpack(reader: BatchReader): Message {
         wallTime: reader.number(),
         events: JSON.parse(reader.text()) as RaftEventBody[],
       };
-    case KIND.proposed:
-      return {
-        type: "proposed",
-        id: reader.number(),
-        count: reader.number(),
-        index: reader.number(),
-        term: reader.number(),
-      };
-    case KIND.forwarded:
-      return {
-        type: "forwarded",
-        id: reader.number(),
-        index: reader.number(),
-        term: reader.number(),
-        value: reader.data(),
-      };
     case KIND.readable:
       return { type: "readable", id: reader.number(), freshAt: reader.number() };
     case KIND.apply:
       return unpackApply(reader);
-    case KIND.check:
-      return { type: "check", request: reader.number(), payload: reader.data() };
-    case KIND.checked:
-      return { type: "checked", request: reader.number(), error: reader.byte() === 1 ? reader.text() : null };
     case KIND.entry:
       return {
         type: "entry",
@@ -370,10 +330,9 @@ function begin(writer: BatchWriter, kind: number, ...numbers: readonly number[])
 
 function unpackApply(reader: BatchReader): Message {
   const count = reader.number();
-  const wantsValues = reader.byte() === 1;
   const runs: ApplyRun[] = [];
   for (let i = 0; i < count; i += 1) runs.push(unpackRun(reader));
-  return { type: "apply", runs, wantsValues };
+  return { type: "apply", runs };
 }
 
 function packRun(writer: BatchWriter, run: ApplyRun): void {
@@ -392,20 +351,4 @@ function unpackRun(reader: BatchReader): ApplyRun {
   return isById
     ? { index, term, id: reader.number(), count: reader.number() }
     : { index, term, command: reader.data() };
-}
-
-function packValue(writer: BatchWriter, value: EncodedValue): void {
-  writer.byte(typeof value === "string" ? 1 : 0);
-  if (typeof value === "string") writer.text(value);
-  else writer.data(value);
-}
-
-function unpackValue(reader: BatchReader): EncodedValue {
-  return reader.byte() === 1 ? reader.text() : reader.data();
-}
-
-function unpackMany<T>(reader: BatchReader, unpackOne: (reader: BatchReader) => T): readonly T[] | null {
-  const count = reader.number();
-  if (count < 0) return null;
-  return Array.from({ length: count }, () => unpackOne(reader));
 }

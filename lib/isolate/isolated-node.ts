@@ -1,3 +1,4 @@
+import { resolve as resolvePath } from "node:path";
 import { Worker } from "node:worker_threads";
 import { defer, type Observable } from "rxjs";
 import type { Configuration } from "../core/configuration.js";
@@ -6,7 +7,6 @@ import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import {
-  CommandTooLargeError,
   ConfigError,
   type ConfigProblem,
   FatalError,
@@ -16,9 +16,10 @@ import {
   TransferError,
 } from "../errors.js";
 import type { CommittedMembership } from "../node/admin-calls.js";
+import { timeoutOf } from "../node/call.js";
 import { reportUnhandled } from "../node/event-publisher.js";
 import type { RaftMetrics } from "../node/metrics.js";
-import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../node/options.js";
+import { type NodeLimits, type NodeOptions, type ResolvedOptions, resolveOptions } from "../node/options.js";
 import type {
   Applied,
   CallOptions,
@@ -36,10 +37,10 @@ import { takeFreshSnapshot } from "../node/snapshot-keeper.js";
 import { type CallSignal, type Committed, type Storage, systemClock, type Transport } from "../ports.js";
 import { openSnapshot } from "../storage/file/snapshots.js";
 import { type Pem, TcpTransport, type TlsOptions, type TlsSource } from "../transport/tcp.js";
+import { readTls } from "../transport/tcp/tls.js";
 import {
   Answers,
   type CallKind,
-  timeoutOf,
   EventRelay,
   LogSubscriptions,
   MachineHost,
@@ -52,13 +53,12 @@ import {
   type BacklogBounds,
   ByteStreams,
   type CommandMethod,
-  DEFAULT_BACKLOG_BOUNDS,
   ErrorCodec,
   type ToApplication,
   type ToWorker,
   type WorkerSetup,
 } from "./messages.js";
-import { workerUrl } from "./worker-url.js";
+import { workerCode } from "./worker-code.js";
 
 type State = "initial" | "starting" | "running" | "stopped" | "failed";
 
@@ -69,9 +69,9 @@ type State = "initial" | "starting" | "running" | "stopped" | "failed";
  * ```
  * application's thread: IsolatedNode             node's thread: WorkerNode
  *   WorkerCalls         ── propose, read, … ──►    core, storage, transport
- *   Answers             ◄── results, errors ───
+ *   Answers             ◄── answers, errors ───
  *   MachineHost         ◄── commands ──────────    MachineProxy
- *   EventRelay          ◄── events ────────────    TurnRecorder
+ *   EventRelay          ◄── events ────────────    EventSink
  *   LogSubscriptions    ◄── entries ───────────    LogFeeds
  * ```
  *
@@ -107,7 +107,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
 
   constructor(private readonly options: IsolatedNodeOptions<C, R, Q, A>) {
     const { resolved, setup } = checkOptions(options);
-    const { commandCodec, valueCodec, stateMachine: machine, reporter, onUnhandledError = reportUnhandled } = options;
+    const { commandCodec, stateMachine: machine, reporter, onUnhandledError = reportUnhandled } = options;
     const { post, errors, streams } = this;
     this.id = options.id;
     this.resolved = resolved;
@@ -118,12 +118,9 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       ...(reporter === undefined ? {} : { reporter }),
       onUnhandledError,
     });
-    this.calls = new WorkerCalls({
-      propose: resolved.limits.maxPendingProposals,
-      read: resolved.limits.maxPendingReads,
-    });
-    this.host = new MachineHost({ machine, commandCodec, valueCodec, calls: this.calls, post, errors, streams });
-    this.answers = new Answers(this.calls, this.host, errors, valueCodec);
+    this.calls = new WorkerCalls(resolved.limits);
+    this.host = new MachineHost({ machine, commandCodec, calls: this.calls, post, errors, streams });
+    this.answers = new Answers(this.calls, this.host, errors);
     this.logSubscriptions = new LogSubscriptions(commandCodec, errors, post);
     this.events = this.relay.events;
     ({
@@ -145,8 +142,14 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       );
     this.state = "starting";
     this.starting = new Promise((resolve, reject) => (this.settleStart = { resolve, reject }));
-    this.thread = new NodeThread(this.setup, (message) => this.handle(message));
+    try {
+      this.thread = new NodeThread(this.setup, (message) => this.handle(message));
+    } catch (cause) {
+      this.threadEnded(new Error(`the node's thread can't start (${String(cause)}); allow worker threads`, { cause }));
+      return this.starting;
+    }
     void this.thread.ended.then((error) => this.threadEnded(error));
+    if (typeof this.options.tls === "function") followTls(this.options.tls, this.thread);
     return this.starting;
   }
 
@@ -162,10 +165,10 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       signal?.throwIfAborted();
       const { commandCodec, stateMachine } = this.options;
       const payload = commandCodec.encode(stateMachine.prepare?.(command) ?? command);
-      const { maxCommandBytes } = this.resolved.limits;
-      if (payload.length > maxCommandBytes) throw new CommandTooLargeError(payload.length, maxCommandBytes);
-      const timeoutMs = timeoutOf(options, this.resolved.limits);
-      const call = this.calls.add(new WorkerCall("propose", signal, payload, timeoutMs));
+      // The state machine gets this copy. Decoding it now also keeps a command that can't be decoded out of the log.
+      const copy = commandCodec.decode(payload);
+      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
+      const call = this.calls.add(new WorkerCall("propose", signal, copy, timeoutMs, payload.length));
       // An abort does not reject the call in this thread. Instead, the node is asked to reject the call, because only
       // the node knows if the command may still take effect.
       if (signal !== undefined) call.watch(signal, () => this.post({ type: "abort", id: call.id }));
@@ -188,7 +191,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   }
 
   get stalenessMs(): number {
-    return systemClock.now() - this.answers.freshAt;
+    return this.answers.stalenessMs;
   }
 
   changeMembership(
@@ -209,7 +212,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   /** Reads the file in this thread. That is safe, because the node never changes a snapshot file: it replaces the file. */
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
     await takeFreshSnapshot(this, options);
-    const reader = await openSnapshot(this.options.dataDir);
+    const reader = await openSnapshot(this.setup.dataDir);
     if (reader === null) throw new Error("storage saved a snapshot and now has none");
     return { meta: reader.meta, chunks: reader.chunks(0) };
   }
@@ -231,6 +234,8 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   }
 
   compactLog(through: LogIndex): void {
+    if (!Number.isInteger(through))
+      throw new ConfigError([{ option: "through", value: through, allowed: "the index of an entry" }]);
     this.command("compactLog", through);
   }
 
@@ -252,7 +257,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     try {
       this.assertRunning();
       signal?.throwIfAborted();
-      const timeoutMs = timeoutOf(options, this.resolved.limits);
+      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
       const call = this.calls.add(new WorkerCall(kind, signal, content, timeoutMs));
       if (signal !== undefined) {
         call.watch(signal, () => {
@@ -285,15 +290,12 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     switch (message.type) {
       case "events":
         return this.relayTurn(message.events, message.at, message.wallTime);
-      case "proposed":
-      case "forwarded":
       case "readable":
       case "answered":
       case "refused":
         return this.answers.handle(message);
       case "apply":
       case "machine":
-      case "check":
         return this.host.handle(message);
       case "entry":
       case "logEnded":
@@ -302,6 +304,8 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
         return this.relay.publishOwn([
           { type: "MessagesDropped", term: this.metrics.value.term, count: message.count, queue: "inbound" },
         ]);
+      case "ping":
+        return this.post({ type: "pong" });
       case "started":
         return this.settleStart?.resolve();
       case "startFailed":
@@ -334,6 +338,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   private async finish(): Promise<void> {
     await this.starting.catch(() => undefined); // the caller of `start` gets this error
     if (this.thread === null) {
+      if (this.state === "failed") return;
       this.relayTurn(
         [{ type: "NodeStopped", term: this.metrics.value.term, reason: "requested" }],
         systemClock.now(),
@@ -377,7 +382,7 @@ export interface IsolatedNodeOptions<C, R, Q, A> extends Omit<NodeOptions<C, R, 
   readonly dataDir: string;
   readonly listen: string;
   readonly tls?: TlsSource;
-  /** Limits for the messages that wait for the application. Default `DEFAULT_BACKLOG_BOUNDS`. */
+  /** Limits for the messages that wait for the application. Default: `backlogBounds`. */
   readonly bounds?: BacklogBounds;
 }
 
@@ -394,7 +399,7 @@ const PLACEHOLDER = {} as Storage & Transport;
 export function checkOptions<C, R, Q, A>(
   options: IsolatedNodeOptions<C, R, Q, A>,
 ): { readonly resolved: ResolvedOptions; readonly setup: WorkerSetup } {
-  const { dataDir, listen, tls, bounds = DEFAULT_BACKLOG_BOUNDS, ...rest } = options;
+  const { dataDir, listen, tls, bounds, ...rest } = options;
   const problems: ConfigProblem[] = [];
   for (const option of ["clock", "turnObserver"] as const) {
     if (options[option] !== undefined)
@@ -404,17 +409,10 @@ export function checkOptions<C, R, Q, A>(
         allowed: "only undefined if `isolate` is true, because functions can't be sent to the node's thread",
       });
   }
-  if (typeof tls === "function")
-    problems.push({
-      option: "tls",
-      value: tls.name,
-      allowed: "only an object if `isolate` is true, because functions can't be sent to the node's thread",
-    });
   if (typeof (dataDir as unknown) !== "string") problems.push({ option: "dataDir", value: dataDir, allowed: "a path" });
-  const tlsData = tls === undefined || typeof tls === "function" ? null : plainTls(tls);
   const transport = collectProblems(
     problems,
-    () => new TcpTransport({ listen, ...(tlsData === null ? {} : { tls: tlsData }) }),
+    () => new TcpTransport({ listen, ...(tls === undefined ? {} : { tls }) }),
   );
   const resolved = collectProblems(problems, () =>
     resolveOptions({ ...rest, storage: PLACEHOLDER, transport: transport ?? PLACEHOLDER }),
@@ -424,10 +422,10 @@ export function checkOptions<C, R, Q, A>(
     resolved,
     setup: {
       options: plainOptions(options, resolved),
-      dataDir,
+      dataDir: resolvePath(dataDir),
       listen,
-      tls: tlsData,
-      bounds,
+      tls: tls === undefined ? null : plainTls(readTls(tls)),
+      bounds: bounds ?? backlogBounds(resolved.limits),
       timeOrigin: performance.timeOrigin,
     },
   };
@@ -441,6 +439,33 @@ function plainOptions<C, R, Q, A>(
   { core, limits, snapshotPolicy, clusterId, runId }: ResolvedOptions,
 ): WorkerSetup["options"] {
   return { ...limits, ...core, snapshotPolicy, clusterId, runId, ...(peers === undefined ? {} : { peers }) };
+}
+
+/** Derives the bounds from the options. `failBytes` leaves room for several large commands on their way. */
+function backlogBounds({ maxMemoryBytes, maxCommandBytes }: NodeLimits): BacklogBounds {
+  return {
+    holdBytes: maxMemoryBytes / 4,
+    failBytes: Math.max(maxMemoryBytes, 8 * maxCommandBytes, 64 << 20),
+    hungMs: 30_000,
+  };
+}
+
+const TLS_INTERVAL_MS = 1_000;
+
+/** Calls `source` regularly until the thread ends. Sends new certificates to the thread, which can't call `source`. */
+function followTls(source: () => TlsOptions, thread: NodeThread): void {
+  let sent: TlsOptions | null = null;
+  const timer = setInterval(() => {
+    try {
+      const tls = source();
+      if (tls !== sent) thread.post({ type: "tls", tls: plainTls(tls) });
+      sent = tls;
+    } catch (error) {
+      sent = null;
+      thread.post({ type: "tls", tls: error instanceof Error ? error.message : String(error) });
+    }
+  }, TLS_INTERVAL_MS);
+  void thread.ended.then(() => clearInterval(timer));
 }
 
 /** Converts each `Buffer` to text, because a `Buffer` arrives in another thread as a `Uint8Array`. */
@@ -466,29 +491,33 @@ function collectProblems<T>(problems: ConfigProblem[], check: () => T): T | null
 
 /** The thread of a node, and the channel to this thread. */
 export class NodeThread {
-  /** Resolves when the thread has ended. The value is null after `end(null)`, otherwise the error. */
+  /** Resolves with null when the thread has ended after `end(null)`. Otherwise resolves with an error. */
   readonly ended: Promise<Error | null>;
   private readonly worker: Worker;
   private readonly channel: Channel<ToApplication, ToWorker>;
-  /** The argument of `end`; null before `end` is called. */
-  private outcome: { readonly error: Error | null } | null = null;
+  private settle: (error: Error | null) => void = () => undefined;
+  private isClosed = false;
   private crash: Error | null = null;
 
   constructor(setup: WorkerSetup, onMessage: (message: ToApplication) => void) {
-    this.worker = new Worker(workerUrl, {
+    this.worker = new Worker(workerCode, {
+      eval: true,
       workerData: setup,
       name: `rxraft ${setup.options.id}`,
-      ...inheritedArguments(process.execArgv),
+      // The thread must not run the application's preloaded modules. They may open ports, for example.
+      execArgv: [],
+      env: { ...process.env, NODE_OPTIONS: "" },
     });
     this.channel = new Channel(this.worker, onMessage);
     this.ended = new Promise((resolve) => {
+      this.settle = resolve;
       this.worker.on("error", (error) => (this.crash = error));
       this.worker.on("exit", (code) => {
         this.channel.close();
         resolve(
-          this.outcome === null
-            ? (this.crash ?? new Error(`the node's thread ended unexpectedly, with exit code ${code}`))
-            : this.outcome.error,
+          this.isClosed
+            ? null
+            : (this.crash ?? new Error(`the node's thread ended unexpectedly, with exit code ${code}`)),
         );
       });
     });
@@ -500,17 +529,11 @@ export class NodeThread {
 
   /** Ends the thread after the node has closed its storage and transport. `error` is null unless closing failed. */
   end(error: Error | null): void {
-    this.outcome ??= { error };
+    this.isClosed = true;
     void this.worker.terminate();
+    // If the disk hangs, the thread ends only when the disk answers. It keeps the directory locked until then.
+    if (error !== null) this.settle(error);
   }
-}
-
-/**
- * A thread inherits the command-line options of Node.js. But a thread can't start with `--input-type`, an option that
- * is often used with `--eval`. So if the process has this option, the thread gets an empty list of options.
- */
-function inheritedArguments(execArgv: readonly string[]): { readonly execArgv?: string[] } {
-  return execArgv.some((arg) => arg.startsWith("--input-type")) ? { execArgv: [] } : {};
 }
 
 /** Returns the error for a call that the node's thread did not answer. `fault` is null if the node was stopped. */

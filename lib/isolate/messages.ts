@@ -13,13 +13,10 @@ export type AdminMethod = "changeMembership" | "transferLeadership" | "takeSnaps
 /** Administrative methods of the node that return nothing. */
 export type CommandMethod = "stepDown" | "campaign" | "pauseElections" | "resumeElections" | "compactLog";
 
-/** The encoded result of a command, or a text that says why the result can't be encoded. */
-export type EncodedValue = Uint8Array | string;
-
 /**
  * Committed commands for the state machine. Either one command as bytes, or `count` consecutive proposals of the
- * application, whose ids count up from `id`. The ids are enough, because the application's thread still has the bytes
- * of its proposals.
+ * application, whose ids count up from `id`. The ids are enough, because the application's thread still has the
+ * commands of its proposals. That thread answers these proposals as soon as it has applied them.
  */
 export type ApplyRun =
   | { readonly index: LogIndex; readonly term: Term; readonly command: Uint8Array }
@@ -58,19 +55,20 @@ export type ToWorker =
     }
   | { readonly type: "command"; readonly method: CommandMethod; readonly args: readonly unknown[] }
   | { readonly type: "abort"; readonly id: number }
-  /** The state machine has applied a batch. `values` has the encoded results; null unless `apply` had `wantsValues`. */
-  | { readonly type: "applied"; readonly count: number; readonly values: readonly EncodedValue[] | null }
+  /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
+  | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
   /**
    * Answers a `machine` message (see `ToApplication`) whose operation was `reset` or `restore`. With request 0, reports
    * that the state machine has failed to apply a batch.
    */
   | { readonly type: "machineDone"; readonly request: number; readonly error: EncodedError | null }
   | { readonly type: "notice"; readonly notice: MachineNotice }
-  /** The answer to `check`. `error` says why the command can't be decoded; null if it can. */
-  | { readonly type: "checked"; readonly request: number; readonly error: string | null }
+  /** The function in the option `tls` has returned other certificates, or has thrown an error with this message. */
+  | { readonly type: "tls"; readonly tls: TlsOptions | string }
   | { readonly type: "subscribeLog"; readonly id: number; readonly from: LogIndex }
-  | { readonly type: "entriesTaken"; readonly id: number; readonly bytes: number }
+  | { readonly type: "entriesTaken"; readonly bytes: number }
   | { readonly type: "unsubscribeLog"; readonly id: number }
+  | { readonly type: "pong" }
   | { readonly type: "stop" }
   | StreamMessage;
 
@@ -83,35 +81,18 @@ export type ToApplication =
       readonly wallTime: number;
       readonly events: readonly RaftEventBody[];
     }
-  /** `count` proposals were applied. Their ids count up from `id`, and their log indexes count up from `index`. */
-  | {
-      readonly type: "proposed";
-      readonly id: number;
-      readonly count: number;
-      readonly index: LogIndex;
-      readonly term: Term;
-    }
-  /** The leader has applied a forwarded proposal and sent the result. */
-  | {
-      readonly type: "forwarded";
-      readonly id: number;
-      readonly index: LogIndex;
-      readonly term: Term;
-      readonly value: Uint8Array;
-    }
   /**
    * A read may query the state machine now. The state machine was up to date at `freshAt`, in monotonic milliseconds.
    */
   | { readonly type: "readable"; readonly id: number; readonly freshAt: number }
   | { readonly type: "answered"; readonly id: number; readonly value: unknown }
   | { readonly type: "refused"; readonly id: number; readonly error: EncodedError }
-  | { readonly type: "apply"; readonly runs: readonly ApplyRun[]; readonly wantsValues: boolean }
+  | { readonly type: "apply"; readonly runs: readonly ApplyRun[] }
   /**
    * Calls a method of the state machine. The answer has the same `request`. The bytes of a snapshot travel in a stream
    * whose number is `request`.
    */
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
-  | { readonly type: "check"; readonly request: number; readonly payload: Uint8Array }
   | {
       readonly type: "entry";
       readonly id: number;
@@ -122,6 +103,8 @@ export type ToApplication =
   | { readonly type: "logEnded"; readonly id: number; readonly error: EncodedError | null }
   /** Messages of other nodes were dropped because too many messages wait for the application. */
   | { readonly type: "dropped"; readonly count: number }
+  /** The application answers with `pong`. Then it has handled all earlier messages. */
+  | { readonly type: "ping" }
   | { readonly type: "started" }
   | { readonly type: "startFailed"; readonly error: EncodedError }
   /** The node has failed. */
@@ -138,15 +121,7 @@ export type Message = ToWorker | ToApplication;
 /** Node options that can be sent to another thread. */
 type PlainNodeOptions = Omit<
   NodeOptions<never, never>,
-  | "storage"
-  | "transport"
-  | "stateMachine"
-  | "commandCodec"
-  | "valueCodec"
-  | "reporter"
-  | "onUnhandledError"
-  | "clock"
-  | "turnObserver"
+  "storage" | "transport" | "stateMachine" | "commandCodec" | "reporter" | "onUnhandledError" | "clock" | "turnObserver"
 >;
 
 /** Limits for the messages that wait for a busy application. */
@@ -157,9 +132,14 @@ export interface BacklogBounds {
   readonly holdBytes: number;
   /** At this size, the node stops with a fatal error. Otherwise it would run out of memory or lose events. */
   readonly failBytes: number;
+  /** A leader hands over if its application handles no message for this long, because the application seems to hang. */
+  readonly hungMs: number;
 }
 
-export const DEFAULT_BACKLOG_BOUNDS: BacklogBounds = { holdBytes: 64 << 20, failBytes: 256 << 20 };
+/** The bytes that an entry counts in the window for the subscribers of `committed()`: its command and its objects. */
+export function entryCost(command: Uint8Array): number {
+  return 64 + command.length;
+}
 
 /** The data with which the node's thread starts. */
 export interface WorkerSetup {

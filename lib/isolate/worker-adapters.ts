@@ -1,13 +1,11 @@
 import { type Observable, Subject, Subscription } from "rxjs";
 import type { LogIndex, NodeId } from "../core/entry.js";
+import { BLOCKED_MS, type RemoteMachine } from "../node/applier.js";
 import type { RaftNode } from "../node/raft-node.js";
-import { SlotMap } from "../node/slot-map.js";
 import type {
-  Codec,
   Committed,
   ConnectionChange,
   ForwardOutcome,
-  ForwardRequest,
   Inbound,
   MachineNotice,
   PeerMessage,
@@ -16,29 +14,14 @@ import type {
   Transport,
   TransportIdentity,
 } from "../ports.js";
-import type { ApplyRun, ByteStreams, EncodedValue, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
-
-/**
- * Stands for a result of this node's state machine. The result itself stays in the application's thread. `encoded` is a
- * copy for a node that may have forwarded the command; null if no copy was requested (see `wantsValues`).
- */
-export class OwnResult {
-  constructor(readonly encoded: EncodedValue | null) {}
-}
-
-/** The shared object for all results that were not requested. */
-const NOT_REQUESTED = new OwnResult(null);
-
-/** Passes results on in their encoded form. The application's thread encodes and decodes them. */
-export const resultCodec: Codec<unknown> = {
-  encode(value) {
-    const encoded = value instanceof OwnResult ? value.encoded : null;
-    if (encoded === null) throw new Error("the result was not requested from the application's thread");
-    if (typeof encoded === "string") throw new Error(encoded);
-    return encoded;
-  },
-  decode: (bytes) => bytes.slice(),
-};
+import {
+  type ApplyRun,
+  type ByteStreams,
+  entryCost,
+  type ErrorCodec,
+  type ToApplication,
+  type ToWorker,
+} from "./messages.js";
 
 interface MachineProxyOptions {
   readonly post: (message: ToApplication) => void;
@@ -46,8 +29,6 @@ interface MachineProxyOptions {
   readonly streams: ByteStreams;
   /** Encodes a batch for the `apply` message (`OwnProposals.runsOf`). */
   readonly runsOf: (batch: readonly Committed<Uint8Array>[]) => readonly ApplyRun[];
-  /** True if another node may be waiting for the result of a command. */
-  readonly wantsValues: () => boolean;
 }
 
 interface PendingRequest {
@@ -58,23 +39,24 @@ interface PendingRequest {
 /**
  * Represents the application's state machine in the node's thread. Sends batches of commands to the application, one
  * batch at a time, and exchanges snapshots with it. `query` does nothing: once the node allows a read, the
- * application's thread queries the state machine itself.
+ * application's thread queries the state machine itself. The results of commands stay in the application's thread, too.
  */
-export class MachineProxy implements StateMachine<Uint8Array, OwnResult, number, void> {
+export class MachineProxy implements StateMachine<Uint8Array, undefined, number, void>, RemoteMachine {
+  [BLOCKED_MS] = 0;
   readonly #noticed = new Subject<MachineNotice>();
   readonly notices = this.#noticed.asObservable();
   readonly #waiting = new Map<number, PendingRequest>();
   #applying: {
-    readonly resolve: (results: readonly OwnResult[]) => void;
+    readonly resolve: (results: readonly undefined[]) => void;
     readonly reject: (error: unknown) => void;
   } | null = null;
   #nextRequest = 1;
 
   constructor(private readonly options: MachineProxyOptions) {}
 
-  apply(batch: readonly Committed<Uint8Array>[]): Promise<readonly OwnResult[]> {
-    const { post, runsOf, wantsValues } = this.options;
-    post({ type: "apply", runs: runsOf(batch), wantsValues: wantsValues() });
+  apply(batch: readonly Committed<Uint8Array>[]): Promise<readonly undefined[]> {
+    const { post, runsOf } = this.options;
+    post({ type: "apply", runs: runsOf(batch) });
     return new Promise((resolve, reject) => (this.#applying = { resolve, reject }));
   }
 
@@ -101,7 +83,8 @@ export class MachineProxy implements StateMachine<Uint8Array, OwnResult, number,
   handle(message: Extract<ToWorker, { type: "applied" | "machineDone" | "notice" }>): void {
     if (message.type === "notice") return this.#noticed.next(message.notice);
     if (message.type === "applied") {
-      this.#applying?.resolve(resultsOf(message.count, message.values));
+      this[BLOCKED_MS] = message.blockedMs;
+      this.#applying?.resolve(new Array<undefined>(message.count)); // the node checks the number of results
       return;
     }
     const { request, error } = message;
@@ -123,29 +106,18 @@ export class MachineProxy implements StateMachine<Uint8Array, OwnResult, number,
   }
 }
 
-/** Returns one `OwnResult` for each result of the state machine. The node checks the number of results. */
-function resultsOf(count: number, values: readonly EncodedValue[] | null): readonly OwnResult[] {
-  if (values === null) return new Array<OwnResult>(count).fill(NOT_REQUESTED);
-  return values.map((value) => new OwnResult(typeof value === "string" ? value : value.slice()));
-}
-
 interface BackpressureTransportOptions {
   readonly inner: Transport;
   readonly post: (message: ToApplication) => void;
   /** True if the application is too far behind for the node to accept more entries and commands. */
   readonly isBehind: () => boolean;
-  /** The maximum number of forwarded commands that the application checks at the same time. */
-  readonly maxChecks: number;
-  readonly now: () => number;
+  /** Resolves when the application has seen the events of the current turn, or has had enough time to see them. */
+  readonly whenInformed: () => Promise<void>;
 }
 
 /**
- * Filters the messages that arrive from other nodes:
- *
- * - A forwarded command is first sent to the application, which tries to decode the command. A command that can't be
- *   decoded must not enter the log, because it would stop every node.
- * - While the application is too far behind, appends with entries are dropped, and forwarded commands are refused. The
- *   leader later sends the entries again.
+ * While the application is too far behind, drops appends with entries, and refuses forwarded commands. The leader later
+ * sends the entries again.
  */
 export class BackpressureTransport implements Transport {
   readonly messages: Observable<Inbound>;
@@ -155,10 +127,6 @@ export class BackpressureTransport implements Transport {
 
   readonly #inbound = new Subject<Inbound>();
   readonly #subscription = new Subscription();
-  /** Forwarded commands that the application is checking. */
-  readonly #checks = new SlotMap<{ readonly from: NodeId; readonly message: ForwardRequest }>();
-  /** Unanswered forwarded commands, oldest first, each with the time after which its sender no longer waits. */
-  readonly #unanswered = new Map<string, number>();
   #dropped = 0;
 
   constructor(private readonly options: BackpressureTransportOptions) {
@@ -172,14 +140,8 @@ export class BackpressureTransport implements Transport {
     );
   }
 
-  /** True if another node may be waiting for the result of a command. */
-  get hasUnanswered(): boolean {
-    const now = this.options.now();
-    for (const [key, until] of this.#unanswered) {
-      if (until > now) return true;
-      this.#unanswered.delete(key);
-    }
-    return false;
+  get maxPayloadBytes(): number {
+    return this.options.inner.maxPayloadBytes ?? Infinity;
   }
 
   start(identity: TransportIdentity): Promise<void> {
@@ -191,8 +153,10 @@ export class BackpressureTransport implements Transport {
   }
 
   send(to: NodeId, message: PeerMessage): void {
-    if (message.type === "forwardReply") this.#unanswered.delete(`${to}/${message.id}`);
-    this.options.inner.send(to, message);
+    const { inner, whenInformed } = this.options;
+    // `timeoutNow` makes the successor campaign. The job of `whileLeader` must end first, in the application's thread.
+    if (message.type === "timeoutNow") void whenInformed().then(() => inner.send(to, message));
+    else inner.send(to, message);
   }
 
   flush(): void {
@@ -204,22 +168,12 @@ export class BackpressureTransport implements Transport {
     this.#subscription.unsubscribe();
   }
 
-  /**
-   * Passes a command to the node if the application could decode the command, and refuses it otherwise. `error` says
-   * why decoding failed; null if it succeeded.
-   */
-  handleChecked(request: number, error: string | null): void {
-    const waiting = this.#checks.get(request);
-    this.#checks.delete(request);
-    if (waiting === undefined) return;
-    if (error !== null) return this.#refuse(waiting.from, waiting.message, "rejected", error);
-    this.#unanswered.set(`${waiting.from}/${waiting.message.id}`, this.options.now() + waiting.message.timeoutMs * 2);
-    this.#inbound.next(waiting);
-  }
-
   #receive(inbound: Inbound): void {
     const { from, message } = inbound;
-    if (message.type === "forwardRequest" && message.operation === "propose") return this.#check(from, message);
+    if (message.type === "forwardRequest" && message.operation === "propose" && this.options.isBehind()) {
+      const outcome: ForwardOutcome = { ok: false, code: "overloaded", message: "", leaderId: null };
+      return this.send(from, { type: "forwardReply", id: message.id, outcome });
+    }
     if (message.type === "append" && message.entries.length > 0 && this.options.isBehind()) {
       this.#dropped += 1;
       return;
@@ -230,37 +184,20 @@ export class BackpressureTransport implements Transport {
     }
     this.#inbound.next(inbound);
   }
-
-  #check(from: NodeId, message: ForwardRequest): void {
-    if (this.#checks.size >= this.options.maxChecks || this.options.isBehind())
-      return this.#refuse(from, message, "overloaded", "");
-    this.options.post({ type: "check", request: this.#checks.add({ from, message }), payload: message.payload });
-  }
-
-  #refuse(to: NodeId, { id }: ForwardRequest, code: "rejected" | "overloaded", message: string): void {
-    const outcome: ForwardOutcome = { ok: false, code, message, leaderId: null };
-    this.send(to, { type: "forwardReply", id, outcome });
-  }
 }
 
-/** `LogFeeds` stops sending to a subscriber while this many sent bytes are not acknowledged. */
-const WINDOW_BYTES = 1 << 20;
-/** The approximate memory that an entry needs in addition to its command. */
-const ENTRY_BYTES = 64;
-
-interface Feed {
-  next: LogIndex;
-  waitingBytes: number;
-  /** Null while the feed is paused. */
-  subscription: Subscription | null;
-}
+/** `LogFeeds` stops sending while this many sent bytes are not acknowledged. */
+const WINDOW_BYTES = 2 << 20;
 
 /**
- * Sends committed entries to the application's subscribers of `committed()`. Each subscriber has a feed, which pauses
- * while 1 MiB of its entries waits for the subscriber.
+ * Sends committed entries to the application's subscribers of `committed()`. Each subscriber has a feed. All feeds
+ * share one window, so their memory does not grow with the number of subscribers.
  */
 export class LogFeeds {
-  readonly #feeds = new Map<number, Feed>();
+  readonly #running = new Map<number, Subscription>();
+  /** The index of the next entry of each paused feed. */
+  #paused = new Map<number, LogIndex>();
+  #waitingBytes = 0;
 
   constructor(
     private readonly node: Pick<RaftNode<Uint8Array, unknown, number, void>, "committed">,
@@ -269,50 +206,38 @@ export class LogFeeds {
   ) {}
 
   open(id: number, from: LogIndex): void {
-    const feed: Feed = { next: from, waitingBytes: 0, subscription: null };
-    this.#feeds.set(id, feed);
-    this.#read(id, feed);
+    const subscription = new Subscription();
+    this.#running.set(id, subscription);
+    const end = (error: unknown): void => {
+      this.close(id);
+      this.post({ type: "logEnded", id, error: error === null ? null : this.errors.encode(error) });
+    };
+    const next = (entry: Committed<Uint8Array>): void => this.#send(id, entry);
+    subscription.add(this.node.committed({ from }).subscribe({ next, error: end, complete: () => end(null) }));
   }
 
-  /** Handles an acknowledgement: the subscriber has taken `bytes` of the feed. May resume the feed. */
-  taken(id: number, bytes: number): void {
-    const feed = this.#feeds.get(id);
-    if (feed === undefined) return;
-    feed.waitingBytes -= bytes;
-    if (feed.subscription === null && feed.waitingBytes < WINDOW_BYTES) this.#read(id, feed);
+  /** Handles an acknowledgement: the subscribers have taken `bytes`. May resume the paused feeds. */
+  taken(bytes: number): void {
+    this.#waitingBytes -= bytes;
+    if (this.#waitingBytes > WINDOW_BYTES / 2) return;
+    const paused = this.#paused;
+    this.#paused = new Map();
+    for (const [id, next] of paused) this.open(id, next);
   }
 
   close(id: number): void {
-    this.#feeds.get(id)?.subscription?.unsubscribe();
-    this.#feeds.delete(id);
+    this.#running.get(id)?.unsubscribe();
+    this.#running.delete(id);
+    this.#paused.delete(id);
   }
 
-  #read(id: number, feed: Feed): void {
-    const end = (error: unknown): void => {
-      if (!this.#feeds.delete(id)) return;
-      this.post({ type: "logEnded", id, error: error === null ? null : this.errors.encode(error) });
-    };
-    let isFull = false;
-    const subscription = this.node.committed({ from: feed.next }).subscribe({
-      next: ({ index, term, command }) => {
-        if (isFull) return;
-        feed.next = index + 1;
-        feed.waitingBytes += entryCost(command);
-        this.post({ type: "entry", id, index, term, payload: command });
-        if (feed.waitingBytes < WINDOW_BYTES) return;
-        isFull = true;
-        feed.subscription?.unsubscribe();
-        feed.subscription = null;
-      },
-      error: end,
-      complete: () => end(null),
-    });
-    if (isFull) subscription.unsubscribe();
-    else feed.subscription = subscription;
+  #send(id: number, { index, term, command }: Committed<Uint8Array>): void {
+    if (this.#waitingBytes >= WINDOW_BYTES) {
+      this.close(id);
+      this.#paused.set(id, index);
+    } else {
+      this.#waitingBytes += entryCost(command);
+      this.post({ type: "entry", id, index, term, payload: command });
+    }
   }
-}
-
-/** The bytes that an entry counts towards `WINDOW_BYTES`. */
-export function entryCost(command: Uint8Array): number {
-  return ENTRY_BYTES + command.length;
 }

@@ -1,16 +1,17 @@
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
-import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
-import { OverloadedError } from "../errors.js";
+import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
+import { Queue } from "../core/queue.js";
+import { OverloadedError, ProposalIndeterminateError } from "../errors.js";
 import { Interruption } from "../node/call.js";
 import { createNode } from "../node/create-node.js";
-import { DEFAULT_LIMITS } from "../node/options.js";
+import type { EventSink } from "../node/event-publisher.js";
+import { RANGES } from "../node/options.js";
 import { Proposal } from "../node/proposals.js";
-import type { Applied, CallOptions, LocalNode } from "../node/raft-node.js";
-import type { ObservedTurn } from "../node/turn-loop.js";
-import { bytesCodec, type Clock, type Committed, type RaftReporter, systemClock } from "../ports.js";
+import type { CallOptions, LocalNode } from "../node/raft-node.js";
+import { bytesCodec, type Clock, type Committed, systemClock } from "../ports.js";
 import { FileStorage } from "../storage/file.js";
-import { TcpTransport } from "../transport/tcp.js";
+import { TcpTransport, type TlsOptions } from "../transport/tcp.js";
 import { Channel, type FramePort } from "./channel.js";
 import {
   ABORTED,
@@ -21,10 +22,13 @@ import {
   type ToWorker,
   type WorkerSetup,
 } from "./messages.js";
-import { BackpressureTransport, LogFeeds, MachineProxy, OwnResult, resultCodec } from "./worker-adapters.js";
+import { BackpressureTransport, LogFeeds, MachineProxy } from "./worker-adapters.js";
 
 type Node = LocalNode<Uint8Array, unknown, number, void>;
 type Limited = Pick<CallOptions, "signal">;
+
+/** The number of checks of the application within `hungMs`. */
+const HUNG_CHECKS = 15;
 
 /**
  * Runs in the node's thread. Creates the node with its storage and transport, and handles the application's messages.
@@ -33,14 +37,18 @@ export class WorkerNode {
   readonly #channel: Channel<ToWorker, ToApplication>;
   readonly #errors = new ErrorCodec(false);
   readonly #streams = new ByteStreams(this.#errors, (message) => this.#post(message));
-  readonly #recorder = new TurnRecorder((message) => this.#channel.postLazily(message));
   readonly #clock: Clock;
   readonly #machine: MachineProxy;
-  readonly #transport: BackpressureTransport;
   readonly #node: Node;
   readonly #feeds: LogFeeds;
-  readonly #answers: ProposalAnswers;
-  readonly #own = new OwnProposals();
+  readonly #own = new OwnProposals((id, error) => {
+    if (error === null) this.#aborters.delete(id);
+    else queueMicrotask(() => this.#refuse(id, error)); // after the events of the current turn
+  });
+  /** For each unanswered `ping`, the function that the answer calls. */
+  readonly #pings = new Queue<() => void>();
+  /** The current certificates, or the reason why the application has none. */
+  #tls: TlsOptions | string;
   /** The signals that abort the application's unanswered calls, by call id. */
   readonly #aborters = new Map<number, Interruption>();
 
@@ -48,39 +56,44 @@ export class WorkerNode {
     const post = (message: ToApplication): void => this.#post(message);
     this.#clock = clockSince(timeOrigin);
     this.#channel = new Channel(port, (message) => this.#handle(message));
-    const maxPending = options.maxPendingProposals ?? DEFAULT_LIMITS.maxPendingProposals;
-    this.#answers = new ProposalAnswers(post, this.#errors, (id) => this.#aborters.delete(id));
+    this.#tls = tls ?? "TLS is off";
     this.#machine = new MachineProxy({
       post,
       errors: this.#errors,
       streams: this.#streams,
       runsOf: (batch) => this.#own.runsOf(batch),
-      wantsValues: () => this.#transport.hasUnanswered,
     });
-    this.#transport = new BackpressureTransport({
-      inner: new TcpTransport({ listen, ...(tls === null ? {} : { tls }) }),
+    const isBehind = (): boolean => this.#channel.backlogBytes >= bounds.holdBytes;
+    const transport = new BackpressureTransport({
+      inner: new TcpTransport({ listen, ...(tls === null ? {} : { tls: () => this.#currentTls() }) }),
       post,
-      isBehind: () => this.#channel.backlogBytes >= bounds.holdBytes,
-      maxChecks: maxPending,
-      now: () => this.#clock.now(),
+      isBehind,
+      whenInformed: () => this.#whenInformed(options.electionTimeoutMinMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMinMs),
     });
-    this.#node = createNode<Uint8Array, unknown, number, void>({
-      ...options,
-      clock: this.#clock,
-      storage: new FileStorage({ path: dataDir }),
-      transport: this.#transport,
-      stateMachine: this.#machine,
-      commandCodec: bytesCodec,
-      valueCodec: resultCodec,
-      reporter: this.#recorder,
-      turnObserver: (turn) => {
-        this.#recorder.handleTurn(turn);
-        if (this.#channel.backlogBytes >= bounds.failBytes)
-          throw new OverloadedError("bytes of messages that wait for the application", bounds.failBytes);
+    const sink: EventSink = {
+      publish: (events, at) => this.#channel.postLazily({ type: "events", at, wallTime: Date.now(), events }),
+      error: (fault) => this.#end(fault),
+    };
+    this.#node = createNode<Uint8Array, unknown, number, void>(
+      {
+        ...options,
+        // The application's thread enforces these limits. It answers proposals before this thread forgets them.
+        maxPendingProposals: RANGES.maxPendingProposals[1],
+        maxPendingBytes: RANGES.maxPendingBytes[1],
+        clock: this.#clock,
+        storage: new FileStorage({ path: dataDir }),
+        transport,
+        stateMachine: this.#machine,
+        commandCodec: bytesCodec,
+        turnObserver: () => {
+          if (this.#channel.backlogBytes >= bounds.failBytes)
+            throw new OverloadedError("bytes of messages that wait for the application", bounds.failBytes);
+        },
       },
-    });
+      sink,
+    );
     this.#feeds = new LogFeeds(this.#node, this.#errors, post);
-    this.#node.events.subscribe({ error: (fault: unknown) => this.#end(fault) });
+    this.#watchApplication(bounds.hungMs, isBehind);
   }
 
   start(): void {
@@ -91,8 +104,40 @@ export class WorkerNode {
   }
 
   #post(message: ToApplication): void {
-    this.#recorder.flush();
     this.#channel.post(message);
+  }
+
+  /** Calls `onAnswer` once the application has handled all messages that were posted so far. */
+  #ping(onAnswer: () => void): void {
+    this.#pings.push(onAnswer);
+    this.#post({ type: "ping" });
+  }
+
+  #whenInformed(timeoutMs: number): Promise<void> {
+    return new Promise((resolve) => {
+      queueMicrotask(() => this.#ping(resolve)); // after the events of the current turn
+      this.#clock.schedule(timeoutMs, resolve);
+    });
+  }
+
+  /**
+   * Transfers leadership if the application hangs, or is so far behind that this node refuses commands. Otherwise the
+   * heartbeats of this thread would keep a leader in office that runs no job and accepts no writes.
+   */
+  #watchApplication(hungMs: number, isBehind: () => boolean): void {
+    let silentChecks = 0;
+    setInterval(() => {
+      if (silentChecks === 0) this.#ping(() => (silentChecks = 0));
+      const isHung = silentChecks >= HUNG_CHECKS || (silentChecks > 0 && isBehind());
+      silentChecks += 1;
+      // If the transfer fails, the next check tries again.
+      if (isHung && this.#node.metrics.value.role === "leader") this.#node.transferLeadership().catch(() => undefined);
+    }, hungMs / HUNG_CHECKS).unref();
+  }
+
+  #currentTls(): TlsOptions {
+    if (typeof this.#tls === "string") throw new Error(this.#tls);
+    return this.#tls;
   }
 
   #handle(message: ToWorker): void {
@@ -116,12 +161,15 @@ export class WorkerNode {
       case "machineDone":
       case "notice":
         return this.#machine.handle(message);
-      case "checked":
-        return this.#transport.handleChecked(message.request, message.error);
+      case "tls":
+        this.#tls = message.tls;
+        return;
       case "subscribeLog":
         return this.#feeds.open(message.id, message.from);
       case "entriesTaken":
-        return this.#feeds.taken(message.id, message.bytes);
+        return this.#feeds.taken(message.bytes);
+      case "pong":
+        return this.#pings.shift()?.();
       case "unsubscribeLog":
         return this.#feeds.close(message.id);
       case "stop":
@@ -138,8 +186,7 @@ export class WorkerNode {
    */
   #propose(message: Extract<ToWorker, { type: "propose" }>): void {
     const { id, payload, timeoutMs } = message;
-    const proposal = new OwnProposal(id, payload, this.#clock.now(), timeoutMs, this.#answers);
-    this.#own.add(proposal);
+    const proposal = new OwnProposal(id, payload, this.#clock.now(), timeoutMs, this.#own);
     this.#node.submit(proposal, this.#signalOf(message).signal);
   }
 
@@ -220,43 +267,6 @@ function clockSince(timeOrigin: number): Clock {
   return { ...systemClock, now: () => performance.now() + offset };
 }
 
-/**
- * Sends all events to the application. The application's thread adds the sequence numbers, the node id and the run id.
- * `handleTurn` sends the events of a turn together. `flush` sends the events that were reported outside of turns, such
- * as the last events of the node.
- */
-class TurnRecorder implements RaftReporter {
-  /** Events that were reported but not sent yet. */
-  #events: RaftEvent[] = [];
-
-  constructor(private readonly post: (message: ToApplication) => void) {}
-
-  report(event: RaftEvent): void {
-    this.#events.push(event);
-  }
-
-  /** Sends the events of a turn that has ended. */
-  handleTurn({ now, events }: ObservedTurn): void {
-    const first = this.#events[0];
-    if (first === undefined) return;
-    this.post({ type: "events", at: now, wallTime: first.wallTime, events });
-    this.#events = [];
-  }
-
-  /** Sends events that were reported outside of a turn. Must be called before any other message is posted. */
-  flush(): void {
-    const [first] = this.#events;
-    if (first === undefined) return;
-    this.post({ type: "events", at: first.at, wallTime: first.wallTime, events: this.#events.map(bodyOf) });
-    this.#events = [];
-  }
-}
-
-function bodyOf(event: RaftEvent): RaftEventBody {
-  const { seq: _seq, runId: _runId, nodeId: _nodeId, at: _at, wallTime: _wallTime, ...body } = event;
-  return body;
-}
-
 /** Consecutive commands that the application has proposed. `count` grows while `runsOf` reads the batch. */
 interface OwnRun {
   readonly index: number;
@@ -265,33 +275,37 @@ interface OwnRun {
   count: number;
 }
 
-/** `OwnProposals` removes answered proposals only when its list is at least this long. */
-const MIN_KEPT = 256;
-
 /**
  * Finds the application's own proposals among the committed commands. The application's thread gets the ids of these
- * proposals instead of their bytes, because it still has the bytes.
- *
- * The log contains the proposals in the order in which they were made. So each committed command is compared only with
- * the oldest proposal that was not found yet. They match if they have the same payload object. Any other command is
- * sent as bytes, for example a command that was read from disk.
+ * proposals instead of their bytes, and answers their callers as soon as it has the results. So a proposal crosses
+ * between the threads only twice before its answer.
  */
 export class OwnProposals {
-  #proposals: OwnProposal[] = [];
-  /** The position of the oldest proposal that was not found yet. */
-  #oldest = 0;
-  #maxKept = MIN_KEPT;
+  /** The pending proposals whose places in the log are known, by term and then by index. */
+  readonly #byTerm = new Map<Term, Map<LogIndex, OwnProposal>>();
+
+  /** @param onEnded called once for each proposal. `error` is null if the application has the result. */
+  constructor(private readonly onEnded: (id: number, error: unknown) => void) {}
 
   add(proposal: OwnProposal): void {
-    if (this.#proposals.length >= this.#maxKept) this.#forgetDone();
-    this.#proposals.push(proposal);
+    const { index, term } = proposal;
+    const byIndex = this.#byTerm.get(term);
+    if (byIndex === undefined) this.#byTerm.set(term, new Map([[index, proposal]]));
+    else byIndex.set(index, proposal);
+  }
+
+  end({ id, index, term }: OwnProposal, error: unknown): void {
+    const byIndex = this.#byTerm.get(term);
+    byIndex?.delete(index);
+    if (byIndex?.size === 0) this.#byTerm.delete(term);
+    this.onEnded(id, error);
   }
 
   runsOf(batch: readonly Committed<Uint8Array>[]): ApplyRun[] {
     const runs: ApplyRun[] = [];
     let last: OwnRun | null = null;
     for (const committed of batch) {
-      const id = this.#find(committed.command);
+      const id = this.#find(committed);
       const { index, term } = committed;
       if (id === null) {
         runs.push(committed);
@@ -311,107 +325,52 @@ export class OwnProposals {
     return runs;
   }
 
-  #find(command: Uint8Array): number | null {
-    let proposal = this.#proposals[this.#oldest];
-    while (proposal?.isDone === true) proposal = this.#proposals[++this.#oldest];
-    if (proposal?.payload !== command) return null;
-    this.#oldest += 1;
+  #find({ index, term }: Committed<Uint8Array>): number | null {
+    const proposal = this.#byTerm.get(term)?.get(index);
+    if (proposal === undefined) return null;
+    proposal.isHandedOver = true;
     return proposal.id;
-  }
-
-  /** Removes answered proposals. `add` calls this only when the list has doubled, so the average cost is low. */
-  #forgetDone(): void {
-    this.#proposals = this.#proposals.filter((proposal, at) => at >= this.#oldest && !proposal.isDone);
-    this.#oldest = 0;
-    this.#maxKept = Math.max(MIN_KEPT, 2 * this.#proposals.length);
   }
 }
 
-/**
- * A proposal of the application. The result is sent to the application as a message, without a promise in this thread.
- */
+/** A proposal of the application. It needs no promise in this thread. */
 export class OwnProposal extends Proposal {
+  /** The command's place in the log; both 0 while it is unknown. */
+  index: LogIndex = 0;
+  term: Term = 0;
+  /** True once an `apply` message has named this proposal. */
+  isHandedOver = false;
+
   constructor(
     /** The id of the call in the application's thread. */
     readonly id: number,
     payload: Uint8Array,
     startedAt: number,
     timeoutMs: number,
-    private readonly answers: ProposalAnswers,
+    private readonly own: OwnProposals,
   ) {
     super(payload, startedAt, timeoutMs);
   }
 
-  override resolve(applied: Applied<unknown>): void {
-    if (this.isDone) return;
-    this.finish();
-    this.answers.resolved(this.id, applied);
+  override markAppended(index: LogIndex, term: Term): void {
+    super.markAppended(index, term);
+    this.index = index;
+    this.term = term;
+    if (!this.isDone) this.own.add(this);
+  }
+
+  /** After a reconnect, the leader's reply can come after the command was applied. Then the result is lost. */
+  override resolve(): void {
+    this.#end(this.isHandedOver ? null : new ProposalIndeterminateError("resultLost"));
   }
 
   override reject(error: unknown): void {
+    this.#end(error);
+  }
+
+  #end(error: unknown): void {
     if (this.isDone) return;
     this.finish();
-    this.answers.refused(this.id, error);
+    this.own.end(this, error);
   }
-}
-
-/** A `proposed` message. `count` grows until the message is sent. */
-interface AnswerRun {
-  readonly type: "proposed";
-  readonly id: number;
-  count: number;
-  readonly index: LogIndex;
-  readonly term: Term;
-}
-
-/**
- * Sends the results of the application's proposals. The results of a turn are sent in a microtask, so that the turn's
- * events are sent first. Proposals of one term with consecutive ids and log indexes share one message.
- */
-export class ProposalAnswers {
-  #answers: ToApplication[] = [];
-  /**
-   * The last message in `#answers` if its type is `proposed`; otherwise null. If a result has the id and the index that
-   * come right after those of this message, `resolved` raises `count` instead of adding a message.
-   */
-  #run: AnswerRun | null = null;
-
-  /** @param onAnswered called with the id of each answered proposal */
-  constructor(
-    private readonly post: (message: ToApplication) => void,
-    private readonly errors: ErrorCodec,
-    private readonly onAnswered: (id: number) => void,
-  ) {}
-
-  resolved(id: number, { index, term, value }: Applied<unknown>): void {
-    const run = this.#run;
-    if (!(value instanceof OwnResult)) {
-      this.#add(id, { type: "forwarded", id, index, term, value: value as Uint8Array }); // `resultCodec` returns bytes
-    } else if (run !== null && id === run.id + run.count && index === run.index + run.count && term === run.term) {
-      this.onAnswered(id);
-      run.count += 1;
-    } else {
-      const begun: AnswerRun = { type: "proposed", id, count: 1, index, term };
-      this.#add(id, begun);
-      this.#run = begun;
-    }
-  }
-
-  refused(id: number, error: unknown): void {
-    this.#add(id, { type: "refused", id, error: this.errors.encode(error) });
-  }
-
-  #add(id: number, answer: ToApplication): void {
-    this.onAnswered(id);
-    if (this.#answers.length === 0) queueMicrotask(this.#send);
-    this.#answers.push(answer);
-    this.#run = null;
-  }
-
-  readonly #send = (): void => {
-    const answers = this.#answers;
-    this.#answers = [];
-    this.#run = null;
-    for (const answer of answers) this.post(answer);
-  };
 }

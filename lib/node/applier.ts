@@ -1,4 +1,4 @@
-import type { Entry, LogIndex } from "../core/entry.js";
+import type { Entry } from "../core/entry.js";
 import type { ApplyEffect } from "../core/turn.js";
 import { OutdatedError } from "../errors.js";
 import type { Committed, StateMachine } from "../ports.js";
@@ -9,7 +9,8 @@ import { MAX_BUSY_MS } from "./turn-loop.js";
 /**
  * Applies committed entries to the state machine, in log order. The core hands out one batch at a time. If the entries
  * are in memory and the state machine returns its results synchronously, no promise is created. Entries that are no
- * longer in memory are read from storage, about `maxApplyBytes` at a time.
+ * longer in memory are read from storage, about `maxApplyBytes` at a time. If a batch would block the thread for too
+ * long, the state machine gets it in slices.
  */
 export class Applier {
   /** Resolves when the current batch has been applied. Null unless a batch is being applied asynchronously. */
@@ -17,7 +18,8 @@ export class Applier {
   /** True while the state machine's `apply` runs synchronously. */
   private isInside = false;
   private isClosed = false;
-  /** The entries of the latest batch. */
+  private readonly slices = new SliceLength();
+  /** The entries of the latest slice. */
   private entries: readonly Entry[] = [];
 
   /** @param onApplied called after the state machine has applied `range`, which took `applyMs`. */
@@ -41,8 +43,9 @@ export class Applier {
     if (this.isClosed) return;
     let done: Promise<void> | undefined;
     try {
-      done =
-        effect.entries === null ? this.applyFromStorage(effect.from, effect.to) : this.applyEntries(effect.entries);
+      const { entries } = effect;
+      const isOneSlice = entries !== null && entries.length <= this.slices.length;
+      done = isOneSlice ? this.applyEntries(entries) : this.applyInSlices(effect);
       done = done?.catch((error: unknown) => this.handleError(error));
     } catch (error) {
       done = this.handleError(error);
@@ -77,14 +80,17 @@ export class Applier {
     }
   }
 
-  private async applyFromStorage(from: LogIndex, to: LogIndex): Promise<void> {
+  private async applyInSlices({ from, to, entries }: ApplyEffect): Promise<void> {
     const { storage, clock } = this.node;
     let heldSince = clock.now();
+    let loaded = entries ?? [];
     for (let next = from; next <= to;) {
-      const entries = await storage.read(next, to, this.maxApplyBytes);
+      if (next > (loaded.at(-1)?.index ?? 0)) loaded = await storage.read(next, to, this.maxApplyBytes);
       if (this.isClosed) return;
-      await this.applyEntries(entries);
-      next += entries.length;
+      const start = next - (loaded[0]?.index ?? 0);
+      const slice = loaded.slice(start, start + this.slices.length);
+      await this.applyEntries(slice);
+      next += slice.length;
       // Storage and state machine may both answer from memory. Then the whole loop runs in microtasks, and without a
       // pause it would block every timer until the last entry is applied.
       if (next > to || clock.now() - heldSince < MAX_BUSY_MS) continue;
@@ -100,14 +106,48 @@ export class Applier {
     const batch: Committed<unknown>[] = [];
     for (const { kind, index, term, payload } of entries)
       if (kind === "command") batch.push({ index, term, command: commandCodec.decode(payload) });
-    const finish = (results: readonly unknown[]): void =>
-      this.onApplied({ entries, results: alignResults(entries, batch.length, results) }, clock.now() - startedAt);
     this.isInside = true;
     const results = batch.length === 0 ? [] : stateMachine.apply(batch);
     this.isInside = false;
-    if (results instanceof Promise) return results.then(finish);
-    finish(results);
+    const blockedMs = clock.now() - startedAt;
+    const finish = (values: readonly unknown[], applyMs: number): void => {
+      if (batch.length > 0) this.slices.measure(batch.length, (stateMachine as RemoteMachine)[BLOCKED_MS] ?? blockedMs);
+      this.onApplied({ entries, results: alignResults(entries, batch.length, values) }, applyMs);
+    };
+    if (results instanceof Promise) return results.then((values) => finish(values, clock.now() - startedAt));
+    finish(results, blockedMs);
     return undefined;
+  }
+}
+
+export const BLOCKED_MS = Symbol("blockedMs");
+
+/** A state machine that runs in another thread reports for how long its latest `apply` blocked that thread. */
+export interface RemoteMachine {
+  readonly [BLOCKED_MS]?: number;
+}
+
+/** One slice should block the state machine's thread for at most this time. */
+const SLICE_MS = 4;
+/** The length of the first slice of a burst of commands, whose cost is still unknown. */
+const FIRST_SLICE_LENGTH = 16;
+
+/** Chooses the number of commands in the next slice from the time that the latest slice took. */
+class SliceLength {
+  length = FIRST_SLICE_LENGTH;
+  /**
+   * An estimate of the fixed cost of each `apply`, such as a synchronous commit to a database. Short slices would only
+   * multiply this cost, so a slice may take twice `fixedMs`. The estimate is the time of a slice with one command. It
+   * fades, because that command may have been slow by chance.
+   */
+  private fixedMs = 0;
+
+  measure(commands: number, blockedMs: number): void {
+    this.fixedMs = commands === 1 ? blockedMs : Math.min(0.99 * this.fixedMs, blockedMs);
+    const affordable = (commands * Math.max(SLICE_MS, 2 * this.fixedMs)) / blockedMs;
+    // Slices grow step by step, because the next commands may be slower.
+    const cautious = Math.max(FIRST_SLICE_LENGTH, 4 * commands, this.length / 2);
+    this.length = Math.max(1, Math.floor(Math.min(affordable, cautious)));
   }
 }
 

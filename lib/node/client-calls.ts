@@ -1,25 +1,30 @@
 import { Subject } from "rxjs";
 import { isMember } from "../core/configuration.js";
-import { EMPTY_PAYLOAD, type LogIndex, type NodeId } from "../core/entry.js";
+import { EMPTY_PAYLOAD, entriesBytes, type LogIndex, type NodeId, type Term } from "../core/entry.js";
+import { Queue } from "../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../core/turn.js";
-import {
-  CommandTooLargeError,
-  NotLeaderError,
-  type OutdatedError,
-  OverloadedError,
-  ProposalIndeterminateError,
-  ProposalRejectedError,
-  StoppedError,
-} from "../errors.js";
+import { NotLeaderError, type OutdatedError, OverloadedError, ProposalRejectedError, StoppedError } from "../errors.js";
 import type { CallSignal, ForwardOutcome, ForwardReply, ForwardRequest } from "../ports.js";
 import { AdminCalls } from "./admin-calls.js";
 import { type ClientCall, Deadlines, type InterruptReason } from "./call.js";
 import type { NodeContext } from "./engine.js";
-import { type ForwardedAdminCall, Forwarder, refusalOf, SeenRequests } from "./forwarding.js";
+import {
+  type ForwardedAdminCall,
+  Forwarder,
+  notLeaderError,
+  refusalOf,
+  RemoteProposal,
+  SeenRequests,
+} from "./forwarding.js";
 import type { ResolvedOptions } from "./options.js";
-import { type AppliedRange, Proposal, ProposalTable } from "./proposals.js";
-import type { Applied } from "./raft-node.js";
+import { type AppliedRange, limitError, Proposal, ProposalTable } from "./proposals.js";
 import { PendingRead, ReadTable } from "./reads.js";
+
+/** The greatest size of the entries in `ClientCalls.recent`. */
+const MAX_RECENT_BYTES = 256 << 10;
+
+/** `expire` visits every pending call. So with 5,000 calls, it runs at most every 5 ms. */
+const CALLS_PER_PAUSE_MS = 1_000;
 
 /**
  * All pending `propose` and `read` calls. Local calls come through the methods `propose` and `read`, and calls from
@@ -39,12 +44,22 @@ export class ClientCalls {
   private isStopping = false;
   private outdated: OutdatedError | null = null;
   private wasRestoring = false;
+  private isInstalling = false;
+  private knownHistory = 0;
+  /** The index of the latest command that this node has appended for another node. */
+  private lastRemoteIndex = 0;
+  /**
+   * The latest results, while forwarded calls wait for their replies. If a transport reorders messages, this node may
+   * apply a command before the leader's reply tells it the command's index.
+   */
+  private readonly recent = new Queue<AppliedRange>();
+  private recentBytes = 0;
 
   constructor(
     private readonly node: NodeContext,
     private readonly options: Pick<ResolvedOptions, "core" | "runId">,
   ) {
-    this.proposals = new ProposalTable(node.loop, node.limits.maxPendingProposals);
+    this.proposals = new ProposalTable(node);
     this.admin = new AdminCalls(node, this);
     this.reads = new ReadTable(node);
     this.forwarder = new Forwarder(node, options.runId);
@@ -59,10 +74,14 @@ export class ClientCalls {
     return this.proposals.count + this.forwarder.count;
   }
 
-  /** True if no proposal and no forwarded read is pending. `stop()` waits for this. */
+  /**
+   * True if no proposal and no forwarded read is pending, and the commands of other nodes are committed. `stop()` waits
+   * for this.
+   */
   isDrained(): boolean {
-    this.proposals.forgetDone();
-    return this.pendingCount === 0;
+    return (
+      this.forwarder.count === 0 && this.proposals.isDrained() && this.node.core.commitIndex >= this.lastRemoteIndex
+    );
   }
 
   /**
@@ -83,9 +102,13 @@ export class ClientCalls {
       return proposal.reject(
         proposal.isRemote ? new ProposalRejectedError("the leader has an older version") : outdated,
       );
-    const { length } = proposal.payload;
-    const { maxCommandBytes } = this.node.limits;
-    if (length > maxCommandBytes) return proposal.reject(new CommandTooLargeError(length, maxCommandBytes));
+    if (this.isInstalling) return proposal.reject(this.installingError());
+    const bytes = this.proposals.bytes + this.forwarder.bytes;
+    // The limits for pending proposals apply to local callers only. A forwarded command waits here for just one turn.
+    const error = proposal.isRemote
+      ? limitError(this.node.limits, proposal.payload.length, 0, 0)
+      : limitError(this.node.limits, proposal.payload.length, this.pendingCount, bytes);
+    if (error !== null) return proposal.reject(error);
     this.proposals.add(proposal);
     this.deadlines.watch(proposal.deadline);
   }
@@ -110,6 +133,7 @@ export class ClientCalls {
       if (!isFresh) read.consistency = "linearizable";
     }
     if (read.consistency === "stale") this.reads.serveStale(read);
+    else if (this.isInstalling) read.reject(this.installingError());
     else this.reads.add(read);
     if (!read.isDone) this.deadlines.watch(read.deadline);
   }
@@ -126,8 +150,11 @@ export class ClientCalls {
 
   /** Processes the core's decisions about proposals and reads. Called in each turn, after the core has run. */
   settle(output: TurnOutput): void {
+    if (!this.node.core.isLeader) this.lastRemoteIndex = 0;
     this.forwarder.followLeader();
+    this.forwarder.sendWindow(); // calls that have timed out leave room
     this.noteRestored();
+    this.abandonUnreachable();
     for (const outcome of output.proposals)
       for (const proposal of this.proposals.settle(outcome)) this.handleRefused(proposal, outcome.refusal);
     for (const read of output.reads.length === 0 ? [] : this.reads.settle(output.reads))
@@ -139,8 +166,22 @@ export class ClientCalls {
    * applied, or when the node ends.
    */
   applied(range: AppliedRange, now: number): void {
-    this.proposals.applied(range, now, this.node.core.term);
+    this.proposals.applied(range, now);
     this.reads.serveConfirmed();
+    const keptBytes = this.forwarder.count > 0 ? MAX_RECENT_BYTES : 0;
+    while (this.recentBytes > keptBytes) this.recentBytes -= entriesBytes(this.recent.shift()?.entries ?? []);
+    if (keptBytes === 0) return;
+    this.recent.push(range);
+    this.recentBytes += entriesBytes(range.entries);
+  }
+
+  /**
+   * While a snapshot from the leader takes long to install, refuses the calls that would wait for it. Their callers can
+   * ask another node instead.
+   */
+  setInstalling(isInstalling: boolean): void {
+    this.isInstalling = isInstalling;
+    if (isInstalling) this.reads.rejectConfirmed(() => this.installingError());
   }
 
   handleForwarded(from: NodeId, message: ForwardRequest | ForwardReply): void {
@@ -177,9 +218,38 @@ export class ClientCalls {
     if (refusal === "stopping") return proposal.reject(new StoppedError("stopping"));
     if (refusal === "transferring")
       return proposal.reject(new ProposalRejectedError("leadership is being transferred"));
-    this.forwarder.forward(proposal, (index, term, value) =>
-      proposal.resolve({ index, term, value: this.node.valueCodec.decode(value) }),
-    );
+    try {
+      // A leader in a worker thread has no codec, so it can't check the command as `serve` does.
+      this.node.commandCodec.decode(proposal.payload);
+    } catch (error) {
+      return proposal.reject(error);
+    }
+    this.forwarder.forward(proposal, (index, term) => this.expect(proposal, index, term));
+  }
+
+  /** Lets a forwarded proposal wait until this node applies the entry that the leader has named. */
+  private expect(proposal: Proposal, index: LogIndex, term: Term): void {
+    const { clock, core } = this.node;
+    this.proposals.expect(proposal, index, term);
+    if (index > core.appliedIndex) return;
+    for (const range of this.recent) this.proposals.applied(range, clock.now());
+    if (!proposal.isDone) this.proposals.abandonThrough(index, "resultLost");
+  }
+
+  /** Rejects the calls that wait for entries which this node will never apply. */
+  private abandonUnreachable(): void {
+    const { history, isRemoved } = this.node.core;
+    // An empty node can join one cluster and then another. An index of the first means nothing in the second.
+    const hasLeftCluster = isRemoved || (this.knownHistory !== 0 && history !== this.knownHistory);
+    this.knownHistory = history;
+    if (hasLeftCluster) this.reads.rejectConfirmed(() => notLeaderError(this.node.core));
+    if (hasLeftCluster || this.outdated !== null) this.proposals.abandonThrough(Infinity, "stopped");
+  }
+
+  private installingError(): NotLeaderError {
+    const { leaderId, leaderAddress } = notLeaderError(this.node.core);
+    const advice = `ask ${leaderId ?? "another node"}, or retry later`;
+    return new NotLeaderError(leaderId, leaderAddress, `this node is behind and is installing a snapshot; ${advice}`);
   }
 
   /** Handles a call that another node has forwarded to this node, and sends the outcome back. */
@@ -187,6 +257,7 @@ export class ClientCalls {
     const { clock, commandCodec, core, limits, transport } = this.node;
     const timeoutMs = Math.min(request.timeoutMs, limits.requestTimeoutMs);
     const reply = (outcome: ForwardOutcome): void => {
+      if (outcome.ok && request.operation === "propose") this.lastRemoteIndex = outcome.index;
       // There is no `flush` here, so the transport sends all replies of a turn in one write. With 64 callers on a
       // follower, this saves 40 % of the CPU time of a call.
       transport.send(from, { type: "forwardReply", id: request.id, outcome });
@@ -199,10 +270,7 @@ export class ClientCalls {
       if (request.operation === "propose") {
         // Throws if the command can't be decoded. In the log, such a command would stop every node.
         commandCodec.decode(request.payload);
-        const proposal = new Proposal(request.payload, clock.now(), timeoutMs);
-        proposal.isRemote = true;
-        proposal.promise.then((applied) => reply(this.outcomeOf(applied)), refuse);
-        this.propose(proposal);
+        this.propose(new RemoteProposal(request.payload, clock.now(), timeoutMs, reply));
       } else if (request.operation === "admin") {
         this.admin
           .serve(request.payload)
@@ -222,27 +290,15 @@ export class ClientCalls {
   }
 
   /**
-   * Returns the reply for an applied command. If its result can't be encoded, the reply is `indeterminate` and not a
-   * refusal, because the command took effect.
-   */
-  private outcomeOf({ index, term, value }: Applied<unknown>): ForwardOutcome {
-    try {
-      return { ok: true, index, term, value: this.node.valueCodec.encode(value) };
-    } catch {
-      return refusalOf(new ProposalIndeterminateError("resultLost"));
-    }
-  }
-
-  /**
    * If a snapshot from the leader was restored since the previous turn, settles the calls that waited for entries in
    * this snapshot. `applied` is not called for these entries, because the state machine did not apply them one by one.
    */
   private noteRestored(): void {
-    const { restoring, appliedIndex, term } = this.node.core;
+    const { restoring, appliedIndex } = this.node.core;
     const isRestored = this.wasRestoring && restoring === null;
     this.wasRestoring = restoring !== null;
     if (!isRestored) return;
-    this.proposals.forgetThrough(appliedIndex, term);
+    this.proposals.abandonThrough(appliedIndex, "leadershipLost");
     this.reads.serveConfirmed();
   }
 
@@ -250,14 +306,16 @@ export class ClientCalls {
   private expire(now: number): number {
     const late: ClientCall<unknown>[] = [];
     let next = Infinity;
+    let count = 0;
     for (const call of this.values()) {
+      count += 1;
       if (call.deadline <= now) late.push(call);
       else if (!call.isDone) next = Math.min(next, call.deadline);
     }
     this.interrupt(late, "timeout");
     this.proposals.forgetDone();
     this.reads.forgetDone();
-    return next;
+    return Math.max(next, now + Math.floor(count / CALLS_PER_PAUSE_MS));
   }
 
   /**

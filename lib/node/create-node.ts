@@ -19,7 +19,7 @@ import { restoreMachine } from "./applier.js";
 import { timeoutOf } from "./call.js";
 import { committedEntries } from "./committed-entries.js";
 import { Engine } from "./engine.js";
-import { NodeEvents, reportUnhandled } from "./event-publisher.js";
+import { type EventSink, NodeEvents, reportUnhandled } from "./event-publisher.js";
 import type { RaftMetrics } from "./metrics.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "./options.js";
 import { Proposal } from "./proposals.js";
@@ -37,16 +37,21 @@ import type {
   ServerMetrics,
 } from "./raft-node.js";
 import { PendingRead } from "./reads.js";
+import { MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 import { takeFreshSnapshot } from "./snapshot-keeper.js";
 import { defer, filter, firstValueFrom, merge, Observable, race } from "rxjs";
 
 /**
  * Creates a node. The node does nothing before `start()`, so a subscriber that subscribes before `start()` misses no
  * event.
+ * @param sink sends the events to another thread, if the node runs in a thread of its own.
  * @throws {ConfigError} if an option is invalid. The error lists every invalid option.
  */
-export function createNode<C, R, Q = never, A = never>(options: NodeOptions<C, R, Q, A>): LocalNode<C, R, Q, A> {
-  return new LifecycleNode(options, resolveOptions(options));
+export function createNode<C, R, Q = never, A = never>(
+  options: NodeOptions<C, R, Q, A>,
+  sink?: EventSink,
+): LocalNode<C, R, Q, A> {
+  return new LifecycleNode(options, resolveOptions(options), sink);
 }
 
 /**
@@ -72,11 +77,12 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   constructor(
     private readonly options: NodeOptions<C, R, Q, A>,
     private readonly resolved: ResolvedOptions,
+    sink: EventSink | undefined,
   ) {
     const { id, clock = defaultClock(), reporter, onUnhandledError = reportUnhandled } = options;
     this.id = id;
     this.clock = clock;
-    this.nodeEvents = new NodeEvents({ nodeId: id, runId: resolved.runId, reporter, onUnhandledError }, clock);
+    this.nodeEvents = new NodeEvents({ nodeId: id, runId: resolved.runId, reporter, onUnhandledError }, clock, sink);
     const { events, metrics } = this.nodeEvents;
     this.events = events;
     this.metrics = metrics.metrics;
@@ -203,7 +209,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     const { options, resolved, clock } = this;
     try {
       const identity = { clusterId: resolved.clusterId, nodeId: options.id };
-      const { state, outdated } = await recover(options.storage, options.stateMachine, identity);
+      const { state, outdated } = await recover(options.storage, options.stateMachine, identity, clock);
       await options.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({
         ...options,
@@ -330,11 +336,13 @@ async function recover<C, R, Q, A>(
   storage: Storage,
   stateMachine: StateMachine<C, R, Q, A>,
   identity: StorageIdentity,
+  clock: Clock,
 ): Promise<{ readonly state: RecoveredState; readonly outdated: OutdatedError | null }> {
   const state = await storage.open(identity);
   await stateMachine.reset();
   const snapshot = state.snapshot === null ? null : await storage.readSnapshot();
-  return { state, outdated: snapshot === null ? null : await restoreMachine(stateMachine, snapshot.chunks) };
+  if (snapshot === null) return { state, outdated: null };
+  return { state, outdated: await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES)) };
 }
 
 /** Returns the first configuration of a new cluster. */

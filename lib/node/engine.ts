@@ -26,12 +26,14 @@ export interface NodeContext {
   readonly transport: Pick<Transport, "send" | "flush" | "maxPayloadBytes">;
   readonly stateMachine: StateMachine<unknown, unknown, unknown, unknown>;
   readonly commandCodec: Codec<unknown>;
-  readonly valueCodec: Codec<unknown>;
   readonly limits: NodeLimits;
   readonly loop: Pick<TurnLoop, "enqueue" | "report" | "noticeSuspension" | "suspendedAt">;
   /** Stops the node after a fatal error in `operation`. After an `OutdatedError`, the node only stops applying. */
   readonly fail: (operation: string, error: unknown) => void;
 }
+
+/** Calls wait this long for the installation of a snapshot. After that, they are refused until it is installed. */
+const PATIENCE_MS = 100;
 
 interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "transport"> {
   readonly transport: Transport;
@@ -82,11 +84,10 @@ export class Engine {
   private queuedMessages = 0;
   private droppedMessages = 0;
   private hasEnded = false;
-  /**
-   * Infinity until the node is outdated, which means that the log needs a newer version of the state machine. An
-   * outdated node should not lead, so the field then holds the time of the next attempt to transfer leadership.
-   */
-  private handOverAt = Infinity;
+  /** True once the log needs a newer version of the state machine. */
+  private isOutdated = false;
+  /** The earliest time of the next attempt of `handOver`. */
+  private handOverAt = -Infinity;
 
   constructor(private readonly options: EngineOptions) {
     const { core, clock, resolved } = options;
@@ -104,7 +105,7 @@ export class Engine {
       carryOut: (output, now) => this.carryOut(output, now),
       fail,
     });
-    const { storage, stateMachine, commandCodec, valueCodec } = options;
+    const { storage, stateMachine, commandCodec } = options;
     // The core adds a `MessageHeader` to its own messages. This wrapper adds the header to all other messages.
     const transport: NodeContext["transport"] = {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
@@ -112,7 +113,7 @@ export class Engine {
       flush: () => options.transport.flush(),
     };
     const { loop } = this;
-    const node = { core, clock, storage, transport, stateMachine, commandCodec, valueCodec, limits, loop, fail };
+    const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
     this.calls = new ClientCalls(node, resolved);
     this.admin = this.calls.admin;
     this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
@@ -158,8 +159,7 @@ export class Engine {
 
   /** Queues an administrative input. The input takes effect after all calls that were made earlier. */
   enqueue(input: Input): void {
-    const isOutdated = this.handOverAt !== Infinity;
-    if (isOutdated && input.type === "pauseElections" && !input.paused) return; // an outdated node stays paused
+    if (this.isOutdated && input.type === "pauseElections" && !input.paused) return; // an outdated node stays paused
     this.calls.sealBatch();
     this.loop.enqueue(input);
   }
@@ -220,19 +220,19 @@ export class Engine {
     if (core.configuration !== this.knownConfiguration) this.followConfiguration();
     if (output.write !== null) this.persist(output.write, now);
     for (const { to, message } of output.messages) transport.send(to, message);
-    if (output.messages.length > 0) transport.flush();
     this.answerApplied(now);
     this.calls.settle(output);
+    if (output.messages.length > 0) transport.flush(); // the replies to forwarded commands share a write with the appends
     this.admin.settle(output);
     for (const read of output.logReads) this.readLog(read);
-    this.transferSnapshots(output);
+    this.transferSnapshots(output, now);
     if (output.apply !== null) this.applier.apply(output.apply);
     if (core.appliedIndex !== this.knownApplied || output.proposals.length > 0) {
       this.knownApplied = core.appliedIndex;
       if (this.progressed.observed) this.progressed.next();
     }
     this.reportStalls(now);
-    if (now >= this.handOverAt && core.isLeader) this.handOver(now);
+    if (core.isLeader && (this.isOutdated || this.isDiskInTheWay(output))) this.handOver(now);
   }
 
   private persist(write: DurableWrite, now: number): void {
@@ -264,12 +264,13 @@ export class Engine {
     );
   }
 
-  private transferSnapshots(output: TurnOutput): void {
+  private transferSnapshots(output: TurnOutput, now: number): void {
     const { core, storage } = this.options;
     if (!core.isLeader) this.sender.cancelAll();
     for (const { peer } of output.snapshotSends) this.sender.send(peer);
     for (const chunk of output.snapshotChunks) this.receiver.handleChunk(chunk);
     this.receiver.afterTurn();
+    this.calls.setInstalling(now - this.receiver.startedAt > PATIENCE_MS);
     if (output.compactThrough !== null)
       storage.compact(output.compactThrough).catch((error: unknown) => this.fail("compact", error));
   }
@@ -287,7 +288,7 @@ export class Engine {
 
   /**
    * Settles the calls that waited for applied entries. In a turn, this happens after the core has processed the input
-   * `applied`, so that a caller already finds its entry in the metrics and in `committed()`.
+   * `applied`, so that a caller in this thread already finds its entry in the metrics and in `committed()`.
    */
   private answerApplied(now: number): void {
     if (this.appliedRanges.length === 0) return;
@@ -298,7 +299,7 @@ export class Engine {
 
   /**
    * Queues a message for the next turn. Drops the message if the queue is full. Dropping is safe, because Raft sends
-   * lost messages again. Forwarded calls and their replies don't use this queue: `ClientCalls` limits their number.
+   * lost messages again. Forwarded calls and their replies don't use this queue: their senders limit their number.
    */
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
@@ -319,9 +320,9 @@ export class Engine {
    * entries, so that the cluster keeps its majority during an upgrade.
    */
   private stopApplying(error: OutdatedError): void {
-    if (this.hasEnded || this.handOverAt !== Infinity) return;
+    if (this.hasEnded || this.isOutdated) return;
     const { version, neededVersion, index } = error;
-    this.handOverAt = -Infinity;
+    this.isOutdated = true;
     this.applier.close();
     this.snapshots.outdated = error;
     this.calls.refuseOutdated(error);
@@ -329,11 +330,16 @@ export class Engine {
     this.enqueue({ type: "pauseElections", paused: true });
   }
 
-  /**
-   * Transfers leadership away from an outdated leader. Such a leader applies no entries, so it has no results for the
-   * commands that followers forward.
-   */
+  /** True if this leader has refused proposals while its disk is stalled and lacks committed entries. */
+  private isDiskInTheWay({ proposals }: TurnOutput): boolean {
+    const { core } = this.options;
+    const isBehind = this.writes.isStalled && core.persistedIndex < core.commitIndex;
+    return isBehind && proposals.some(({ refusal }) => refusal === "overloaded");
+  }
+
+  /** Transfers leadership away from a leader that can't accept commands. */
   private handOver(now: number): void {
+    if (now < this.handOverAt) return;
     const timeoutMs = this.options.resolved.core.electionTimeoutMaxMs;
     this.handOverAt = now + timeoutMs;
     this.enqueue({ type: "transfer", id: 0, to: null, timeoutMs });
@@ -401,7 +407,8 @@ function halt(core: RaftCore, now: number, reason: "stopped" | "fatalError"): re
 export class WriteWatch {
   /** The start times of all writes that are not complete, oldest first. Writes complete in order. */
   private readonly starts = new Queue<number>();
-  private hasReported = false;
+  /** True once `check` has reported the oldest incomplete write. */
+  isStalled = false;
 
   constructor(private readonly stallMs: number) {}
 
@@ -411,7 +418,7 @@ export class WriteWatch {
 
   complete(): void {
     this.starts.shift();
-    this.hasReported = false;
+    this.isStalled = false;
   }
 
   /**
@@ -420,8 +427,8 @@ export class WriteWatch {
    */
   check(now: number): number {
     const started = this.starts.first;
-    if (started === undefined || this.hasReported || now - started < this.stallMs) return 0;
-    this.hasReported = true;
+    if (started === undefined || this.isStalled || now - started < this.stallMs) return 0;
+    this.isStalled = true;
     return now - started;
   }
 }

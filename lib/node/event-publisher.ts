@@ -18,6 +18,14 @@ export interface EventPublisherOptions extends EventSource {
   readonly onUnhandledError: (error: unknown) => void;
 }
 
+/** Receives a node's events more cheaply than a subscriber does: turn by turn, and without their common fields. */
+export interface EventSink {
+  /** @param atMs the turn's monotonic time. */
+  publish(events: readonly RaftEventBody[], atMs: number): void;
+  /** Called after the last events if the node has failed. */
+  error(fault: unknown): void;
+}
+
 /**
  * Publishes a node's events, and the metrics that are computed from them. The turn loop calls `publish` once in each
  * turn.
@@ -30,6 +38,7 @@ export class NodeEvents {
   constructor(
     options: EventPublisherOptions,
     private readonly clock: Pick<Clock, "wallTime">,
+    private readonly sink?: EventSink,
   ) {
     this.publisher = new EventPublisher(options);
     this.events = this.publisher.events;
@@ -45,6 +54,7 @@ export class NodeEvents {
     if (events.length === 0) return null;
     this.metrics.apply(events, atMs, this.publisher.nextSeq);
     this.metrics.emitTurn();
+    this.sink?.publish(events, atMs);
     this.publisher.publish(events, atMs, this.publisher.isObserved ? this.clock.wallTime() : 0);
     // Reading `metrics.value` creates frozen metrics. That is too slow for every turn, so it happens only after a
     // failure.
@@ -61,6 +71,7 @@ export class NodeEvents {
   error(fault: unknown): void {
     this.metrics.error(fault);
     this.publisher.error(fault);
+    this.sink?.error(fault);
   }
 }
 

@@ -1,5 +1,6 @@
 import { EMPTY_PAYLOAD, type LogIndex, type NodeId, type Term } from "../core/entry.js";
 import { hashOf } from "../core/identity.js";
+import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
 import {
   CommandTooLargeError,
@@ -17,13 +18,51 @@ import { Proposal } from "./proposals.js";
 import type { PendingRead } from "./reads.js";
 import { SlotMap } from "./slot-map.js";
 
-/** Called with a successful reply. `value` is the encoded result of a proposal, and empty for a read. */
+/** Called with a successful reply. See `ForwardOutcome`. */
 type OnReply = (index: LogIndex, term: Term, value: Uint8Array) => void;
 
 interface ForwardedCall {
   readonly leaderId: NodeId;
   readonly call: ClientCall<unknown>;
+  readonly payload: Uint8Array;
   readonly onReply: OnReply;
+  isSent: boolean;
+}
+
+/** The most bytes in commands that are sent and unanswered. Further commands wait, so that no transport drops them. */
+const WINDOW_BYTES = 8 << 20;
+/** Each request adds this to its size, so that a burst of small commands can't occupy the leader for long. */
+const REQUEST_BYTES = 2 << 10;
+
+/**
+ * A command that another node has forwarded to this leader. The leader replies as soon as the command has its place in
+ * the log. So the caller does not depend on the leader's state machine, which may be busy.
+ */
+export class RemoteProposal extends Proposal {
+  override isRemote = true;
+
+  constructor(
+    payload: Uint8Array,
+    startedAt: number,
+    timeoutMs: number,
+    private readonly reply: (outcome: ForwardOutcome) => void,
+  ) {
+    super(payload, startedAt, timeoutMs);
+  }
+
+  override markAppended(index: LogIndex, term: Term): void {
+    this.answer({ ok: true, index, term, value: EMPTY_PAYLOAD });
+  }
+
+  override reject(error: unknown): void {
+    this.answer(refusalOf(error));
+  }
+
+  private answer(outcome: ForwardOutcome): void {
+    if (this.isDone) return;
+    this.finish();
+    this.reply(outcome);
+  }
 }
 
 /** A membership change or a transfer on its way to the leader. Resolves with the encoded outcome. */
@@ -45,13 +84,18 @@ export class ForwardedAdminCall extends ClientCall<Uint8Array> {
 
 /**
  * Forwards the calls of a follower to the leader, and matches the replies to the calls. A node never forwards a call
- * that another node has forwarded, so calls can't travel in a circle. If the connection to the leader breaks, a
+ * that another node has forwarded, so calls can't travel in a circle. If the connection breaks before the reply, a
  * forwarded read is rejected, and the outcome of a forwarded proposal is indeterminate.
  */
 export class Forwarder {
+  /** The total size of the payloads that have no reply yet. */
+  bytes = 0;
   /** Peers whose connection is down, so that the transport would drop requests to them. */
   private readonly unreachable = new Set<NodeId>();
   private readonly pending = new SlotMap<ForwardedCall>();
+  /** The slots of the calls that are not sent yet, oldest first. */
+  private readonly unsent = new Queue<number>();
+  private sentBytes = 0;
   /**
    * A request's id is `firstId` plus the request's slot in `pending`. `firstId` differs between runs of the node, so
    * that a late reply to an earlier run matches no request.
@@ -76,37 +120,56 @@ export class Forwarder {
    * forwarded the call, or if too many forwarded calls are pending.
    */
   forward(call: Proposal | PendingRead | ForwardedAdminCall, onReply: OnReply): void {
-    const { clock, core, limits, transport } = this.node;
+    const { core, limits } = this.node;
     const { leaderId } = core;
     if (call.isDone) return;
     if (leaderId === null || core.isLeader || call.isRemote) return call.reject(notLeaderError(core));
     if (this.pending.size >= limits.maxPendingProposals)
       return call.reject(new OverloadedError("maxPendingProposals", limits.maxPendingProposals));
-    if (this.unreachable.has(leaderId)) return call.reject(new NotLeaderError(null, null));
-    if (call instanceof Proposal) call.stage = "forwarded";
-    const slot = this.pending.add({ leaderId, call, onReply });
-    call.whenDone(() => this.pending.delete(slot));
-    transport.send(leaderId, {
-      type: "forwardRequest",
-      id: this.firstId + slot,
-      operation: call.operation === "read" ? "readIndex" : call.operation,
-      payload: call.operation === "read" ? EMPTY_PAYLOAD : call.payload,
-      timeoutMs: Math.max(1, Math.ceil(call.deadline - clock.now())),
-    });
+    if (this.unreachable.has(leaderId))
+      return call.reject(
+        new NotLeaderError(null, null, `the leader ${leaderId} is unreachable from this node; retry shortly`),
+      );
+    if (call instanceof Proposal) call.stage = "queued";
+    const payload = call.operation === "read" ? EMPTY_PAYLOAD : call.payload;
+    const slot = this.pending.add({ leaderId, call, payload, onReply, isSent: false });
+    this.bytes += payload.length;
+    call.whenDone(() => this.forget(slot));
+    if (call.operation === "read") return this.send(slot);
+    this.unsent.push(slot);
+    this.sendWindow();
   }
 
   handleReply(from: NodeId, { id, outcome }: ForwardReply): void {
     const slot = id - this.firstId;
     const request = this.pending.get(slot);
     if (request?.leaderId !== from) return;
-    this.pending.delete(slot);
+    this.forget(slot);
     const { call, onReply } = request;
-    if (!outcome.ok) return call.reject(this.errorOf(outcome, call));
-    try {
-      onReply(outcome.index, outcome.term, outcome.value);
-    } catch (error) {
-      call.reject(error); // the leader applied the command, but this node can't decode the result
-    }
+    if (outcome.ok) onReply(outcome.index, outcome.term, outcome.value);
+    else call.reject(this.errorOf(outcome, call));
+    this.sendWindow();
+  }
+
+  /** Sends waiting requests, as far as `WINDOW_BYTES` allows. */
+  sendWindow(): void {
+    while (this.sentBytes < WINDOW_BYTES && this.unsent.length > 0) this.send(this.unsent.shift() ?? 0);
+  }
+
+  private send(slot: number): void {
+    const request = this.pending.get(slot);
+    if (request === undefined) return; // the call has ended meanwhile
+    const { leaderId, call, payload } = request;
+    request.isSent = true;
+    this.sentBytes += costOf(request);
+    if (call instanceof Proposal) call.stage = "forwarded";
+    this.node.transport.send(leaderId, {
+      type: "forwardRequest",
+      id: this.firstId + slot,
+      operation: call.operation === "read" ? "readIndex" : call.operation,
+      payload,
+      timeoutMs: Math.max(1, Math.ceil(call.deadline - this.node.clock.now())),
+    });
   }
 
   /**
@@ -139,10 +202,20 @@ export class Forwarder {
     return this.pending.values().map(({ call }) => call);
   }
 
+  private forget(slot: number): void {
+    const request = this.pending.get(slot);
+    if (request === undefined) return;
+    this.bytes -= request.payload.length;
+    if (request.isSent) this.sentBytes -= costOf(request);
+    this.pending.delete(slot);
+  }
+
   private abandon(isGone: (forwarded: ForwardedCall) => boolean): void {
-    for (const { call } of this.pending.values().filter(isGone)) {
+    for (const { call, isSent } of this.pending.values().filter(isGone)) {
       call.reject(
-        call.operation !== "read" ? new ProposalIndeterminateError("connectionLost") : new NotLeaderError(null, null),
+        isSent && call.operation !== "read"
+          ? new ProposalIndeterminateError("connectionLost")
+          : new NotLeaderError(null, null),
       );
     }
   }
@@ -161,9 +234,7 @@ export class Forwarder {
       case "indeterminate":
         // If the leader's reason `stopped` were passed on, the caller would think that this node has stopped. So such
         // reasons become `leadershipLost`.
-        return new ProposalIndeterminateError(
-          message === "timeout" || message === "resultLost" ? message : "leadershipLost",
-        );
+        return new ProposalIndeterminateError(message === "timeout" ? message : "leadershipLost");
       case "tooLarge":
         return new CommandTooLargeError(call instanceof Proposal ? call.payload.length : 0, Number(message));
       case "rejected":
@@ -172,6 +243,11 @@ export class Forwarder {
         return code satisfies never;
     }
   }
+}
+
+/** The share of `WINDOW_BYTES` that a request takes. */
+function costOf({ call, payload }: ForwardedCall): number {
+  return call.operation === "read" ? 0 : REQUEST_BYTES + payload.length;
 }
 
 /** Returns an error with the id and the address of the leader, as far as this node knows them. */

@@ -62,7 +62,7 @@ export interface RaftMetrics {
   readonly lastQuorumAckAt: number | null;
   readonly counters: RaftCounters;
   readonly latencies: RaftLatencies;
-  /** The number of proposals in progress: this node has appended them as leader, and their callers still wait. */
+  /** The number of proposals of this node's callers that are in the leader's log and have no result yet. */
   readonly pendingProposals: number;
   /** The longest delay of a timer that was reported as `EventLoopStalled`, ms; 0 if there was none. */
   readonly eventLoopStallMaxMs: number;

@@ -185,6 +185,7 @@ export interface ActiveLeadership {
  * Runs a job on the leader only. The operator subscribes to the job while this node's leadership is established and its
  * lease is valid. It unsubscribes (`x` in the picture) as soon as the leadership or the lease ends. At that time, no
  * other leader can be established yet, unless this process was paused or its clock is too slow (see `fencingToken`).
+ * The job starts only after the state machine has applied all commands of earlier leaders.
  *
  *     leadership  ──┤ term 3 ├────────┤ term 7 ├──
  *     job           ├─a──b──x         ├─a──b──x
@@ -235,9 +236,9 @@ function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | nul
         (now, event) => (event === null || event.seq <= seq ? now : reduceLeadership(now, event, event.at)),
         leadership,
       ),
-      // An outdated node has stopped applying commands. A job would see old state there, and could repeat finished
-      // work.
-      map((now) => (now !== null && now.established && now.leaseValid && !node.metrics.value.isOutdated ? now : null)),
+      map((now) =>
+        now !== null && now.established && now.leaseValid && isCurrent(node.metrics.value, now) ? now : null,
+      ),
       distinctUntilChanged((a, b) => a?.term === b?.term),
       map((now) =>
         now === null
@@ -247,4 +248,9 @@ function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | nul
       endWith(null),
     );
   });
+}
+
+/** False while the state machine lacks commands. A job would see old state then, and could repeat finished work. */
+function isCurrent({ applied, isOutdated }: RaftMetrics, { noopIndex }: Leadership): boolean {
+  return !isOutdated && applied.index >= noopIndex - 1;
 }

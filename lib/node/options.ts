@@ -23,8 +23,6 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   readonly stateMachine: StateMachine<C, R, Q, A>;
   /** Turns commands into bytes and back. */
   readonly commandCodec: Codec<C>;
-  /** Turns the results of forwarded commands into bytes and back. */
-  readonly valueCodec: Codec<unknown>;
   /**
    * The members of a new cluster, this node included. Each id has an address, or an object with an address, labels and
    * a priority. Every node of the new cluster must have the same `peers`. The node uses the option only if the storage
@@ -61,6 +59,17 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
    * large command is sent and written.
    */
   readonly maxCommandBytes?: number;
+  /**
+   * The memory for the node's queues and caches, bytes. The state machine's own memory comes on top. This option sets
+   * the defaults of four others: `maxPendingBytes`, `maxUncommittedBytes` and `logCacheBytes` get a quarter each, and
+   * `maxInflightBytes` a sixteenth. Default 256 MiB.
+   */
+  readonly maxMemoryBytes?: number;
+  /**
+   * The greatest total size of the commands of pending proposals. A further proposal rejects with OverloadedError. If
+   * nothing is pending, a larger command is accepted. Default 64 MiB.
+   */
+  readonly maxPendingBytes?: number;
   /** The greatest number of pending proposals. A further proposal rejects with OverloadedError. Default 100 000. */
   readonly maxPendingProposals?: number;
   /** The greatest number of pending reads. A further read rejects with OverloadedError. Default 100 000. */
@@ -95,6 +104,8 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
 export interface NodeLimits {
   readonly requestTimeoutMs: number;
   readonly maxCommandBytes: number;
+  readonly maxMemoryBytes: number;
+  readonly maxPendingBytes: number;
   readonly maxPendingProposals: number;
   readonly maxPendingReads: number;
   readonly maxQueuedMessages: number;
@@ -120,17 +131,27 @@ export const DEFAULT_LIMITS = {
   maxCommandBytes: 8 << 20,
   maxPendingProposals: 100_000,
   maxPendingReads: 100_000,
+  maxMemoryBytes: 256 << 20,
+  maxPendingBytes: 64 << 20,
   maxQueuedMessages: 20_000,
   drainTimeoutMs: 2_000,
   stallThresholdMs: DEFAULT_CORE_OPTIONS.heartbeatIntervalMs,
   storageStallMs: 1_000,
 } satisfies NodeLimits;
 
+/** The defaults of these options are shares of `maxMemoryBytes`. */
+const MEMORY_SHARES = [
+  ["maxPendingBytes", 1 / 4],
+  ["maxUncommittedBytes", 1 / 4],
+  ["logCacheBytes", 1 / 4],
+  ["maxInflightBytes", 1 / 16],
+] as const;
+
 const MAX_TIME_MS = 0x7fffffff;
 const MAX_BYTES = 2 ** 40;
 
 /** The smallest and the largest allowed value of every numeric option. */
-const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> = {
+export const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> = {
   electionTimeoutMinMs: [1, MAX_TIME_MS],
   electionTimeoutMaxMs: [1, MAX_TIME_MS],
   heartbeatIntervalMs: [1, MAX_TIME_MS],
@@ -144,6 +165,8 @@ const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> = {
   logCacheBytes: [0, MAX_BYTES],
   requestTimeoutMs: [1, MAX_TIME_MS],
   maxCommandBytes: [1, 1 << 30],
+  maxMemoryBytes: [1 << 20, MAX_BYTES],
+  maxPendingBytes: [1, MAX_BYTES],
   maxPendingProposals: [1, 1 << 30],
   maxPendingReads: [1, 1 << 30],
   maxQueuedMessages: [16, 1 << 30],
@@ -168,6 +191,8 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     if (typeof value === "number" && value >= low && value <= high) numbers[name] = value;
     else problems.push({ option: name, value, allowed: `a number from ${low} to ${high}` });
   }
+  for (const [name, share] of MEMORY_SHARES)
+    if (options[name] === undefined) numbers[name] = Math.floor(share * numbers.maxMemoryBytes);
   checkTimes(numbers, problems);
   fitToTransport(options, numbers, problems);
   checkPolicy(options.snapshotPolicy ?? {}, problems);
@@ -188,8 +213,9 @@ function policyOf({
   entries = DEFAULT_SNAPSHOT_POLICY.entries,
   bytes = DEFAULT_SNAPSHOT_POLICY.bytes,
   keepEntries = DEFAULT_SNAPSHOT_POLICY.keepEntries,
+  catchUpBytes = DEFAULT_SNAPSHOT_POLICY.catchUpBytes,
 }: Partial<SnapshotPolicy>): SnapshotPolicy {
-  return { entries, bytes, keepEntries };
+  return { entries, bytes, keepEntries, catchUpBytes };
 }
 
 function checkPolicy(policy: Partial<SnapshotPolicy>, problems: ConfigProblem[]): void {
@@ -197,6 +223,7 @@ function checkPolicy(policy: Partial<SnapshotPolicy>, problems: ConfigProblem[])
     ["entries", 1],
     ["bytes", 1],
     ["keepEntries", 0],
+    ["catchUpBytes", 0],
   ] as const) {
     const value: unknown = policy[name];
     const isWhole = Number.isInteger(value) || value === Infinity;
@@ -266,7 +293,7 @@ function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: C
   check("clusterId", clusterId, clusterId === undefined || isId(clusterId), ID_FORM);
   check("runId", runId, runId === undefined || isId(runId), ID_FORM);
   check("seed", seed, seed === undefined || Number.isSafeInteger(seed), "a whole number");
-  for (const name of ["storage", "transport", "stateMachine", "commandCodec", "valueCodec"] as const)
+  for (const name of ["storage", "transport", "stateMachine", "commandCodec"] as const)
     check(name, options[name], isObject(options[name]), "an object that implements its interface");
   if (peers === undefined) return;
   if (!isObject(peers)) return check("peers", peers, false, "an object that maps node ids to addresses");
@@ -297,10 +324,16 @@ export interface SnapshotPolicy {
    * For example, with 100 and a snapshot at index 500, the log begins at index 401. Default 10 000.
    */
   readonly keepEntries: number;
+  /**
+   * While a peer receives a snapshot and catches up, the leader keeps the entries after this snapshot on disk, up to
+   * about this size. Beyond this size, the leader compacts its log, and the peer gets a newer snapshot. Default 1 GiB.
+   */
+  readonly catchUpBytes: number;
 }
 
 export const DEFAULT_SNAPSHOT_POLICY: SnapshotPolicy = Object.freeze({
   entries: 100_000,
   bytes: 64 << 20,
   keepEntries: 10_000,
+  catchUpBytes: 1 << 30,
 });

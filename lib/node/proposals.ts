@@ -1,7 +1,9 @@
 import type { Entry, LogIndex, Term } from "../core/entry.js";
+import { Queue } from "../core/queue.js";
 import type { ProposalOutcome, ProposeInput } from "../core/turn.js";
-import { OverloadedError, ProposalIndeterminateError, ProposalRejectedError } from "../errors.js";
+import { CommandTooLargeError, OverloadedError, ProposalIndeterminateError, ProposalRejectedError } from "../errors.js";
 import { ClientCall, type InterruptReason } from "./call.js";
+import type { NodeLimits } from "./options.js";
 import type { Applied } from "./raft-node.js";
 import type { TurnLoop } from "./turn-loop.js";
 
@@ -9,10 +11,10 @@ import type { TurnLoop } from "./turn-loop.js";
 export class Proposal extends ClientCall<Applied<unknown>> {
   readonly operation = "propose";
   /**
-   * - `queued`: the command waits for the next turn.
+   * - `queued`: the command waits for the next turn, or for its turn to be forwarded.
    * - `submitted`: the current turn has handed the command to the core.
-   * - `appended`: this node, as leader, has appended the command to its log.
    * - `forwarded`: this node has sent the command to the leader.
+   * - `appended`: the leader has appended the command to its log, and this node knows where.
    */
   stage: "queued" | "submitted" | "appended" | "forwarded" = "queued";
 
@@ -22,6 +24,11 @@ export class Proposal extends ClientCall<Applied<unknown>> {
     timeoutMs: number,
   ) {
     super(startedAt, timeoutMs);
+  }
+
+  /** Records that the leader has appended the command at `index` in `term`. */
+  markAppended(_index: LogIndex, _term: Term): void {
+    this.stage = "appended";
   }
 
   /**
@@ -56,43 +63,45 @@ interface AppendedBatch {
  *
  *     queued → (a turn begins) → submitted → (the core accepts) → appended → (the state machine applies) → settled
  *
- * If the core refuses some proposals of a batch, `settle` returns them.
+ * If the core refuses some proposals of a batch, `settle` returns them. A follower forwards such proposals, and calls
+ * `expect` with the leader's reply. So every caller gets its result from the state machine of its own node.
  */
 export class ProposalTable {
+  /** The number of proposals in the table, and the total size of their commands. */
+  count = 0;
+  bytes = 0;
   /** Batches that wait for the next turn, oldest first. */
-  private queued: Proposal[][] = [];
+  private readonly queued = new Queue<Proposal[]>();
   /**
    * The batch that new proposals are added to: the last one in `queued`. If it is null, the next proposal begins a new
    * batch.
    */
   private openBatch: Proposal[] | null = null;
-  private submitted: (readonly Proposal[])[] = [];
-  /**
-   * Batches that this node has appended to its log, oldest first. Two batches may have the same indexes if another
-   * leader truncated this node's log, and this node then became leader again.
-   */
-  private appended: AppendedBatch[] = [];
-  private size = 0;
+  private readonly submitted = new Queue<readonly Proposal[]>();
+  /** Batches in a leader's log, ordered by term and then by index. Batches of two terms may have the same indexes. */
+  private appended = new Queue<AppendedBatch>();
 
   constructor(
-    private readonly loop: Pick<TurnLoop, "enqueue" | "report">,
-    private readonly maxPending: number,
+    private readonly node: {
+      readonly core: { readonly term: Term };
+      readonly loop: Pick<TurnLoop, "enqueue" | "report">;
+    },
   ) {}
 
-  /** How many proposals are in the table. */
-  get count(): number {
-    return this.size;
+  /** True if no caller waits. Takes constant time on average, because `stop()` asks after every answer. */
+  isDrained(): boolean {
+    while (this.appended.first?.proposals.every(isDone) === true) this.release(this.appended.shift()?.proposals ?? []);
+    return this.count === 0;
   }
 
-  /** Queues a proposal for the next turn, or rejects it if `maxPending` proposals are already pending. */
+  /** Queues a proposal for the next turn. Proposals of this node and of other nodes never share a batch. */
   add(proposal: Proposal): void {
-    if (this.size >= this.maxPending)
-      return proposal.reject(new OverloadedError("maxPendingProposals", this.maxPending));
-    this.size += 1;
-    if (this.openBatch === null) {
+    this.count += 1;
+    this.bytes += proposal.payload.length;
+    if (this.openBatch?.[0]?.isRemote !== proposal.isRemote) {
       this.openBatch = [];
       this.queued.push(this.openBatch);
-      this.loop.enqueue(() => this.submitBatch());
+      this.node.loop.enqueue(() => this.submitBatch());
     }
     this.openBatch.push(proposal);
   }
@@ -110,92 +119,103 @@ export class ProposalTable {
    * ended, for example by a timeout.
    */
   private submitBatch(): ProposeInput {
-    const batch = this.queued.shift() ?? [];
+    let proposals = this.queued.shift() ?? [];
     if (this.queued.length === 0) this.openBatch = null;
-    const proposals = batch.some(isDone) ? batch.filter((proposal) => !proposal.isDone) : batch;
-    this.size -= batch.length - proposals.length;
+    if (proposals.some(isDone)) {
+      this.release(proposals.filter(isDone));
+      proposals = proposals.filter((proposal) => !proposal.isDone);
+    }
     this.submitted.push(proposals);
     const payloads: Uint8Array[] = [];
-    let hasRemoteCaller = false;
     for (const proposal of proposals) {
       proposal.stage = "submitted";
       payloads.push(proposal.payload);
-      hasRemoteCaller ||= proposal.isRemote;
     }
-    return { type: "propose", payloads, hasRemoteCaller };
+    return { type: "propose", payloads, hasRemoteCaller: proposals[0]?.isRemote === true };
   }
 
   /** Processes the core's decision about the oldest submitted batch. Returns the proposals that the core refused. */
   settle({ accepted, firstIndex, term }: ProposalOutcome): readonly Proposal[] {
     const batch = this.submitted.shift() ?? [];
     const proposals = accepted === batch.length ? batch : batch.slice(0, accepted);
-    if (accepted > 0) this.appended.push({ first: firstIndex, term, proposals });
-    for (const proposal of proposals) proposal.stage = "appended";
-    this.size -= batch.length - accepted;
-    return batch.slice(accepted);
+    const refused = batch.slice(accepted);
+    proposals.forEach((proposal, at) => proposal.markAppended(firstIndex + at, term));
+    if (proposals[0]?.isRemote === false) this.appended.push({ first: firstIndex, term, proposals });
+    else this.release(proposals); // their callers wait on other nodes
+    this.release(refused);
+    return refused;
+  }
+
+  /** Adds a forwarded proposal, which the leader has appended at `first` in `term`. */
+  expect(proposal: Proposal, first: LogIndex, term: Term): void {
+    this.count += 1;
+    this.bytes += proposal.payload.length;
+    proposal.markAppended(first, term);
+    // A transport may reorder the leader's replies.
+    this.appended.insert({ first, term, proposals: [proposal] }, (a, b) => a.term - b.term || a.first - b.first);
+    this.node.loop.report({ type: "ProposalsAccepted", term: this.node.core.term, count: 1, first });
   }
 
   /**
-   * Settles the proposals whose indexes are in `range`, after the state machine has applied these entries. A proposal
-   * has succeeded if the entry at its index has the term of the proposal. Otherwise another leader has committed a
-   * different entry at this index.
+   * Settles proposals after the state machine has applied `range`. A proposal has succeeded if the entry at its index
+   * has the term of the proposal. It has failed if this entry has another term. It has also failed if an earlier entry
+   * has a higher term, because the terms in a log never fall.
    *
-   * If a new leader removes a proposal's entry from this node's log, the proposal stays pending until an entry at the
-   * same index is applied. Until then, another node may still have the removed entry and commit it (paper, figure 8).
-   * @param term the node's current term, for the events.
+   * It is not enough that a new leader removes a proposal's entry from this node's log. Another node may still have the
+   * entry and commit it (paper, figure 8).
    */
-  applied(range: AppliedRange, now: number, term: Term): void {
-    if (this.appended.length === 0) return;
-    const from = range.entries[0]?.index ?? 0;
-    const to = from + range.entries.length - 1;
+  applied({ entries, results }: AppliedRange, now: number): void {
+    const last = entries[entries.length - 1];
+    if (last === undefined || this.appended.length === 0) return;
+    const from = last.index + 1 - entries.length;
     let oldestStart = now;
     let committed = 0;
     let superseded = 0;
-    for (const batch of this.appended) {
-      const end = Math.min(to, lastIndexOf(batch));
-      for (let index = Math.max(from, batch.first); index <= end; index += 1) {
-        const proposal = batch.proposals[index - batch.first];
+    for (let batch = this.appended.first; batch !== undefined; batch = this.appended.first) {
+      const { first, term, proposals } = batch;
+      const decided = term < last.term ? proposals.length : Math.min(proposals.length, last.index + 1 - first);
+      for (let at = Math.max(0, from - first); at < decided; at += 1) {
+        const proposal = proposals[at];
+        const index = first + at;
         if (proposal === undefined || proposal.isDone) continue;
-        if (range.entries[index - from]?.term === batch.term) {
+        if (entries[index - from]?.term === term) {
           committed += 1;
           if (proposal.startedAt < oldestStart) oldestStart = proposal.startedAt;
-          proposal.resolve({ index, term: batch.term, value: range.results[index - from] });
+          proposal.resolve({ index, term, value: results[index - from] });
         } else {
           superseded += 1;
-          proposal.reject(new ProposalRejectedError("another leader committed a different entry in its place"));
+          proposal.reject(new ProposalRejectedError("another leader committed different entries"));
         }
       }
+      if (decided < proposals.length) break;
+      if (first < from) this.abandon(proposals, "resultLost");
+      this.release(proposals);
+      this.appended.shift();
     }
-    if (committed > 0)
-      this.loop.report({ type: "ProposalsCommitted", term, count: committed, commitMs: now - oldestStart });
-    if (superseded > 0) this.loop.report({ type: "ProposalsDropped", term, count: superseded, reason: "superseded" });
-    this.forgetThrough(to, term);
+    const { core, loop } = this.node;
+    const { term } = core;
+    if (committed > 0) loop.report({ type: "ProposalsCommitted", term, count: committed, commitMs: now - oldestStart });
+    if (superseded > 0) loop.report({ type: "ProposalsDropped", term, count: superseded, reason: "superseded" });
   }
 
   /**
-   * Removes the batches that end at or before `index`. If a proposal in these batches is still pending, a snapshot has
-   * replaced its entry. The outcome of this proposal is unknown, so it is rejected with ProposalIndeterminateError.
+   * Rejects the appended proposals through `index`, because this node will never have their results. For example, a
+   * snapshot has replaced their entries.
    */
-  forgetThrough(index: LogIndex, term: Term): void {
-    let lost = 0;
-    this.keepBatches((batch) => {
-      if (lastIndexOf(batch) > index) return true;
-      for (const proposal of batch.proposals) {
-        if (proposal.isDone) continue;
-        lost += 1;
-        proposal.reject(new ProposalIndeterminateError("leadershipLost"));
-      }
-      return false;
-    });
-    if (lost > 0) this.loop.report({ type: "ProposalsDropped", term, count: lost, reason: "indeterminate" });
+  abandonThrough(index: LogIndex, reason: ProposalIndeterminateError["reason"]): void {
+    for (const { first, proposals } of this.appended)
+      if (first <= index) this.abandon(proposals.slice(0, index + 1 - first), reason);
+    this.forgetDone();
   }
 
-  /**
-   * Removes appended batches whose proposals are all settled. `forgetThrough` alone is not enough: after a loss of
-   * leadership, the new log may be shorter and never reach the indexes of these batches.
-   */
+  /** Removes appended batches whose proposals are all settled, for example by a timeout. */
   forgetDone(): void {
-    this.keepBatches(({ proposals }) => !proposals.every(isDone));
+    const batches = this.appended;
+    this.appended = new Queue();
+    for (const batch of batches) {
+      if (batch.proposals.every(isDone)) this.release(batch.proposals);
+      else this.appended.push(batch);
+    }
   }
 
   /** All proposals in the table, including some that are already settled. */
@@ -205,17 +225,30 @@ export class ProposalTable {
     for (const { proposals } of this.appended) yield* proposals;
   }
 
-  private keepBatches(isKept: (batch: AppendedBatch) => boolean): void {
-    this.appended = this.appended.filter((batch) => {
-      const keep = isKept(batch);
-      if (!keep) this.size -= batch.proposals.length;
-      return keep;
-    });
+  private abandon(proposals: readonly Proposal[], reason: ProposalIndeterminateError["reason"]): void {
+    const pending = proposals.filter((proposal) => !proposal.isDone);
+    if (pending.length === 0) return;
+    for (const proposal of pending) proposal.reject(new ProposalIndeterminateError(reason));
+    const { core, loop } = this.node;
+    loop.report({ type: "ProposalsDropped", term: core.term, count: pending.length, reason: "indeterminate" });
+  }
+
+  private release(proposals: readonly Proposal[]): void {
+    this.count -= proposals.length;
+    for (const { payload } of proposals) this.bytes -= payload.length;
   }
 }
 
-function lastIndexOf({ first, proposals }: AppendedBatch): LogIndex {
-  return first + proposals.length - 1;
+/**
+ * Returns an error if one more command of `length` bytes would exceed a limit, and null otherwise. `count` and `bytes`
+ * describe the pending proposals.
+ */
+export function limitError(limits: NodeLimits, length: number, count: number, bytes: number): Error | null {
+  const { maxCommandBytes, maxPendingProposals, maxPendingBytes } = limits;
+  if (length > maxCommandBytes) return new CommandTooLargeError(length, maxCommandBytes);
+  if (count >= maxPendingProposals) return new OverloadedError("maxPendingProposals", maxPendingProposals);
+  if (bytes > 0 && bytes + length > maxPendingBytes) return new OverloadedError("maxPendingBytes", maxPendingBytes);
+  return null;
 }
 
 function isDone(proposal: Proposal): boolean {

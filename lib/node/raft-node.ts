@@ -122,23 +122,23 @@ export interface RaftNode<C, R, Q = never, A = never> {
   stop(): Promise<void>;
 
   /**
-   * Replicates a command (paper §5.3). Resolves once the command is committed and applied. A follower forwards the
-   * command to the leader, and resolves once the leader has applied it. On the leader, calls take effect in the order
-   * in which they are made.
+   * Replicates a command (paper §5.3). Resolves once the command is committed and this node has applied it. A follower
+   * forwards the command to the leader, but the result comes from the follower's own state machine. On the leader, calls
+   * take effect in the order in which they are made.
    * @throws {ProposalIndeterminateError} the command may or may not take effect. Retry it only if it is idempotent, or
    * use a session.
    * @throws {ProposalRejectedError | NotLeaderError | OverloadedError | TimeoutError | StoppedError} the command has no
    * effect.
    * @throws the error of `commandCodec`, or the signal's reason if the signal aborts while the command is still queued.
    * The command has no effect.
-   * @throws the error of `valueCodec` if a follower can't decode the leader's result. The command has taken effect.
    * @throws {CommandTooLargeError} the command has no effect, and a retry would fail again.
    */
   propose(command: C, options?: CallOptions): Promise<Applied<R>>;
 
   /**
    * Answers a query from this node's state machine (thesis §6.4). Unless the read is `stale`, a follower asks the
-   * leader for the read index, and waits until its own state machine has applied the log up to this index.
+   * leader for the read index, and waits until its own state machine has applied the log up to this index. While
+   * a follower installs a snapshot that takes longer than 100 ms, it refuses such reads and all proposals.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */

@@ -78,7 +78,12 @@ export class ReadTable {
   resume(read: PendingRead, index: LogIndex): void {
     this.track(read);
     this.confirmed.push({ index, read });
-    this.serveConfirmed();
+    if (index <= this.node.core.appliedIndex) this.serveConfirmed();
+  }
+
+  /** Rejects the reads that wait for entries to be applied. */
+  rejectConfirmed(errorOf: () => Error): void {
+    for (const { read } of this.confirmed.splice(0)) read.reject(errorOf());
   }
 
   /** Answers every read whose read index is applied. Answers none while a snapshot is being restored. */

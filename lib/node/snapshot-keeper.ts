@@ -1,4 +1,4 @@
-import { entriesBytes, type Entry, type LogId } from "../core/entry.js";
+import { entriesBytes, type Entry, type LogId, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import { type OutdatedError, StoppedError } from "../errors.js";
 import type { Applier } from "./applier.js";
@@ -8,7 +8,7 @@ import type { RaftNode, ReadOptions } from "./raft-node.js";
 import { NO_QUERY } from "./reads.js";
 import { checkStorage, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 
-/** If a snapshot can't be taken yet, the keeper checks again after this time. */
+/** While a snapshot must wait, the keeper checks again after this time. */
 const RETRY_MS = 1;
 
 /**
@@ -28,6 +28,10 @@ export class SnapshotKeeper {
   /** The number and the size of the entries that were applied since the last snapshot began. */
   private entries = 0;
   private bytes = 0;
+  /** The log's size, divided at the snapshots. */
+  private spans: { readonly through: LogIndex; readonly bytes: number }[] = [];
+  /** Begins the requested snapshot. Null unless a snapshot is requested and has not begun. */
+  private begin: (() => void) | null = null;
   private taking: Promise<SnapshotMeta> | null = null;
   private isClosed = false;
   /** Ends the current `pause` early. */
@@ -49,7 +53,7 @@ export class SnapshotKeeper {
    * machine or the storage fails, if nothing is applied yet, or if the node ends.
    */
   take(trigger: "policy" | "manual"): Promise<SnapshotMeta> {
-    this.taking ??= this.untilClosed(this.whenTakeable(trigger)).finally(() => (this.taking = null));
+    this.taking ??= this.request(trigger).finally(() => (this.taking = null));
     return this.taking;
   }
 
@@ -64,6 +68,8 @@ export class SnapshotKeeper {
     const isDue = policy !== null && (this.entries >= policy.entries || this.bytes >= policy.bytes);
     // An error needs no handling here, because a `SnapshotFailed` event reports it.
     if (isDue && this.taking === null && this.isTakeable) this.take("policy").catch(() => undefined);
+    // Under steady load, the end of a batch is the only moment at which an asynchronous state machine is idle.
+    if (this.isTakeable) this.begin?.();
   }
 
   /** Records that the state machine was restored from a snapshot whose last entry is `last`. */
@@ -81,34 +87,34 @@ export class SnapshotKeeper {
   }
 
   /**
-   * True if a snapshot can be taken now. This needs three conditions:
-   * - No snapshot from the leader is being restored.
-   * - The configuration at the last applied entry is known. The core keeps only the latest committed configuration.
-   * - The log is durable up to the last applied entry.
+   * False while a snapshot from the leader is being restored. Also false if the configuration at the last applied entry
+   * is unknown, because the core keeps only the latest committed configuration.
    */
   private get isTakeable(): boolean {
-    const { committedMembership, persistedIndex, restoring } = this.node.core;
-    const { index } = this.applied;
-    return restoring === null && committedMembership.index <= index && index <= persistedIndex;
-  }
-
-  private async whenTakeable(trigger: "policy" | "manual"): Promise<SnapshotMeta> {
-    while (this.outdated === null && (!this.applier.isIdle || !this.isTakeable)) await this.pause();
-    if (this.outdated !== null) throw this.outdated;
-    if (this.applied.index === 0)
-      throw new Error("nothing is applied yet, so there is nothing to take a snapshot of; propose a command first");
-    return this.run(trigger);
+    const { committedMembership, restoring } = this.node.core;
+    return restoring === null && committedMembership.index <= this.applied.index;
   }
 
   /**
-   * Settles like `work`, but rejects at once when the node ends, even if the state machine or the storage is still
-   * busy.
+   * Takes a snapshot as soon as possible. Rejects at once when the node ends, even if the state machine or the storage
+   * is still busy.
    */
-  private untilClosed(work: Promise<SnapshotMeta>): Promise<SnapshotMeta> {
+  private request(trigger: "policy" | "manual"): Promise<SnapshotMeta> {
     return new Promise((resolve, reject) => {
       this.giveUp = () => reject(new StoppedError("stopped"));
-      work.then(resolve, reject);
+      this.begin = () => {
+        this.begin = null;
+        this.wake();
+        this.run(trigger).then(resolve, reject);
+      };
+      this.beginWhenIdle().catch(reject);
     });
+  }
+
+  private async beginWhenIdle(): Promise<void> {
+    while (this.begin !== null && this.outdated === null && !(this.applier.isIdle && this.isTakeable))
+      await this.pause();
+    this.begin?.();
   }
 
   /** @throws {StoppedError} if the node ends meanwhile. */
@@ -128,20 +134,25 @@ export class SnapshotKeeper {
   private async run(trigger: "policy" | "manual"): Promise<SnapshotMeta> {
     const { core, stateMachine, storage, clock, loop } = this.node;
     const { applied: last, policy } = this;
+    if (this.outdated !== null) throw this.outdated;
+    if (last.index === 0)
+      throw new Error("nothing is applied yet, so there is nothing to take a snapshot of; propose a command first");
     if (core.snapshot?.last.index === last.index) return core.snapshot;
     const startedAt = clock.now();
     const { index, configuration } = core.committedMembership;
+    this.spans = this.spans.filter(({ through }) => through > core.compactedIndex);
+    if (policy !== null) this.spans.push({ through: last.index, bytes: this.bytes });
     this.entries = 0;
     this.bytes = 0;
     loop.report({ type: "SnapshotStarted", term: core.term, trigger, last });
     try {
       const meta = { last, configuration, configurationIndex: index };
-      const chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
+      const chunks = this.untilDurable(paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES), last.index);
       const saved = await storage.saveSnapshot(meta, chunks, { replaceLog: false });
       // A newer snapshot from the leader is in force. `SnapshotReceiver` tells the core about it.
       if (saved.last.index !== last.index) return saved;
       loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms: clock.now() - startedAt });
-      if (policy !== null) loop.enqueue({ type: "compact", through: Math.max(0, last.index - policy.keepEntries) });
+      if (policy !== null) loop.enqueue({ type: "compact", through: this.compactionIndex(last.index, policy) });
       return saved;
     } catch (error) {
       loop.report({
@@ -152,6 +163,19 @@ export class SnapshotKeeper {
       checkStorage(this.node);
       throw error;
     }
+  }
+
+  /** Ends the chunks only when the log is durable through `index`. A snapshot must not be ahead of the log on disk. */
+  private async *untilDurable(chunks: AsyncIterable<Uint8Array>, index: LogIndex): AsyncGenerator<Uint8Array> {
+    yield* chunks;
+    while (this.node.core.persistedIndex < index) await this.pause();
+  }
+
+  /** Returns the last entry to remove after a snapshot through `last`. */
+  private compactionIndex(last: LogIndex, { keepEntries, catchUpBytes }: SnapshotPolicy): LogIndex {
+    const { catchUpIndex } = this.node.core;
+    const neededBytes = this.spans.reduce((sum, { through, bytes }) => sum + (through > catchUpIndex ? bytes : 0), 0);
+    return Math.min(Math.max(0, last - keepEntries), neededBytes <= catchUpBytes ? catchUpIndex : Infinity);
   }
 }
 

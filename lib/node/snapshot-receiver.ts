@@ -20,6 +20,7 @@ interface Reception {
   /** The sender. Chunks from two senders can't be combined, because the bytes of their snapshots may differ. */
   readonly from: NodeId;
   readonly totalBytes: number;
+  readonly startedAt: number;
   /** The received bytes that storage has not taken yet. */
   readonly bytes: ByteQueue;
   /** The number of bytes that have arrived without a gap. */
@@ -64,6 +65,11 @@ export class SnapshotReceiver {
     private readonly applier: Pick<Applier, "whenIdle">,
     private readonly keeper: Pick<SnapshotKeeper, "noteRestored">,
   ) {}
+
+  /** The time at which the current snapshot began to arrive, monotonic ms; Infinity if there is none. */
+  get startedAt(): number {
+    return this.current?.startedAt ?? Infinity;
+  }
 
   handleChunk({ from, chunk }: SnapshotChunk): void {
     const reception = this.receptionOf(from, chunk.snapshot);
@@ -121,6 +127,7 @@ export class SnapshotReceiver {
       last,
       from,
       totalBytes: snapshot.bytes,
+      startedAt: this.node.clock.now(),
       bytes,
       received: 0,
       acknowledged: 0,

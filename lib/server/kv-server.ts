@@ -58,7 +58,8 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
   const services: HttpService[] = [];
   try {
     const node = await openRaftNode<KvCommand, KvResult, KvQuery, KvAnswer>(
-      { stateMachine: new KvMachine(), ...rest, ...timing(electionTimeoutMs, electionTimeoutMaxMs) },
+      // No application code runs in this process, so the node needs no thread of its own.
+      { stateMachine: new KvMachine(), isolate: false, ...rest, ...timing(electionTimeoutMs, electionTimeoutMaxMs) },
       (created) => {
         services.push(new HttpService(created, httpOptions));
         onCreated?.(created);

@@ -81,7 +81,10 @@ export class RetryingProposer<C, R> {
       } catch (error) {
         cause = error;
         if (error instanceof ProposalIndeterminateError) uncertain = error;
-        else if (limits.signal?.aborted !== true && !this.isTemporary(error)) throw uncertain ?? error;
+        else if (limits.signal?.aborted !== true && !this.isTemporary(error)) {
+          const isStopped = error instanceof StoppedError && uncertain?.reason === "timeout";
+          throw isStopped ? new ProposalIndeterminateError("stopped", { cause }) : (uncertain ?? error);
+        }
       }
       if (leader === this.leader) await this.pause(Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** retries), limits);
     }

@@ -166,13 +166,13 @@ export class Invariants {
     if (before === null) run.log = new ShadowLog(server.image.compacted, server.image.entries);
     turnsLeaveNothingDue(id, turn);
     leaderAppendOnly(id, before, turn);
+    electionSafety(this.#leaders, id, turn); // first, because a second leader breaks Log Matching in the same turn
     logMatching(this.log, id, run, turn.output);
     run.status = status;
     run.isSuspended = false;
     run.turns += 1;
     shadowEqualsLog(id, run, status);
     termAndCommitAreMonotonic(server, before, status);
-    electionSafety(this.#leaders, id, turn);
     leaderCompleteness(this.log, id, run.log, turn.output.events);
     configurationsFollowOneAnother(id, before, turn.output.events);
     this.#quorums.observeTurn(server, run, before, turn);

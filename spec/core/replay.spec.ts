@@ -65,7 +65,6 @@ describe("a recorded run", () => {
       const { startedAt, turns } = defined(recordings.get(`${id}-1`), `the recording of ${id}`);
       const { core: coreOptions } = resolveOptions({
         commandCodec: msgpackCodec<string>(),
-        valueCodec: msgpackCodec<unknown>(),
         ...options,
       });
       const core = new RaftCore(coreOptions, await restoredAtFirst(id), startedAt);

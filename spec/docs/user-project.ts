@@ -45,6 +45,7 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
     join(installed, "dist"),
     "--noCheck",
   ]);
+  await run(process.execPath, [".ci/embed-worker.mjs", join(installed, "dist")], { cwd: ROOT });
   const rxraft = join(installed, "dist/cli/main.js");
   chmodSync(rxraft, 0o755);
 

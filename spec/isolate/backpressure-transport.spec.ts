@@ -44,62 +44,35 @@ describe("the transport of an isolated node", () => {
   let posted: ToApplication[];
   let taken: PeerMessage[];
   let isBehind: boolean;
-  let now: number;
+  let inform: () => void;
   let transport: BackpressureTransport;
   beforeEach(() => {
     inner = new FakeTransport();
     posted = [];
     taken = [];
     isBehind = false;
-    now = 0;
     transport = new BackpressureTransport({
       inner,
       post: (message) => posted.push(message),
       isBehind: () => isBehind,
-      maxChecks: 2,
-      now: () => now,
+      whenInformed: () => new Promise((resolve) => (inform = resolve)),
     });
     transport.messages.subscribe(({ message }) => taken.push(message));
   });
   const arrive = (message: PeerMessage): void => inner.messages.next({ from: "b", message });
 
-  it("passes on a forwarded command if the application can decode it, and refuses it otherwise", () => {
+  it("passes on a forwarded command without asking the application", () => {
     arrive(command(7));
-    expect([taken.length, posted]).toEqual([0, [{ type: "check", request: 1, payload: new Uint8Array(2) }]]);
-    transport.handleChecked(1, null);
-    expect(taken).toEqual([command(7)]);
-    arrive(command(8));
-    transport.handleChecked(2, "gibberish");
-    expect(inner.sent).toEqual([
-      [
-        "b",
-        { type: "forwardReply", id: 8, outcome: { ok: false, code: "rejected", message: "gibberish", leaderId: null } },
-      ],
-    ]);
-    transport.handleChecked(99, null);
-    expect(taken).toHaveLength(1);
+    expect([taken, posted]).toEqual([[command(7)], []]);
   });
 
-  it("counts a forwarded command as unanswered until its result is sent or its sender has stopped waiting", () => {
-    arrive(command(1));
-    transport.handleChecked(1, null);
-    expect(transport.hasUnanswered).toBe(true);
-    transport.send("b", {
-      type: "forwardReply",
-      id: 1,
-      outcome: { ok: true, index: 1, term: 1, value: new Uint8Array(0) },
-    });
-    expect(transport.hasUnanswered).toBe(false);
-    arrive(command(2));
-    transport.handleChecked(2, null);
-    now = 201;
-    expect(transport.hasUnanswered).toBe(false);
-  });
-
-  it("refuses forwarded commands when too many are being checked", () => {
-    for (const id of [1, 2, 3]) arrive(command(id));
-    expect(posted).toHaveLength(2);
-    expect(inner.sent).toMatchObject([["b", { id: 3, outcome: { code: "overloaded" } }]]);
+  it("tells a successor to campaign only after the application has seen the end of the lease", async () => {
+    transport.send("b", { type: "timeoutNow", term: 1 });
+    await new Promise(setImmediate);
+    expect(inner.sent).toEqual([]);
+    inform();
+    await new Promise(setImmediate);
+    expect(inner.sent).toMatchObject([["b", { type: "timeoutNow" }]]);
   });
 
   it("drops entries and refuses commands while the application is too far behind, but passes heartbeats on, and reports the drops later", () => {

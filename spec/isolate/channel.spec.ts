@@ -27,13 +27,13 @@ describe("a channel between threads", () => {
     const arrived: Message[] = [];
     const here = new Channel<Message, Message>(port, () => undefined);
     const there = new Channel<Message, Message>(ports.port2, (message) => arrived.push(message));
-    for (let request = 0; request < 10; request += 1) here.post({ type: "check", request, payload });
+    for (let stream = 0; stream < 10; stream += 1) here.post({ type: "chunk", stream, data: payload });
     await Promise.resolve();
     here.post({ type: "stop" });
     expect(frames).toEqual([]);
     await settled(() => arrived.length === 11);
     expect(frames).toHaveLength(1);
-    expect(arrived.map((message) => (message.type === "check" ? message.request : message.type))).toEqual([
+    expect(arrived.map((message) => (message.type === "chunk" ? message.stream : message.type))).toEqual([
       0,
       1,
       2,
@@ -46,7 +46,7 @@ describe("a channel between threads", () => {
       9,
       "stop",
     ]);
-    for (let request = 0; request < 1000; request += 1) here.post({ type: "check", request, payload });
+    for (let stream = 0; stream < 1000; stream += 1) here.post({ type: "chunk", stream, data: payload });
     expect(Math.max(...frames)).toBeLessThan(70_000);
     await settled(() => arrived.length === 1011);
     there.close();
@@ -56,7 +56,7 @@ describe("a channel between threads", () => {
     let count = 0;
     const here = new Channel<Message, Message>(ports.port1, () => undefined);
     const there = new Channel<Message, Message>(ports.port2, () => (count += 1));
-    for (let request = 0; request < 1000; request += 1) here.post({ type: "check", request, payload });
+    for (let stream = 0; stream < 1000; stream += 1) here.post({ type: "chunk", stream, data: payload });
     expect(here.backlogBytes).toBeGreaterThan(1_000_000);
     await settled(() => count === 1000 && here.backlogBytes < 70_000);
     here.close();
@@ -80,7 +80,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     consistency: fc.constantFrom("linearizable", "lease", "stale"),
     maxStalenessMs: number,
   }),
-  fc.record({ type: of("applied"), count: fc.nat(), values: fc.option(fc.array(fc.oneof(bytes, fc.string()))) }),
+  fc.record({ type: of("applied"), count: fc.nat(), blockedMs: number }),
   fc.record({ type: of("chunk"), stream: number, data: bytes }),
   fc.record({
     type: of("events"),
@@ -90,8 +90,6 @@ const message: fc.Arbitrary<Message> = fc.oneof(
       fc.record({ type: fc.constant("EventLoopStalled" as const), term: fc.nat(), stalledMs: fc.nat() }),
     ),
   }),
-  fc.record({ type: of("proposed"), id: number, count: number, index: number, term: number }),
-  fc.record({ type: of("forwarded"), id: number, index: number, term: number, value: bytes }),
   fc.record({ type: of("readable"), id: number, freshAt: number }),
   fc.record({
     type: of("apply"),
@@ -101,10 +99,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
         fc.record({ index: number, term: number, id: number, count: number }),
       ),
     ),
-    wantsValues: fc.boolean(),
   }),
-  fc.record({ type: of("check"), request: number, payload: bytes }),
-  fc.record({ type: of("checked"), request: number, error: fc.option(fc.string({ unit: "grapheme" })) }),
   fc.record({ type: of("entry"), id: number, index: number, term: number, payload: bytes }),
   fc.record({
     type: of("answered"),
@@ -131,11 +126,11 @@ describe("frames", () => {
   it("grow with their messages; the writer frees a large buffer", () => {
     const writer = new BatchWriter();
     const payload = new Uint8Array(20 << 20).fill(7);
-    pack(writer, { type: "check", request: 1, payload });
-    pack(writer, { type: "check", request: 2, payload: new Uint8Array(1) });
+    pack(writer, { type: "chunk", stream: 1, data: payload });
+    pack(writer, { type: "chunk", stream: 2, data: new Uint8Array(1) });
     const reader = new BatchReader(writer.takeFrame());
-    expect(Buffer.compare((unpack(reader) as { readonly payload: Uint8Array }).payload, payload)).toBe(0);
-    expect(unpack(reader)).toMatchObject({ request: 2 });
+    expect(Buffer.compare((unpack(reader) as { readonly data: Uint8Array }).data, payload)).toBe(0);
+    expect(unpack(reader)).toMatchObject({ stream: 2 });
     pack(writer, { type: "stop" });
     expect(writer.takeFrame().byteLength).toBeLessThan(100);
   });

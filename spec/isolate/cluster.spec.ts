@@ -1,7 +1,7 @@
-import { msgpackCodec } from "../../lib/codec.js";
 import { MembershipChangeError, NotLeaderError, TransferError } from "../../lib/errors.js";
 import { waitFor } from "../../lib/index.js";
 import type { Codec } from "../../lib/ports.js";
+import { Authority } from "../support/certificates.js";
 import { freeAddresses, IsolatedNodes } from "./fixture.js";
 
 describe("three nodes in threads of their own", () => {
@@ -26,37 +26,21 @@ describe("three nodes in threads of their own", () => {
     expect(follower.machine.words).toEqual(leader.machine.words);
   });
 
-  it.concurrent(
-    "refuse a forwarded command that the leader's application can't decode, and report an unknown outcome if it can't encode the result",
-    async () => {
-      const nodes = newNodes();
-      const picky: Codec<string> = {
-        encode: (text) => new TextEncoder().encode(text),
-        decode: (bytes) => {
-          const text = new TextDecoder().decode(bytes);
-          if (text === "poison") throw new Error("that is poison");
-          return text;
-        },
-      };
-      const values = msgpackCodec<unknown>();
-      const grudging: Codec<unknown> = {
-        encode: (value) => {
-          if (value === 2) throw new Error("not that one");
-          return values.encode(value);
-        },
-        decode: (bytes) => values.decode(bytes),
-      };
-      const [leader, follower] = await nodes.three({ commandCodec: picky, valueCodec: grudging });
-      await expect(follower.node.propose("poison")).rejects.toMatchObject({
-        name: "ProposalRejectedError",
-        reason: "that is poison",
-      });
-      expect((await follower.node.propose("fine")).value).toBe(1);
-      await expect(follower.node.propose("good")).rejects.toMatchObject({ name: "ProposalIndeterminateError" });
-      expect((await leader.node.propose("own")).value).toBe(3);
-      expect(leader.machine.words).toEqual(["fine", "good", "own"]);
-    },
-  );
+  it.concurrent("don't forward a command that can't be decoded", async () => {
+    const nodes = newNodes();
+    const picky: Codec<string> = {
+      encode: (text) => new TextEncoder().encode(text),
+      decode: (bytes) => {
+        const text = new TextDecoder().decode(bytes);
+        if (text === "poison") throw new Error("that is poison");
+        return text;
+      },
+    };
+    const [leader, follower] = await nodes.three({ commandCodec: picky });
+    await expect(follower.node.propose("poison")).rejects.toThrow("that is poison");
+    expect((await follower.node.propose("fine")).value).toBe(1);
+    expect(await leader.node.read("all")).toEqual(["fine"]);
+  });
 
   it.concurrent("change their membership and transfer leadership, with the same errors as other nodes", async () => {
     const nodes = newNodes();
@@ -75,8 +59,8 @@ describe("three nodes in threads of their own", () => {
     await expect(joining.node.changeMembership({ remove: ["c"] })).rejects.toBeInstanceOf(NotLeaderError);
     const { configuration } = await leader.node.changeMembership({ add: { d: address ?? "" } });
     expect(configuration.learners).toEqual(["d"]);
-    await leader.node.propose("one");
-    await waitFor(joining.node, ({ applied }) => applied.index === leader.node.metrics.value.applied.index);
+    const { index } = await leader.node.propose("one");
+    await waitFor(joining.node, ({ applied }) => applied.index >= index);
     expect(joining.machine.words).toEqual(["one"]);
 
     const leads = ({ node }: { readonly node: typeof leader.node }): boolean =>
@@ -110,6 +94,22 @@ describe("three nodes in threads of their own", () => {
     expect(joining.machine.words).toEqual(words);
     expect(joining.events.map(({ type }) => type)).toContain("SnapshotInstalled");
     expect((await follower.node.propose("more")).value).toBe(31);
+  });
+
+  it.concurrent("use renewed certificates without a restart", async () => {
+    const nodes = newNodes();
+    const authority = new Authority("the cluster");
+    const [a = "", b = ""] = await freeAddresses(2);
+    let current = new Authority("an old authority").node("rxraft", "a");
+    const { node } = nodes.make("a", a, { peers: { a }, tls: () => current });
+    const learner = nodes.make("b", b, { tls: authority.node("rxraft", "b") }).node;
+    await Promise.all([node.start(), learner.start()]);
+    node.campaign();
+    await waitFor(node, ({ leadership }) => leadership?.established === true);
+    await node.changeMembership({ add: { b } });
+    await waitFor(node, ({ unreachable }) => "b" in unreachable);
+    current = authority.node("rxraft", "a");
+    expect(await waitFor(learner, ({ leaderId }) => leaderId !== null)).toMatchObject({ leaderId: "a" });
   });
 
   it.concurrent("transfer leadership when the leader stops", async () => {

@@ -32,7 +32,6 @@ export class IsolatedNodes {
       dataDir: this.directoryOf(id),
       stateMachine: machine,
       commandCodec: msgpackCodec<string>(),
-      valueCodec: msgpackCodec<unknown>(),
       // Long timeouts, so that a busy machine causes no election. Tests start elections with campaign().
       electionTimeoutMinMs: 60_000,
       electionTimeoutMaxMs: 120_000,

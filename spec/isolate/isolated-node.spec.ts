@@ -59,7 +59,8 @@ describe("a node in a thread of its own", () => {
     await node.start();
     await waitFor(node, ({ leadership }) => leadership?.established === true);
     const { index } = await node.propose("one");
-    expect(node.metrics.value.applied.index).toBeGreaterThanOrEqual(index);
+    expect(node.metrics.value.committed.index).toBeGreaterThanOrEqual(index);
+    await waitFor(node, ({ applied }) => applied.index >= index);
     await node.stop();
     expect(events.map(({ seq }) => seq)).toEqual(events.map((_, at) => at + 1));
     expect(reported).toEqual(events);
@@ -227,6 +228,7 @@ describe("a node in a thread of its own", () => {
     }
     const { node, events } = await nodes.leaderAlone({ stateMachine: new Talkative() });
     const { index } = await node.propose("x");
+    await waitFor(node, ({ applied }) => applied.index >= index);
     expect(events).toContainEqual(expect.objectContaining({ type: "SessionOpened", session: index }));
   });
 

@@ -20,9 +20,9 @@ import { transpile, type Transpiled } from "../support/transpile.js";
 import "./fixture.js";
 
 const run = promisify(execFile);
-const alone = { id: "a", peers: { a: "127.0.0.1:1" }, listen: "127.0.0.1:0", isolate: true } as const;
+const alone = { id: "a", peers: { a: "127.0.0.1:1" }, listen: "127.0.0.1:0" } as const;
 
-describe("the option `isolate: true`", () => {
+describe("a thread of its own, which is the default", () => {
   let dataDir: string;
   beforeEach(() => {
     dataDir = temporaryDirectory();
@@ -91,15 +91,21 @@ describe("the option `isolate: true`", () => {
     const session = await openSession(node);
     expect((await session.propose("one")).value).toBe(1);
     await session.close();
+    await node.stop();
     expect(events[0]).toBe("NodeStarted");
     expect(events).toEqual(expect.arrayContaining(["SessionOpened", "SessionClosed"]));
-    await node.stop();
     expect(events.at(-1)).toBe("NodeStopped");
   });
 
   it("is refused together with options that can't be sent to another thread", async () => {
     await expect(
-      openRaftNode({ ...alone, dataDir, stateMachine: new ListMachine(), turnObserver: () => undefined }),
+      openRaftNode({
+        ...alone,
+        dataDir,
+        stateMachine: new ListMachine(),
+        isolate: true,
+        turnObserver: () => undefined,
+      }),
     ).rejects.toBeInstanceOf(ConfigError);
   });
 });

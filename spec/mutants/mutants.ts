@@ -150,7 +150,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "counts entries that are not durable on the leader",
     file: "lib/core/commit.ts",
-    edits: [["raft.durability.persistedIndex", "raft.log.last.index"]],
+    edits: [["? raft.durability.persistedIndex", "? raft.log.last.index"]],
     expectedFailure: /durable on a majority/,
   },
   {

@@ -1,26 +1,7 @@
-import { msgpackCodec } from "../../lib/codec.js";
 import { SeenRequests } from "../../lib/node/forwarding.js";
-import type { Codec, ForwardReply, ForwardRequest, PeerMessage } from "../../lib/ports.js";
+import type { ForwardReply, ForwardRequest, PeerMessage } from "../../lib/ports.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster, type NodeRun, type NodeSettings, outcomeOf } from "../support/memory-cluster.js";
-
-const values = msgpackCodec<unknown>();
-
-/** A codec that throws when it encodes or decodes the value `word`. */
-function codecWithout(word: unknown, direction: "encode" | "decode"): Codec<unknown> {
-  const isIt = (value: unknown): boolean => value === word;
-  return {
-    encode(value) {
-      if (direction === "encode" && isIt(value)) throw new TypeError(`can't encode ${String(word)}`);
-      return values.encode(value);
-    },
-    decode(bytes) {
-      const value = values.decode(bytes);
-      if (direction === "decode" && isIt(value)) throw new TypeError(`can't decode ${String(word)}`);
-      return value;
-    },
-  };
-}
 
 describe("forwarding", () => {
   let cluster: MemoryCluster;
@@ -90,7 +71,7 @@ describe("forwarding", () => {
     expect(call.error).toMatchObject({ name: "MembershipChangeError", outcome: "indeterminate" });
   });
 
-  test("a follower's proposal returns the leader's result", async () => {
+  test("a follower's proposal returns its place in the log and its result", async () => {
     await open();
     await leader.node.propose("one");
     await expect(follower.node.propose("two")).resolves.toEqual({
@@ -265,24 +246,69 @@ describe("forwarding", () => {
     await cluster.settle();
   });
 
-  test("a query is never encoded, because it runs on the node that was called", async () => {
-    await open({ valueCodec: codecWithout("bad", "encode") });
-    await expect(follower.node.read("bad")).resolves.toEqual([]);
+  test("queries and results are never encoded, because they stay on the node that was called", async () => {
+    await open();
+    const unencodable = new Map() as never;
+    jest.spyOn(follower.machine, "apply").mockReturnValue([unencodable]);
+    expect((await follower.node.propose("x")).value).toBe(unencodable);
+    await expect(follower.node.read(unencodable)).resolves.toEqual([]);
   });
 
-  test("a forwarded command is indeterminate, not rejected, if its result can't be encoded", async () => {
-    await open({ valueCodec: codecWithout(1, "encode") });
-    await expect(follower.node.propose("x")).rejects.toMatchObject({
-      name: "ProposalIndeterminateError",
-      reason: "resultLost",
-    });
-    expect(leader.machine.words).toEqual(["x"]);
+  test("a follower does not forward a command that it can't decode", async () => {
+    const decode = (): string => {
+      throw new Error("poison");
+    };
+    await open({ commandCodec: { encode: () => new Uint8Array(1), decode } });
+    const held = holdBack("forwardRequest", follower.id);
+    await expect(follower.node.propose("x")).rejects.toThrow("poison");
+    expect(held).toEqual([]);
   });
 
-  test("a result that can't be decoded rejects with the codec's error", async () => {
-    await open({ valueCodec: codecWithout(1, "decode") });
-    await expect(follower.node.propose("x")).rejects.toThrow("can't decode 1");
+  test("a forwarded proposal counts in the metrics of its caller's node", async () => {
+    await open();
+    await follower.node.propose("x");
     await cluster.settle();
+    expect([follower, leader].map(({ node }) => node.metrics.value)).toMatchObject([
+      { pendingProposals: 0, counters: { proposalsAccepted: 1, proposalsCommitted: 1 } },
+      { pendingProposals: 0, counters: { proposalsAccepted: 0, proposalsCommitted: 0 } },
+    ]);
+  });
+
+  test("a proposal gets its result if the leader crashes after it has sent the entry", async () => {
+    await open();
+    holdBack("heartbeat", leader.id); // the follower does not learn of the commit
+    const outcome = outcomeOf(follower.node.propose("x"));
+    await cluster.settle();
+    expect(outcome.state).toBe("pending");
+    cluster.crash(leader.id);
+    await cluster.until(() => outcome.state !== "pending");
+    expect(outcome.value).toMatchObject({ value: 1 });
+  });
+
+  test("the result is lost if the leader's reply comes long after the command was applied", async () => {
+    await open();
+    const held = holdBack("forwardReply", leader.id);
+    const outcome = outcomeOf(follower.node.propose("x"));
+    await cluster.settle();
+    await leader.node.proposeBatch(["y".repeat(300_000), "z"]);
+    await cluster.advance(10);
+    cluster.network.intercept(null);
+    leader.options.transport.send(follower.id, defined(held[0]));
+    await cluster.settle();
+    expect(outcome.error).toMatchObject({ name: "ProposalIndeterminateError", reason: "resultLost" });
+    expect(follower.node.metrics.value.pendingProposals).toBe(0);
+  });
+
+  test("a follower sends about 8 MiB of commands, and further commands when replies arrive", async () => {
+    await open();
+    const held = holdBack("forwardRequest", follower.id);
+    const all = outcomeOf(follower.node.proposeBatch(["a", "b", "c"].map((letter) => letter.repeat(4 << 20))));
+    await cluster.settle();
+    expect(held).toHaveLength(2);
+    cluster.network.intercept(null);
+    for (const request of held) follower.options.transport.send(leader.id, request);
+    await cluster.until(() => all.state !== "pending");
+    expect(all.value?.map(({ value }) => value)).toEqual([1, 2, 3]);
   });
 
   test("a forwarded command that the leader can't decode is rejected and not logged", async () => {

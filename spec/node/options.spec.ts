@@ -19,7 +19,6 @@ const GOOD = {
     reset: () => undefined,
   },
   commandCodec: bytesCodec,
-  valueCodec: bytesCodec,
 } as unknown as Options; // the value codec has the wrong type, but no test uses it
 
 const resolve = (overrides: Record<string, unknown>) => resolveOptions({ ...GOOD, ...overrides });
@@ -55,7 +54,7 @@ describe("resolveOptions", () => {
         drainTimeoutMs: 2_000,
         stallThresholdMs: 100,
       }),
-      snapshotPolicy: { entries: 100_000, bytes: 64 << 20, keepEntries: 10_000 },
+      snapshotPolicy: { entries: 100_000, bytes: 64 << 20, keepEntries: 10_000, catchUpBytes: 1 << 30 },
     });
   });
 
@@ -82,6 +81,7 @@ describe("resolveOptions", () => {
       entries: 5,
       bytes: 64 << 20,
       keepEntries: 10_000,
+      catchUpBytes: 1 << 30,
     });
     expect(resolve({ snapshotPolicy: { keepEntries: undefined as never } }).snapshotPolicy?.keepEntries).toBe(10_000);
     expect(resolve({ snapshotPolicy: null }).snapshotPolicy).toBeNull();
@@ -142,7 +142,6 @@ describe("resolveOptions", () => {
     ["peers", { peers: "a:1" }],
     ["peers", { peers: {} }],
     ["commandCodec", { commandCodec: undefined }],
-    ["valueCodec", { valueCodec: "json" }],
     ["stateMachine", { stateMachine: null }],
     ["transport", { transport: undefined }],
     ["id", { id: "x".repeat(65) }],

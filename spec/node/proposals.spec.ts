@@ -22,7 +22,7 @@ describe("ProposalTable", () => {
       enqueue: (input: Input | (() => Input)) => void queue.push(input),
       report: (event: RaftEventBody) => void reported.push(event),
     };
-    table = new ProposalTable(loop, 10);
+    table = new ProposalTable({ core: { term: 9 }, loop });
   });
 
   const add = (count: number): Proposal[] =>
@@ -45,7 +45,7 @@ describe("ProposalTable", () => {
     return proposals.map(({ promise }) => outcomeOf(promise));
   };
   const apply = (range: Entry[]): void =>
-    table.applied({ entries: range, results: range.map(({ index }) => `r${index}`) }, 5, 9);
+    table.applied({ entries: range, results: range.map(({ index }) => `r${index}`) }, 5);
   const settled = async (outcomes: readonly Outcome<unknown>[]): Promise<unknown[]> => {
     await Promise.resolve();
     await Promise.resolve();
@@ -118,11 +118,29 @@ describe("ProposalTable", () => {
     expect(table.count).toBe(1);
   });
 
-  test("a proposal beyond `maxPendingProposals` is rejected; queued and appended proposals both count", async () => {
+  test("queued and appended proposals both count", () => {
     appended(6, 5, 2);
     add(4);
-    await expect(add(1)[0]?.promise).rejects.toThrow("the limit of 10 is reached (maxPendingProposals)");
     expect(table.count).toBe(10);
+  });
+
+  test("a proposal is rejected once an earlier entry of a higher term is applied", async () => {
+    const outcomes = appended(1, 50, 2);
+    apply(entries(5, 2));
+    expect(await settled(outcomes)).toEqual(["pending"]);
+    apply(entries(6, 3));
+    expect(await settled(outcomes)).toEqual(["ProposalRejectedError"]);
+  });
+
+  test("forwarded proposals get their results even if the leader's replies arrive in another order", async () => {
+    const outcomes = [7, 5].map((index) => {
+      const proposal = new Proposal(PAYLOAD, 0, 100);
+      table.expect(proposal, index, 2);
+      return outcomeOf(proposal.promise);
+    });
+    apply(entries(5, 2));
+    apply(entries(6, 2, 2));
+    expect(await settled(outcomes)).toMatchObject([{ value: "r7" }, { value: "r5" }]);
   });
 
   test("a batch no longer counts once all its proposals have ended, even if its entries are never applied", () => {

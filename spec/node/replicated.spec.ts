@@ -133,6 +133,7 @@ describe("the replicated store", () => {
     const leading = await leader();
     const follower = followerOf(leading);
     await clock.advance(200);
+    await follower.dispatch(0); // opens the session
     // The follower receives the replies to its forwarded calls, but no log entries.
     network.intercept((_from, to, message) =>
       to === follower.node.id && (message.type === "append" || message.type === "heartbeat") ? "drop" : "deliver",
@@ -164,6 +165,7 @@ describe("the replicated store", () => {
       const leading = await leader();
       const follower = followerOf(leading);
       await clock.advance(200);
+      await follower.dispatch(0); // opens the session
       const disk = defined(disks.get(follower.node.id));
       // The follower receives the action, but doesn't learn that the action is committed.
       network.intercept((_from, to, message) =>
@@ -177,7 +179,7 @@ describe("the replicated store", () => {
       expect(leading.state.value).toBe(1);
       if (how === "fail") disk.failNextSync();
       disk.releaseSync();
-      if (how === "stop") await follower.node.stop();
+      if (how === "stop") await Promise.all([follower.node.stop(), clock.advance(2_000)]);
       await clock.settle();
       network.intercept(null);
       expect(outcome).toMatchObject({

@@ -72,7 +72,7 @@ describe("the turn loop", () => {
     await cluster.stop();
   });
 
-  test("concurrent proposals share one turn, one write and one event", async () => {
+  test("concurrent proposals share one turn, one write, and one event for each applied slice", async () => {
     const cluster = await MemoryCluster.started({ ids: ["a"] });
     const { node } = await cluster.leader();
     const before = cluster.events("a").length;
@@ -83,7 +83,8 @@ describe("the turn loop", () => {
       .slice(before)
       .map(({ type }) => type);
     expect(types.filter((type) => type === "LatestLog")).toHaveLength(1);
-    expect(types.filter((type) => type === "ProposalsCommitted")).toHaveLength(1);
+    // The first slice shows that the state machine is fast.
+    expect(cluster.eventsOf("a", "ProposalsCommitted").map(({ count }) => count)).toEqual([16, 34]);
     await cluster.stop();
   });
 

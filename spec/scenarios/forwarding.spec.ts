@@ -34,7 +34,6 @@ describe("S59 a forwarded proposal", () => {
     ],
     [new ProposalIndeterminateError("leadershipLost"), ProposalIndeterminateError, { reason: "leadershipLost" }],
     [new ProposalIndeterminateError("timeout"), ProposalIndeterminateError, { reason: "timeout" }],
-    [new ProposalIndeterminateError("resultLost"), ProposalIndeterminateError, { reason: "resultLost" }],
     // "stopped" would say that the follower has stopped.
     [new ProposalIndeterminateError("stopped"), ProposalIndeterminateError, { reason: "leadershipLost" }],
     [new TimeoutError("propose", 7), TimeoutError, {}],
@@ -78,17 +77,18 @@ describe("S59 a forwarded proposal", () => {
     }
   });
 
-  test("contains its time limit, so that the leader gives up no later than the follower", async () => {
+  test("waits on the follower until its time limit, and not on the leader", async () => {
     for (const { id } of cluster.others(leader)) if (id !== follower.id) cluster.crash(id);
     cluster.network.intercept((_from, to, message) =>
       message.type === "append" && to === follower.id ? "drop" : "deliver",
     );
     const outcome = outcomeOf(follower.node.propose("x", { timeoutMs: 120 }));
     await cluster.settle();
-    expect(leader.node.metrics.value.pendingProposals).toBe(1);
+    const pending = (): number[] => [follower, leader].map(({ node }) => node.metrics.value.pendingProposals);
+    expect(pending()).toEqual([1, 0]);
     await cluster.advance(120);
     expect(outcome).toMatchObject({ state: "rejected", error: { name: "ProposalIndeterminateError" } });
-    expect(leader.node.metrics.value.pendingProposals).toBe(0);
+    expect(pending()).toEqual([0, 0]);
   });
 
   test("is rejected, not forwarded in a loop, if two followers take each other for the leader", async () => {

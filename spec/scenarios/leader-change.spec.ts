@@ -125,6 +125,7 @@ describe("a leader change with proposals in flight", () => {
       if (round % 2 === 0)
         outcomes.set(`${round}-late`, outcomeOf<unknown>(leader.node.propose(`${round}-late`, { timeoutMs: 1_500 })));
       await cluster.leader(cluster.others(leader).map(({ id }) => id));
+      if (round % 6 === 0) await cluster.advance(1_500); // the old leader's proposals time out before it hears the news
       cluster.network.heal();
       await cluster.advance(200 + 100 * round);
     }

@@ -93,7 +93,7 @@ function javaScriptFrom(source: string, text: string): string {
 }
 
 function importsOf(code: string, source: string): string[] {
-  return [...code.matchAll(/\b(?:from|import)\s*\(?\s*(['"])(\.{1,2}\/.+?)\1/g)].map(([, , name = ""]) =>
+  return [...code.matchAll(/\b(?:from|import|new URL)\s*\(?\s*(['"])(\.{1,2}\/[^'"]+\.js)\1/g)].map(([, , name = ""]) =>
     resolve(dirname(source), name.replace(/\.js$/, ".ts")),
   );
 }

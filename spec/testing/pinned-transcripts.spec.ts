@@ -10,20 +10,20 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "957f4b0132aba7d2", committed: 161 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "78be20a835d1d088", committed: 163 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "d5dc7be5df0c6a47",
-    committed: 69,
+    digest: "d53be2ee4b50add4",
+    committed: 50,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "1131f3669c167f62",
-    committed: 219,
+    digest: "51d6b265e401c0ab",
+    committed: 220,
   },
 ];
 

@@ -31,9 +31,8 @@ export interface SimulatedMachine<C, R, Q = never, A = never> {
   /** Turns commands into bytes. Default: MessagePack, for any plain data. */
   readonly commandCodec?: Codec<C>;
   /**
-   * Turns the results of commands and the answers to queries into bytes. Must also encode every `SessionResult`, since
-   * nodes send a command's result inside a `SessionResult`. Equal values must give equal bytes, since the simulation
-   * compares the bytes. Default: MessagePack.
+   * Turns the results of commands and the answers to queries into bytes. Equal values must give equal bytes, since the
+   * simulation compares the bytes. Default: MessagePack.
    */
   readonly valueCodec?: Codec<unknown>;
   /** Describes the machine for the linearizability check. Without a model, answers are checked only against the log. */
@@ -58,12 +57,11 @@ export function machineOptions(
   machine: AnyMachine,
   server: SimulatedServer,
   process: Process,
-): Required<Pick<NodeOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec" | "valueCodec">> {
+): Required<Pick<NodeOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec">> {
   const valueCodec = machine.valueCodec ?? msgpackCodec();
   return {
     stateMachine: new ObservedMachine(machine.create(), valueCodec, server, process),
     commandCodec: sessionCodec(taggedCodec(machine.commandCodec ?? msgpackCodec())),
-    valueCodec,
   };
 }
 

@@ -104,7 +104,6 @@ function startForeigner(
     transport,
     stateMachine: replicatedMachine<unknown, unknown>((state) => state, 0, codec) as StateMachine<unknown, unknown>,
     commandCodec: codec,
-    valueCodec: codec,
   });
   cluster.foreigners.set(id, (from, message) => {
     // Deliver nothing while the server is empty, because an empty server would join the simulated cluster.

@@ -15,7 +15,6 @@ export type SimulatedNodeOptions = Omit<
   | "transport"
   | "stateMachine"
   | "commandCodec"
-  | "valueCodec"
   | "peers"
   | "clock"
   | "turnObserver"

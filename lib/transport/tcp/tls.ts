@@ -174,7 +174,7 @@ export interface TlsOptions {
 
 /**
  * The TLS options, or a function that returns them. The function is called before every new connection. When it returns
- * a new object, the certificates are replaced.
+ * a new object, the certificates are replaced. A node in a thread of its own calls the function once a second instead.
  */
 export type TlsSource = TlsOptions | (() => TlsOptions);
 

@@ -261,16 +261,15 @@ describe("sending snapshots", () => {
     const stale = outcomeOf(d.node.read("", { consistency: "stale", timeoutMs: 60_000 }));
     const linear = outcomeOf(d.node.read("", { timeoutMs: 60_000 }));
     await cluster.advance(20_000);
-    expect([stale.state, linear.state]).toEqual(["pending", "pending"]);
+    expect([stale.error, linear.error]).toMatchObject([{ name: "NotLeaderError" }, { name: "NotLeaderError" }]);
     expect(chunks.slice(before).every(({ data }) => data.length === 0)).toBe(true);
     expect(sent()).toEqual([]);
     await expect(leader.node.propose("z")).resolves.toMatchObject({ value: 11 });
     machine.goOn();
     await cluster.until(() => sent().length === 1);
     expect(sent()).toEqual(["acknowledged"]);
-    expect([stale.state, linear.state]).toEqual(["resolved", "resolved"]);
-    expect(linear.value?.slice(0, 10)).toEqual(WORDS);
     await cluster.until(() => machine.words.length === 11);
+    expect(await d.node.read("")).toEqual([...WORDS, "z"]);
   });
 
   test("a receiver that stops while the snapshot is being saved doesn’t restore its state machine", async () => {

@@ -1,0 +1,206 @@
+import { type Committed, whileLeader } from "../../lib/index.js";
+import { defined } from "../support/defined.js";
+import { ListMachine } from "../support/list-machine.js";
+import { MemoryCluster, type NodeRun, type NodeSettings, outcomeOf } from "../support/memory-cluster.js";
+
+let cluster: MemoryCluster;
+let leader: NodeRun;
+let follower: NodeRun;
+
+async function open(settings: NodeSettings = {}): Promise<void> {
+  cluster = await MemoryCluster.started({ settings });
+  leader = await cluster.leader();
+  follower = defined(cluster.others(leader)[0]);
+}
+afterEach(() => cluster.stop());
+
+/** Proposes one command in each ms, without waiting for the answers. */
+async function steadyLoad(ms: number): Promise<void> {
+  for (let i = 0; i < ms; i += 1) {
+    outcomeOf(leader.node.propose("word"));
+    await cluster.advance(1);
+  }
+}
+
+const sleep = (ms: number): Promise<void> => new Promise((resolve) => cluster.clock.schedule(ms, resolve));
+
+/** Makes a state machine wait before it applies each batch. */
+function delayBatches({ machine }: NodeRun, wait: () => Promise<void>): void {
+  machine.apply = async (batch) => {
+    await wait();
+    return ListMachine.prototype.apply.call(machine, batch);
+  };
+}
+
+/** Adds the node d, which needs a snapshot and takes `restoreMs` to restore each snapshot. */
+async function addSlowNode(restoreMs: number): Promise<NodeRun> {
+  const run = await cluster.join("d");
+  run.machine.restore = async (chunks) => {
+    await sleep(restoreMs);
+    await ListMachine.prototype.restore.call(run.machine, chunks);
+  };
+  await leader.node.changeMembership({ add: { d: "d:1" } });
+  return run;
+}
+
+describe("snapshots under steady load", () => {
+  const snapshotPolicy = { entries: 20, keepEntries: 5 };
+
+  test("S110 a follower that needs a snapshot catches up with one snapshot, and the log is compacted afterwards", async () => {
+    await open({ snapshotPolicy });
+    await steadyLoad(50);
+    const d = await addSlowNode(100);
+    await steadyLoad(400);
+    expect(cluster.eventsOf("d", "SnapshotInstalled")).toHaveLength(1);
+    expect(d.machine.words.length).toBeGreaterThan(445);
+    expect(leader.node.metrics.value.compacted.index).toBeGreaterThan(420);
+  });
+
+  test("S110 the leader keeps no more than `catchUpBytes` for that follower", async () => {
+    await open({ snapshotPolicy: { ...snapshotPolicy, catchUpBytes: 1_000 } });
+    await steadyLoad(50);
+    await addSlowNode(1_000);
+    await steadyLoad(300);
+    expect(leader.node.metrics.value.compacted.index).toBeGreaterThan(320);
+  });
+
+  test("S110 the leader keeps nothing for a follower that has died", async () => {
+    await open({ snapshotPolicy });
+    await steadyLoad(50);
+    await addSlowNode(1_000);
+    await steadyLoad(50);
+    cluster.crash("d");
+    await cluster.advance(5_000);
+    await steadyLoad(50);
+    expect(leader.node.metrics.value.compacted.index).toBeGreaterThan(120);
+  });
+
+  test("S111 a state machine that is never idle gets its snapshots at their time", async () => {
+    await open({ snapshotPolicy });
+    delayBatches(leader, () => sleep(2.3));
+    await steadyLoad(230);
+    expect(cluster.eventsOf(leader.id, "SnapshotSaved").length).toBeGreaterThanOrEqual(10);
+  });
+
+  test("S111 such a state machine also gets a snapshot by hand, which contains exactly the applied entries", async () => {
+    await open({ snapshotPolicy: null });
+    delayBatches(leader, () => sleep(2.3));
+    await steadyLoad(10);
+    const taken = outcomeOf(leader.node.takeSnapshot());
+    await steadyLoad(10);
+    const commands = defined(taken.value).last.index - 2; // the first two entries are no commands
+    expect((await cluster.restart(leader.id)).machine.words).toHaveLength(commands);
+  });
+
+  test("S111 a snapshot begins while the node's own disk lags, and is saved when the disk has caught up", async () => {
+    await open({ snapshotPolicy });
+    cluster.disk(leader.id).holdSync();
+    await steadyLoad(30);
+    const types = (): string[] =>
+      cluster.eventsOf(leader.id, "SnapshotStarted", "SnapshotSaved").map(({ type }) => type);
+    expect(types()).toEqual(["SnapshotStarted"]);
+    cluster.disk(leader.id).releaseSync();
+    await cluster.advance(10);
+    expect(types()).toEqual(["SnapshotStarted", "SnapshotSaved"]);
+  });
+
+  test("S112 a follower that installs a snapshot refuses calls at once, and names the leader", async () => {
+    await open({ snapshotPolicy });
+    await steadyLoad(50);
+    const { node } = await addSlowNode(2_000);
+    await cluster.advance(300);
+    const refusal = { name: "NotLeaderError", leaderId: leader.id, message: expect.stringContaining("snapshot") };
+    await expect(node.read("")).rejects.toMatchObject(refusal);
+    await expect(node.propose("x")).rejects.toMatchObject(refusal);
+    await cluster.advance(2_000);
+    await expect(node.read("")).resolves.toHaveLength(50);
+  });
+});
+
+describe("memory", () => {
+  const maxMemoryBytes = 1 << 20;
+  const LARGE = "x".repeat(100_000); // two fit into a quarter of `maxMemoryBytes`
+
+  test("S113 a leader whose disk hangs refuses proposals at its bound, and then hands over", async () => {
+    await open({ maxMemoryBytes });
+    cluster.disk(leader.id).holdSync();
+    await leader.node.propose(LARGE);
+    await leader.node.propose(LARGE);
+    await expect(leader.node.propose(LARGE)).rejects.toThrow("the limit of 262144 is reached (maxUncommittedBytes)");
+    await cluster.advance(1_100);
+    await expect(follower.node.propose(LARGE)).rejects.toMatchObject({ name: "OverloadedError" });
+    const successor = await cluster.leader(cluster.others(leader).map(({ id }) => id));
+    await expect(successor.node.propose(LARGE)).resolves.toMatchObject({ value: 3 });
+    cluster.disk(leader.id).releaseSync();
+  });
+
+  test("S113 a leader whose disk has caught up accepts proposals again", async () => {
+    await open({ maxMemoryBytes });
+    cluster.disk(leader.id).holdSync();
+    await leader.node.proposeBatch([LARGE, LARGE]);
+    cluster.disk(leader.id).releaseSync();
+    await cluster.settle();
+    await expect(leader.node.propose(LARGE)).resolves.toMatchObject({ value: 3 });
+  });
+
+  test.each(["leader", "follower"])("S114 pending proposals are bounded in bytes on a %s", async (role) => {
+    await open({ maxMemoryBytes });
+    const run = role === "leader" ? leader : follower;
+    const stall = sleep(1_000);
+    delayBatches(run, () => stall);
+    outcomeOf(run.node.proposeBatch([LARGE, LARGE]));
+    await cluster.advance(10);
+    await expect(run.node.propose(LARGE)).rejects.toThrow("the limit of 262144 is reached (maxPendingBytes)");
+    await cluster.advance(1_000);
+    await expect(run.node.proposeBatch([LARGE, LARGE])).resolves.toHaveLength(2);
+  });
+});
+
+describe("a slow state machine", () => {
+  /** Proposes 1,000 commands at once. Returns how long each call of `apply` blocked the thread. */
+  async function burst(msOf: (batch: readonly Committed<string>[]) => number): Promise<number[]> {
+    cluster = await MemoryCluster.started({ ids: ["a"] });
+    const { node, machine } = await cluster.leader();
+    const steps: number[] = [];
+    let hasYielded = true;
+    machine.apply = (batch) => {
+      cluster.clock.block(msOf(batch));
+      steps.push(msOf(batch) + (hasYielded ? 0 : (steps.pop() ?? 0)));
+      hasYielded = false;
+      setImmediate(() => (hasYielded = true));
+      return ListMachine.prototype.apply.call(machine, batch);
+    };
+    const words = Array.from({ length: 1_000 }, (_, i) => String(i));
+    await node.proposeBatch(words);
+    expect(machine.words).toEqual(words);
+    return steps;
+  }
+
+  test("S115 gets a burst of commands in slices of a few ms", async () => {
+    expect(Math.max(...(await burst(({ length }) => 0.45 * length)))).toBeLessThan(10);
+  });
+
+  test("S115 gets long slices if each batch has a fixed cost", async () => {
+    expect((await burst(() => 10)).length).toBeLessThan(20);
+  });
+
+  test("on a new leader delays the job of whileLeader until the state is current", async () => {
+    await open();
+    delayBatches(follower, () => sleep(300));
+    const seen: string[][] = [];
+    whileLeader(follower.node, () => [[...follower.machine.words]]).subscribe((words) => seen.push(words));
+    await leader.node.propose("finished work");
+    await Promise.all([leader.node.transferLeadership(follower.id), cluster.advance(1_000)]);
+    expect(seen).toEqual([["finished work"]]);
+  });
+
+  test("S116 on the leader delays no call of another node", async () => {
+    await open({ maxPendingProposals: 1 });
+    delayBatches(leader, () => sleep(1_000));
+    outcomeOf(leader.node.propose("own"));
+    await expect(follower.node.propose("one")).resolves.toMatchObject({ value: 2 });
+    await expect(follower.node.propose("two")).resolves.toMatchObject({ value: 3 });
+    await expect(follower.node.read("")).resolves.toEqual(["own", "one", "two"]);
+    expect(leader.machine.words).toEqual([]);
+  });
+});
