@@ -29,13 +29,13 @@ test("the table has medians, and ratios of builds that were measured in the same
       [run(500), run(1000), run(4000)],
     ],
   };
-  expect(tableOf(result, ["this build", "../old/dist"])).toBe(
+  expect(tableOf([result], ["this build", "../old/dist"])).toBe(
     [
       "in memory      this build   ../old/dist   this / ../old/dist",
       "  64 callers     2,000 /s      1,000 /s               2.00 ×",
     ].join("\n"),
   );
-  expect(tableOf({ title: "in memory", runs: [[run(12.345)]] }, ["this build"])).toBe(
+  expect(tableOf([{ title: "in memory", runs: [[run(12.345)]] }], ["this build"])).toBe(
     "in memory\n  64 callers   12.3 /s",
   );
 });
@@ -71,7 +71,10 @@ describe("npm run bench", () => {
   });
 
   it.each([
-    [["latency"], 'there is no part "latency"; the parts are memory, durable, service, subscriber, step'],
+    [
+      ["latency"],
+      'there is no part "latency"; the parts are memory, durable, unisolated, service, subscriber, step, waiting, state, busy',
+    ],
     [
       ["--against", "nowhere"],
       "--against: nowhere has no index.js; run `npm run build` in that clone and name its dist directory",

@@ -1,14 +1,22 @@
-import { PerformanceObserver, type PerformanceEntry } from "node:perf_hooks";
 import type { Subscription } from "rxjs";
 import type * as Library from "../../lib/index.js";
-import { closedLoop, countOf, idleMachine, loadFigures, median, PAYLOAD, type Figure } from "./load.js";
+import {
+  closedLoop,
+  countOf,
+  idleMachine,
+  longestStepDuring,
+  loadFigures,
+  median,
+  PAYLOAD,
+  type Figure,
+} from "./load.js";
 
 /**
  * Measures nodes that share one process, with memory storage and transport. Each measurement runs this program in a new
  * process, so that it doesn't inherit the heap of another one.
  */
 export interface InProcessTask {
-  readonly what: "memory" | "subscriber" | "step";
+  readonly what: "memory" | "subscriber" | "step" | "waiting";
   /** URL of the directory with the library's `index.js`. */
   readonly build: string;
   readonly seconds: number;
@@ -20,8 +28,7 @@ const CALLERS = [1, 64, 1024, 4096];
  * long measurement the machine's speed would change by more than that.
  */
 const SUBSCRIBER_TURNS = 20;
-const STATE_KEYS = 100_000;
-const STATE_VALUE_CHARACTERS = 1000;
+const MOST_WAITING = 100_000;
 
 const task = JSON.parse(process.argv[2] ?? "") as InProcessTask;
 const library = (await import(`${task.build}index.js`)) as typeof Library;
@@ -57,11 +64,10 @@ async function subscriberCost(): Promise<Figure[]> {
   return [{ name: "one subscriber on each node / none", value: median(ratios), unit: "×" }];
 }
 
-/** Measures how long a snapshot of 100 MB blocks the event loop at most. */
+/** Measures how long a snapshot of 100 MB, and a burst of slow actions, block the event loop at most. */
 async function longestStep(): Promise<Figure[]> {
-  const initial = Object.fromEntries(
-    Array.from({ length: STATE_KEYS }, (_, i) => [`key ${i}`, String(i).padEnd(STATE_VALUE_CHARACTERS, ".")]),
-  );
+  const table = (): unknown => Array.from({ length: 1_000 }, (_, id) => ({ id, text: `${id}`.padEnd(86, ".") }));
+  const initial = Array.from({ length: 1_000 }, table);
   const store = await library.openReplicated({
     node: {
       id: "a",
@@ -69,50 +75,55 @@ async function longestStep(): Promise<Figure[]> {
       storage: new library.MemoryStorage(),
       transport: new library.MemoryNetwork().transport(),
     },
-    reducer: (state: Readonly<Record<string, string>>, _action: string) => state,
+    reducer: (state: readonly unknown[], ms: number) => {
+      for (const until = performance.now() + ms; performance.now() < until;);
+      return state;
+    },
     initial,
   });
-  await store.dispatch("anything");
-  const value = await longestStepDuring(store.node.takeSnapshot());
-  return [{ name: "longest synchronous step of a snapshot of 100 MB", value, unit: "ms" }];
+  await store.dispatch(0);
+  const snapshotMs = await longestStepDuring(store.node.takeSnapshot());
+  const burst = Promise.all(Array.from({ length: 1_000 }, () => store.dispatch(0.45)));
+  await new Promise(setImmediate); // the calls themselves are the application's step
+  return [
+    { name: "snapshot of 100 MB", value: snapshotMs, unit: "ms" },
+    { name: "1,000 actions of 0.45 ms each", value: await longestStepDuring(burst), unit: "ms" },
+  ];
 }
 
-/** The longest time between two turns of the event loop, without garbage collection, until the promise is settled. */
-async function longestStepDuring(work: Promise<unknown>): Promise<number> {
-  const collections: PerformanceEntry[] = [];
-  const observer = new PerformanceObserver((list) => collections.push(...list.getEntries()));
-  observer.observe({ entryTypes: ["gc"] });
-  const steps: { readonly from: number; readonly to: number }[] = [];
-  let isDone = false;
-  const done = work.finally(() => (isDone = true));
-  for (let from = performance.now(); !isDone;) {
-    await new Promise(setImmediate);
-    const to = performance.now();
-    if (to - from > 1) steps.push({ from, to });
-    from = to;
-  }
-  await done;
-  await new Promise((resolve) => setTimeout(resolve, 10)); // the observer receives a garbage collection one turn later
-  observer.disconnect();
-  const collecting = ({ from, to }: (typeof steps)[number]): number =>
-    collections.reduce(
-      (sum, { startTime, duration }) => (startTime >= from && startTime < to ? sum + duration : sum),
-      0,
-    );
-  return Math.max(0, ...steps.map((step) => step.to - step.from - collecting(step)));
+/** Measures the cost of a proposal while many wait for the disks. Each proposal has a turn of its own. */
+async function waitingCost(): Promise<Figure[]> {
+  const disks = [0, 1, 2].map(() => new library.MemoryDisk());
+  const [leader] = await startThree(disks);
+  const costUs = async (waiting: number): Promise<number> => {
+    const startedAt = performance.now();
+    for (let done = 0; done < MOST_WAITING; done += waiting) {
+      for (const disk of disks) disk.holdSync();
+      const proposals: Promise<unknown>[] = [];
+      while (proposals.push(leader.propose(PAYLOAD, { timeoutMs: 600_000 })) < waiting) await new Promise(setImmediate);
+      for (const disk of disks) disk.releaseSync();
+      await Promise.all(proposals);
+    }
+    return (1000 * (performance.now() - startedAt)) / MOST_WAITING;
+  };
+  await costUs(10); // warms up
+  const figures: Figure[] = [];
+  for (const waiting of [1, 1_000, MOST_WAITING])
+    figures.push({ name: `${waiting} waiting`, value: await costUs(waiting), unit: "µs" });
+  return figures;
 }
 
 type Node = Library.RaftNode<Uint8Array, undefined>;
 
 /** Starts three nodes with the default options; the first one leads. */
-async function startThree(): Promise<readonly [Node, ...Node[]]> {
+async function startThree(disks: readonly Library.MemoryDisk[] = []): Promise<readonly [Node, ...Node[]]> {
   const network = new library.MemoryNetwork();
   const peers = { a: "a", b: "b", c: "c" };
   const start = async (id: string): Promise<Node> => {
     const node = library.createRaftNode<Uint8Array, undefined>({
       id,
       peers,
-      storage: new library.MemoryStorage(),
+      storage: new library.MemoryStorage(disks[Object.keys(peers).indexOf(id)]),
       transport: network.transport(),
       stateMachine: idleMachine(),
       commandCodec: library.bytesCodec,
@@ -126,6 +137,6 @@ async function startThree(): Promise<readonly [Node, ...Node[]]> {
   return [leader, ...followers];
 }
 
-const MEASUREMENTS = { memory: throughput, subscriber: subscriberCost, step: longestStep };
+const MEASUREMENTS = { memory: throughput, subscriber: subscriberCost, step: longestStep, waiting: waitingCost };
 const figures = await MEASUREMENTS[task.what]();
 process.send?.(figures, () => process.exit(0));

@@ -1,3 +1,4 @@
+import { type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import type { StateMachine } from "../../lib/index.js";
 
 /** The size of a command or a value in every measurement. */
@@ -43,7 +44,7 @@ async function callFor(callers: number, seconds: number, call: () => Promise<unk
 export interface Figure {
   readonly name: string;
   readonly value: number;
-  readonly unit: "/s" | "ms" | "MiB" | "×";
+  readonly unit: "/s" | "ms" | "µs" | "MiB" | "×";
 }
 
 export function loadFigures(name: string, { perSecond, p99Ms }: Load): Figure[] {
@@ -76,4 +77,29 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1
     ? (sorted[middle] ?? NaN)
     : ((sorted[middle - 1] ?? NaN) + (sorted[middle] ?? NaN)) / 2;
+}
+
+/** The longest time between two turns of the event loop, without garbage collection, until the promise is settled. */
+export async function longestStepDuring(work: Promise<unknown>): Promise<number> {
+  const collections: PerformanceEntry[] = [];
+  const observer = new PerformanceObserver((list) => collections.push(...list.getEntries()));
+  observer.observe({ entryTypes: ["gc"] });
+  const steps: { readonly from: number; readonly to: number }[] = [];
+  let isDone = false;
+  const done = work.finally(() => (isDone = true));
+  for (let from = performance.now(); !isDone;) {
+    await new Promise(setImmediate);
+    const to = performance.now();
+    if (to - from > 1) steps.push({ from, to });
+    from = to;
+  }
+  await done;
+  await new Promise((resolve) => setTimeout(resolve, 10)); // the observer receives a garbage collection one turn later
+  observer.disconnect();
+  const collecting = ({ from, to }: (typeof steps)[number]): number =>
+    collections.reduce(
+      (sum, { startTime, duration }) => (startTime >= from && startTime < to ? sum + duration : sum),
+      0,
+    );
+  return Math.max(0, ...steps.map((step) => step.to - step.from - collecting(step)));
 }

@@ -13,6 +13,7 @@ interface BenchFlags {
   readonly seconds: number;
   /** Directories with other builds of the library. */
   readonly against: readonly string[];
+  readonly stateMegabytes: readonly number[];
   readonly json: boolean;
 }
 
@@ -28,6 +29,7 @@ ${PARTS.map((part) => `  ${part.padEnd(WIDTH)}   ${MEASUREMENTS[part].title}`).j
 
   --rounds <count>      how often each part runs; the table shows medians (default 3)
   --seconds <count>     how long each load lasts (default 2)
+  --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
   --against <build>     also measure the build in this directory, such as ../other-clone/dist; the builds alternate.
                         May be given more than once. "--against .build/lib" compares this build with itself, which
                         shows how much the ratios vary by chance.
@@ -44,6 +46,7 @@ function parseFlags(args: readonly string[]): BenchFlags | null {
     options: {
       rounds: text,
       seconds: text,
+      "state-mb": text,
       against: { type: "string", multiple: true },
       json: { type: "boolean" },
       help: { type: "boolean", short: "h" },
@@ -60,6 +63,8 @@ function parseFlags(args: readonly string[]): BenchFlags | null {
     parts: positionals.length === 0 ? PARTS : positionals.map(partOf),
     rounds: integerFlag("rounds", values.rounds, 1, 1000, 3),
     seconds: values.seconds === undefined ? 2 : secondsOf(values.seconds),
+    stateMegabytes:
+      values["state-mb"] === undefined ? [1, 10, 100] : [integerFlag("state-mb", values["state-mb"], 1, 10_000, 1)],
     against,
     json: values.json === true,
   };
@@ -77,7 +82,7 @@ function partOf(name: string): Part {
   return part;
 }
 
-async function main({ parts, rounds, seconds, against, json }: BenchFlags): Promise<number> {
+async function main({ parts, rounds, seconds, stateMegabytes, against, json }: BenchFlags): Promise<number> {
   const notes = createTerminal(process.stderr, process.env);
   const builds = [
     new URL("../../lib/", import.meta.url).href,
@@ -95,17 +100,17 @@ async function main({ parts, rounds, seconds, against, json }: BenchFlags): Prom
         );
         const directory = emptyDirectory();
         try {
-          result.runs[i]?.push(await measure({ build, seconds, directory }));
+          result.runs[i]?.push(await measure({ build, seconds, stateMegabytes, directory }));
         } finally {
           rmSync(directory, { recursive: true, force: true });
         }
       }
     }
     notes.progress("");
-    if (!json) process.stdout.write(`${tableOf(result, ["this build", ...against])}\n\n`);
     all.push(result);
   }
   if (json) process.stdout.write(`${JSON.stringify({ builds: ["this build", ...against], results: all }, null, 2)}\n`);
+  else process.stdout.write(`${tableOf(all, ["this build", ...against])}\n`);
   return EXIT.ok;
 }
 

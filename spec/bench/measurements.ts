@@ -14,6 +14,7 @@ import {
 import type { InProcessTask } from "./in-process.js";
 import { closedLoop, countOf, type Figure, type Load, loadFigures, median, PAYLOAD } from "./load.js";
 import type { MemberAnswer, MemberOrder, MemberTask } from "./member.js";
+import type { StoreOrder } from "./store-member.js";
 
 export interface Setting {
   /** URL of the directory with the library's `index.js`, with a slash at the end. */
@@ -22,6 +23,8 @@ export interface Setting {
   readonly seconds: number;
   /** An empty directory for the nodes' data. */
   readonly directory: string;
+  /** The sizes of the state in the part `state`, MB. */
+  readonly stateMegabytes: readonly number[];
 }
 
 interface Measurement {
@@ -33,9 +36,16 @@ interface Measurement {
 export const MEASUREMENTS = Object.freeze({
   memory: { title: "three nodes in one process, in memory", measure: inProcess("memory") },
   durable: { title: "three processes, TCP, every write synced", measure: durable },
+  unisolated: {
+    title: "three processes with isolate: false",
+    measure: (setting: Setting) => durable(setting, { isolate: false }),
+  },
   service: { title: "key-value service over HTTP, every write synced", measure: service },
   subscriber: { title: "cost of events, 64 callers", measure: inProcess("subscriber") },
-  step: { title: "event loop", measure: inProcess("step") },
+  step: { title: "longest synchronous step, without garbage collection", measure: inProcess("step") },
+  waiting: { title: "cost of a proposal while others wait", measure: inProcess("waiting") },
+  state: { title: "large state, three processes, beside a writer", measure: largeState },
+  busy: { title: "slowest write on a follower while the leader's application is busy", measure: busyLeader },
 }) satisfies Readonly<Record<string, Measurement>>;
 
 export type Part = keyof typeof MEASUREMENTS;
@@ -55,18 +65,45 @@ function inProcess(what: InProcessTask["what"]): Measurement["measure"] {
   };
 }
 
-async function durable({ build, seconds, directory }: Setting): Promise<readonly Figure[]> {
+/** Three processes with a leader. `restart` runs a member again after it was killed. */
+interface Processes {
+  readonly leader: ChildProcess;
+  readonly follower: ChildProcess;
+  readonly other: ChildProcess;
+  readonly restart: (killed: ChildProcess) => Promise<ChildProcess>;
+}
+
+/** Runs `program` in three processes while `measure` runs. */
+async function withProcesses(
+  program: URL,
+  { build, directory }: Setting,
+  options: Pick<MemberTask, "isolate">,
+  measure: (processes: Processes) => Promise<readonly Figure[]>,
+): Promise<readonly Figure[]> {
   const ids = ["a", "b", "c"];
   const ports = await findFree(ids.length);
   const peers = Object.fromEntries(ids.map((id, i) => [id, `127.0.0.1:${ports[i] ?? 0}`]));
-  const members = ids.map((id) => {
-    const task: MemberTask = { build, id, peers, dataDir: join(directory, id) };
-    return fork(new URL("./member.js", import.meta.url), [JSON.stringify(task)]);
-  });
+  const started = new Map<ChildProcess, string>();
+  const start = async (id: string): Promise<ChildProcess> => {
+    const task: MemberTask = { build, id, peers, dataDir: join(directory, id), ...options };
+    const member = fork(program, [JSON.stringify(task)]);
+    started.set(member, id);
+    await answerOf(member);
+    return member;
+  };
   try {
-    await Promise.all(members.map(answerOf));
+    const members = await Promise.all(ids.map(start));
     const leader = await poll(() => leaderAmong(members), AbortSignal.timeout(START_TIMEOUT_MS), "a leader");
-    const follower = members.find((member) => member !== leader) ?? leader;
+    const [follower = leader, other = leader] = members.filter((member) => member !== leader);
+    return await measure({ leader, follower, other, restart: (killed) => start(started.get(killed) ?? "") });
+  } finally {
+    for (const member of started.keys()) member.kill("SIGKILL");
+  }
+}
+
+function durable(setting: Setting, options: Pick<MemberTask, "isolate"> = {}): Promise<readonly Figure[]> {
+  const { seconds } = setting;
+  return withProcesses(new URL("./member.js", import.meta.url), setting, options, async ({ leader, follower }) => {
     const figures: Figure[] = [];
     for (const callers of [1, 64, 1024])
       figures.push(
@@ -82,9 +119,60 @@ async function durable({ build, seconds, directory }: Setting): Promise<readonly
       ),
     );
     return figures;
-  } finally {
-    for (const member of members) member.kill("SIGKILL");
-  }
+  });
+}
+
+const STORE_MEMBER = new URL("./store-member.js", import.meta.url);
+
+/** For each size: the leader takes a snapshot, then a follower that was down catches up from this snapshot. */
+function largeState(setting: Setting): Promise<readonly Figure[]> {
+  return withProcesses(STORE_MEMBER, setting, {}, async ({ leader, follower, other, restart }) => {
+    const figures: Figure[] = [];
+    const term = await order(leader, "term");
+    for (const megabytes of setting.stateMegabytes) {
+      const add = (name: string, value: number, unit: Figure["unit"]): number =>
+        figures.push({ name: `${megabytes} MB: ${name}`, value, unit });
+      other.kill("SIGKILL");
+      await order(leader, "grow", megabytes);
+      await order(follower, "catchUp");
+      await order(follower, "startWriting");
+      const residentMiB = await order(leader, "residentMiB");
+      add("snapshot", await timeOf(order(leader, "snapshot")), "ms");
+      other = await restart(other);
+      add("a follower catches up", await timeOf(order(other, "catchUp")), "ms");
+      add("slowest write", await order(follower, "stopWriting"), "ms");
+      add("the leader's memory, after / before", (await order(leader, "residentMiB")) / residentMiB, "×");
+    }
+    return [...figures, { name: "elections", value: (await order(leader, "term")) - term, unit: "×" }];
+  });
+}
+
+function busyLeader(setting: Setting): Promise<readonly Figure[]> {
+  return withProcesses(STORE_MEMBER, setting, {}, async ({ leader, follower }) => {
+    const figures: Figure[] = [];
+    const term = await order(leader, "term");
+    const seconds = 5 * setting.seconds;
+    for (const [name, type, amount] of [
+      [`event loop blocked for ${seconds} s`, "block", seconds],
+      ["64 calls of scrypt at once", "hash", 64],
+    ] as const) {
+      await order(follower, "startWriting");
+      await order(leader, type, amount);
+      figures.push({ name, value: await order(follower, "stopWriting"), unit: "ms" });
+    }
+    return [...figures, { name: "elections", value: (await order(follower, "term")) - term, unit: "×" }];
+  });
+}
+
+async function order(member: ChildProcess, type: StoreOrder["type"], amount = 0): Promise<number> {
+  member.send({ type, amount } satisfies StoreOrder);
+  return Number(await answerOf(member));
+}
+
+async function timeOf(work: Promise<unknown>): Promise<number> {
+  const startedAt = performance.now();
+  await work;
+  return performance.now() - startedAt;
 }
 
 async function leaderAmong(members: readonly ChildProcess[]): Promise<ChildProcess | null> {

@@ -9,6 +9,7 @@ export interface MemberTask {
   readonly id: string;
   readonly peers: Readonly<Record<string, string>>;
   readonly dataDir: string;
+  readonly isolate?: boolean;
 }
 
 export type MemberOrder =

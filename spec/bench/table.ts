@@ -11,7 +11,15 @@ export interface Result {
  * Returns a line for each figure, with the median of each build. Ratios compare the first build with the others, round
  * by round.
  */
-export function tableOf({ title, runs }: Result, builds: readonly string[]): string {
+export function tableOf(results: readonly Result[], builds: readonly string[]): string {
+  const rows = results.flatMap((result) => rowsOf(result, builds));
+  const widthOf = (column: number): number => Math.max(...rows.map((row) => row[column]?.length ?? 0));
+  const line = (cells: readonly string[]): string =>
+    cells.map((cell, column) => (column === 0 ? cell.padEnd(widthOf(0)) : cell.padStart(widthOf(column)))).join("   ");
+  return rows.map((row) => line(row).trimEnd()).join("\n");
+}
+
+function rowsOf({ title, runs }: Result, builds: readonly string[]): string[][] {
   const figures = runs[0]?.[0] ?? [];
   const rows = figures.map(({ name, unit }, at) => {
     const values = runs.map((rounds) => rounds.map((round) => round[at]?.value ?? NaN));
@@ -19,19 +27,11 @@ export function tableOf({ title, runs }: Result, builds: readonly string[]): str
     const ratios = others.map(
       (other) => `${median(first.map((value, round) => value / (other[round] ?? NaN))).toFixed(2)} ×`,
     );
-    return [name, ...values.map((each) => `${valueText(median(each))} ${unit}`), ...ratios];
+    return [`  ${name}`, ...values.map((each) => `${valueText(median(each))} ${unit}`), ...ratios];
   });
   const header =
     builds.length === 1 ? [title, ""] : [title, ...builds, ...builds.slice(1).map((build) => `this / ${build}`)];
-  const widths = header.map((text, column) =>
-    Math.max(text.length, ...rows.map((row) => (row[column]?.length ?? 0) + (column === 0 ? 2 : 0))),
-  );
-  const line = (cells: readonly string[]): string =>
-    cells
-      .map((cell, column) => (column === 0 ? cell.padEnd(widths[0] ?? 0) : cell.padStart(widths[column] ?? 0)))
-      .join("   ")
-      .trimEnd();
-  return [line(header), ...rows.map(([name = "", ...cells]) => line([`  ${name}`, ...cells]))].join("\n");
+  return [header, ...rows];
 }
 
 /** Three significant digits below 100; whole numbers above. */

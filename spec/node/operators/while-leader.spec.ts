@@ -2,7 +2,7 @@ import { EMPTY, NEVER, Observable, of, throwError } from "rxjs";
 import type { RaftEvent } from "../../../lib/core/events.js";
 import { CurrentValue, initialMetrics } from "../../../lib/node/metrics.js";
 import { type ActiveLeadership, type ObservedNode, whileLeader } from "../../../lib/node/operators.js";
-import { body, deposedIn, electedIn, event } from "../../support/events.js";
+import { body, deposedIn, electedIn as elected, event } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
 import { marbles } from "../../support/marbles.js";
 import { recorded } from "../../support/recorded.js";
@@ -24,6 +24,11 @@ function jobs() {
   return { trace, job };
 }
 
+/** The events of an election that a node wins after it has applied its whole log. */
+const electedIn = (term: number, noop = { index: term, term }) => [
+  body("EntriesApplied", { term: term - 1, to: { index: noop.index - 1, term: term - 1 } }),
+  ...elected(term, noop),
+];
 const acquired = (term: number) => electedIn(term).slice(0, -2);
 const established = (term: number) => body("LeadershipEstablished", { term });
 const lease = (term: number, valid: boolean) => body("LeaseChanged", { term, valid });
@@ -128,7 +133,7 @@ describe("whileLeader", () => {
     node.turn(...deposedIn(1), ...electedIn(4, { index: 9, term: 4 }));
     expect(seen).toEqual([
       { term: 1, fencingToken: 1, noopIndex: 1, sinceAt: 20 },
-      { term: 4, fencingToken: 4, noopIndex: 9, sinceAt: 170 },
+      { term: 4, fencingToken: 4, noopIndex: 9, sinceAt: 180 },
     ]);
   });
 
