@@ -212,7 +212,8 @@ export class MemoryDisk {
 /** A snapshot and its bytes. */
 export interface MemorySnapshot {
   readonly meta: SnapshotMeta;
-  readonly bytes: Uint8Array;
+  /** The bytes in chunks. Joining them would block the thread. */
+  readonly chunks: readonly Uint8Array[];
 }
 
 /** An operation becomes durable as a whole or not at all. */

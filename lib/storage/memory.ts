@@ -1,3 +1,4 @@
+import { concatBytes } from "../codec/decoder.js";
 import { type Entry, entryBytes, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
@@ -65,9 +66,10 @@ export class MemoryStorage implements Storage {
     chunks: AsyncIterable<Uint8Array>,
     options: { readonly replaceLog: boolean },
   ): Promise<SnapshotMeta> {
-    const bytes = await collect(chunks);
+    const copies = await collect(chunks);
+    const bytes = copies.reduce((sum, { length }) => sum + length, 0);
     const { last, configuration, configurationIndex } = meta;
-    const snapshot: MemorySnapshot = { meta: { last, configuration, configurationIndex, bytes: bytes.length }, bytes };
+    const snapshot: MemorySnapshot = { meta: { last, configuration, configurationIndex, bytes }, chunks: copies };
     await this.#submit({ type: "saveSnapshot", snapshot, replaceLog: options.replaceLog });
     return this.disk.image.snapshot?.meta ?? snapshot.meta;
   }
@@ -157,25 +159,30 @@ function entryAfter(operation: MemoryOperation, index: LogIndex, before: Entry |
   }
 }
 
-async function collect(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
-  const parts: Uint8Array[] = [];
-  let length = 0;
+/** Copies the bytes into chunks of `SNAPSHOT_CHUNK_BYTES`. The last chunk may be shorter. */
+async function collect(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array[]> {
+  const full: Uint8Array[] = [];
+  let parts: Uint8Array[] = [];
+  let room = SNAPSHOT_CHUNK_BYTES;
   for await (const chunk of chunks) {
-    parts.push(new Uint8Array(chunk)); // `slice` would not copy a Buffer
-    length += chunk.length;
+    for (let at = 0; at < chunk.length;) {
+      const part = new Uint8Array(chunk.subarray(at, at + room)); // `slice` would not copy a Buffer
+      parts.push(part);
+      at += part.length;
+      room -= part.length;
+      if (room > 0) continue;
+      full.push(concatBytes(parts));
+      parts = [];
+      room = SNAPSHOT_CHUNK_BYTES;
+    }
   }
-  const bytes = new Uint8Array(length);
-  let offset = 0;
-  for (const part of parts) {
-    bytes.set(part, offset);
-    offset += part.length;
-  }
-  return bytes;
+  return parts.length === 0 ? full : [...full, concatBytes(parts)];
 }
 
 async function* chunksOf(snapshot: MemorySnapshot, from: number, isCorrupt: boolean): AsyncGenerator<Uint8Array> {
   if (isCorrupt) throw new CorruptLogError("snapshot", snapshot.meta.last.index, "the checksum does not match");
-  for (let offset = from; offset < snapshot.bytes.length; offset += SNAPSHOT_CHUNK_BYTES) {
-    yield snapshot.bytes.subarray(offset, offset + SNAPSHOT_CHUNK_BYTES);
+  for (const [place, chunk] of snapshot.chunks.entries()) {
+    const skipped = Math.max(0, from - place * SNAPSHOT_CHUNK_BYTES);
+    if (skipped < chunk.length) yield chunk.subarray(skipped);
   }
 }

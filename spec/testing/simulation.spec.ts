@@ -148,12 +148,15 @@ describe("the invariants fail", () => {
       tamper: ({ servers }) => {
         for (const { disk } of servers) {
           const submit = disk.submit.bind(disk);
-          let first: Uint8Array | null = null;
+          let first: typeof disk.image.snapshot = null;
           disk.submit = (operation) => {
             if (operation.type !== "saveSnapshot") return submit(operation);
-            first ??= operation.snapshot.bytes;
+            first ??= operation.snapshot;
             const { meta } = operation.snapshot;
-            return submit({ ...operation, snapshot: { meta: { ...meta, bytes: first.length }, bytes: first } });
+            return submit({
+              ...operation,
+              snapshot: { meta: { ...meta, bytes: first.meta.bytes }, chunks: first.chunks },
+            });
           };
         }
       },
