@@ -81,6 +81,8 @@ export class FileStorage implements Storage {
   #closing: Promise<void> | null = null;
   /** Settles when the latest call of `#publish` has ended. The next call waits for this. */
   #publishing: Promise<unknown> = Promise.resolve();
+  /** Resolves when all calls of `compact` have ended. */
+  #compacting: Promise<unknown> = Promise.resolve();
   readonly #snapshotReaders = new Set<SnapshotReader>();
 
   constructor(options: FileStorageOptions) {
@@ -117,6 +119,12 @@ export class FileStorage implements Storage {
   }
 
   async compact(through: LogIndex): Promise<void> {
+    const compacted = this.#compact(through);
+    this.#compacting = Promise.allSettled([this.#compacting, compacted]).then(() => undefined);
+    await compacted;
+  }
+
+  async #compact(through: LogIndex): Promise<void> {
     const { segments, writer, reader, snapshot } = this.#store("compact");
     const covered = snapshot?.last.index ?? 0;
     if (through > covered || snapshot === null)
@@ -196,6 +204,7 @@ export class FileStorage implements Storage {
     const { store, lock } = state;
     await doAll([
       () => this.#publishing,
+      () => this.#compacting,
       () => store.writer.finish(this.#notOpen("append")),
       ...[...this.#snapshotReaders].map((reader) => () => reader.close()),
       () => store.segments.close(),

@@ -3,8 +3,9 @@ import { closeSync, existsSync, openSync, readdirSync, rmSync } from "node:fs";
 import { access, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { Worker } from "node:worker_threads";
+import threads, { Worker } from "node:worker_threads";
 import { openRaftNode, waitFor } from "../../lib/index.js";
+import { Disk, POOL } from "../../lib/storage/file/disk.js";
 import { assertEntries, bytesOf, commands, Store } from "../../lib/testing/storage-fixture.js";
 import { fileFixture } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
@@ -91,6 +92,48 @@ it("S106 a read returns the entries from the time of its call, despite a truncat
   assertEntries(entries, commands(1, 9, 1, 100_000));
   const [last] = await Promise.all([store.storage.read(9, 9, Infinity), store.storage.close()]);
   assertEntries(last, commands(9, 9, 2));
+});
+
+it("S106 a compaction removes no segment until an earlier read has ended", async () => {
+  const files = { ...POOL };
+  jest.spyOn(Disk.prototype, "thread").mockReturnValue(files);
+  await store.open();
+  await append(1, 4);
+  await store.save(3, 1, bytesOf(10, 1));
+  let release = (): void => undefined;
+  const held = new Promise<void>((resolve) => (release = resolve));
+  jest.spyOn(files, "open").mockImplementationOnce((path, flags) => held.then(() => POOL.open(path, flags)));
+  const remove = jest.spyOn(files, "rm");
+  const { count } = fixture.writes;
+  const results = Promise.all([store.storage.read(1, 4, Infinity), store.storage.compact(3)]);
+  while (fixture.writes.count === count) await nextTurn();
+  await store.write({ entries: commands(5, 5, 1) }); // this record follows the record of the compaction
+  release();
+  expect(remove).not.toHaveBeenCalled();
+  assertEntries((await results)[0], commands(1, 4, 1, 100_000));
+  expect(hasSegment(1)).toBe(false);
+});
+
+it("S106 close() waits for a compaction", async () => {
+  await store.open();
+  await append(1, 3);
+  await store.save(2, 1, bytesOf(10, 1));
+  await Promise.all([store.storage.compact(2), store.storage.close()]);
+  expect(hasSegment(1)).toBe(false);
+});
+
+it.each(["at once", "later"])("S107 the storage keeps working when the start of a thread fails %s", async (when) => {
+  const RealWorker = Worker;
+  const start = jest.spyOn(threads, "Worker").mockImplementation(() => {
+    if (when === "at once") throw new Error("EAGAIN");
+    return new RealWorker("throw new Error('EMFILE')", { eval: true });
+  });
+  await store.open();
+  await append(1, 4);
+  await store.save(2, 1, bytesOf(10, 1));
+  await store.storage.compact(2);
+  assertEntries(await store.readAll(3, 4), commands(3, 4, 1, 100_000));
+  expect(start).toHaveBeenCalledTimes(3);
 });
 
 it("S107 stop() rejects while the disk hangs, and the directory stays locked until the disk answers", async () => {

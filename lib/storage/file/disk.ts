@@ -30,6 +30,8 @@ export const POOL: Files = promises;
 
 /** A thread without calls and without open files ends after this time, to free its memory. */
 const IDLE_MS = 10_000;
+/** The wait before the next attempt to start a thread that could not start. */
+const RESTART_MS = 60_000;
 
 /**
  * The threads that make the file calls of one storage. Node's thread pool is shared with the application: there, eight
@@ -55,22 +57,26 @@ export class Disk {
   }
 }
 
-/** Makes file calls in order, in a worker that runs only while it is needed. */
+/** Makes file calls in a worker that runs only while it is needed. */
 class DiskThread implements Files {
   #worker: DiskWorker | null = null;
   #idleMs = IDLE_MS;
+  #usesPoolUntil = 0;
 
-  readonly readFile = this.#method<string>("readFileSync");
-  readonly readdir = this.#method<string[]>("readdirSync");
-  readonly mkdir = this.#method<string | undefined>("mkdirSync");
-  readonly mkdtemp = this.#method<string>("mkdtempSync");
-  readonly realpath = this.#method<string>("realpathSync");
-  readonly symlink = this.#method<undefined>("symlinkSync");
-  readonly rename = this.#method<undefined>("renameSync");
-  readonly rm = this.#method<undefined>("rmSync");
+  readonly readFile = this.#method<string>("readFile");
+  readonly readdir = this.#method<string[]>("readdir");
+  readonly mkdir = this.#method<string | undefined>("mkdir");
+  readonly mkdtemp = this.#method<string>("mkdtemp");
+  readonly realpath = this.#method<string>("realpath");
+  readonly symlink = this.#method<undefined>("symlink");
+  readonly rename = this.#method<undefined>("rename");
+  readonly rm = this.#method<undefined>("rm");
 
   async open(path: string, flags: string | number): Promise<OpenFile> {
-    return await this.#running().open(path, flags);
+    return await this.#run(
+      (worker) => worker.open(path, flags),
+      () => POOL.open(path, flags),
+    );
   }
 
   close(): void {
@@ -78,8 +84,26 @@ class DiskThread implements Files {
     this.#worker?.endWhenIdle(0);
   }
 
-  #method<T>(name: string): (...args: unknown[]) => Promise<T> {
-    return async (...args) => await this.#running().call<T>(name, args);
+  #method<T>(name: keyof Files): (...args: unknown[]) => Promise<T> {
+    return (...args) =>
+      this.#run(
+        (worker) => worker.call<T>(`${name}Sync`, args),
+        () => (POOL[name] as (...args: unknown[]) => Promise<T>)(...args),
+      );
+  }
+
+  /** A worker can't start if the process has too many threads or open files. Node's pool then makes the call. */
+  async #run<T>(inWorker: (worker: DiskWorker) => Promise<T>, inPool: () => Promise<T>): Promise<T> {
+    if (performance.now() < this.#usesPoolUntil) return await inPool();
+    let worker: DiskWorker | undefined;
+    try {
+      worker = this.#running();
+      return await inWorker(worker);
+    } catch (error) {
+      if (worker?.hasStarted === true) throw error; // the call may have had an effect
+      this.#usesPoolUntil = performance.now() + RESTART_MS;
+      return await inPool();
+    }
   }
 
   #running(): DiskWorker {
@@ -93,6 +117,8 @@ class DiskThread implements Files {
  * it fits and no other call is pending. This saves about a fifth of the CPU time of a small append.
  */
 class SharedMemory {
+  /** The worker sets this to 1 before its first call. */
+  readonly started = new Int32Array(new SharedArrayBuffer(4));
   /** The number of calls that the worker has not begun. The worker sleeps while it is 0. */
   readonly calls = new Int32Array(new SharedArrayBuffer(4));
   /** The descriptor, length and position of a write of `data`. The length is 0 unless this write is the next call. */
@@ -104,7 +130,8 @@ class SharedMemory {
 const WORKER_CODE = `
 const fs = process.getBuiltinModule("node:fs");
 const { parentPort, receiveMessageOnPort, workerData } = process.getBuiltinModule("node:worker_threads");
-const { calls, write, data } = workerData;
+const { started, calls, write, data } = workerData;
+Atomics.store(started, 0, 1);
 function writeShared() {
   const [fd, length, position] = write;
   write[1] = 0;
@@ -161,6 +188,10 @@ class DiskWorker {
       this.#ended = new Error(`the disk thread has ended: ${reason}`);
       for (const call of this.#pending.splice(0)) call.reject(this.#ended);
     });
+  }
+
+  get hasStarted(): boolean {
+    return Atomics.load(this.#shared.started, 0) === 1;
   }
 
   get hasEnded(): boolean {

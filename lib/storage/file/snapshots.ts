@@ -20,6 +20,9 @@ import { type Files, type OpenFile, POOL } from "./disk.js";
 
 export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 
+/** Reads of the log wait behind a sync in the same thread. A sync after every 4 MiB keeps each wait short. */
+const CHUNKS_PER_SYNC = 16;
+
 const NAME = "snapshot";
 const TEMPORARY = "snapshot.tmp-";
 const MAGIC = 0x5258534e;
@@ -158,6 +161,7 @@ async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>):
     viewOf(record).setUint32(0, crc32(data, number));
     await onDisk(handle.writeFile(record.subarray(0, CRC_BYTES + filled)));
     number++;
+    if (number % CHUNKS_PER_SYNC === 0) await onDisk(handle.datasync());
     filled = 0;
   };
   for await (const chunk of chunks) {

@@ -41,6 +41,17 @@ describe("the snapshot file", () => {
     expect((await rest(await opened())).equals(newer)).toBe(true);
   });
 
+  it("is synced after every 4 MiB, so that no sync takes long", async () => {
+    const syncedMiB: number[] = [];
+    const open: typeof POOL.open = async (path, flags) => {
+      const file = await POOL.open(path, flags);
+      file.sync = file.datasync = async () => void syncedMiB.push((await file.stat()).size >> 20);
+      return file;
+    };
+    await prepareSnapshot(directory, metaOf(5, 1), chunked(new Uint8Array(9 << 20), 1 << 20), { ...POOL, open });
+    expect(syncedMiB).toEqual([4, 8, 9]);
+  });
+
   it("can be read to its end after another snapshot has replaced it", async () => {
     await (await prepared(5, older)).publish();
     const reader = await opened();
