@@ -46,7 +46,11 @@ export class Dialer {
   /** How many reconnects were scheduled since the connection was last open. Each one doubles the next wait. */
   #failures = 0;
   #hasMetAnotherCluster = false;
-  readonly #lookup = lookupWithFallback();
+  readonly #lookup = lookupWithFallback(() => {
+    if (this.#state.type !== "dialing") return false;
+    this.#state.giveUp(`${this.address} has a new IP address`);
+    return true;
+  });
 
   constructor(
     readonly peer: NodeId,
@@ -167,14 +171,17 @@ const LOOKUP_WAIT_MS = 20;
 
 /**
  * Returns the look-up function for one dialer. `dns.lookup` needs Node's thread pool, which the application may occupy
- * for seconds. If a look-up is slow, the dialer uses the last known addresses, and the late answer serves the next
- * attempt. The short wait avoids dialing an outdated address, which can take all of `handshakeTimeoutMs`.
+ * for seconds. If a look-up is slow or fails temporarily, the dialer uses the last known addresses.
+ *
+ * Dialing an outdated address can take all of `handshakeTimeoutMs`. So a late answer with other addresses calls
+ * `giveUp`, which returns true if it has ended an attempt. The late answer serves the next attempt.
  */
-function lookupWithFallback(): LookupFunction {
+function lookupWithFallback(giveUp: () => boolean): LookupFunction {
   type Callback = Parameters<LookupFunction>[2];
   let known: Parameters<Callback> | null = null;
   let waiting: Callback | null = null; // only the dialer's latest attempt needs an answer
   let isLookingUp = false;
+  let hasGivenUp = false;
   const answer: Callback = (...result) => {
     const callback = waiting;
     waiting = null;
@@ -189,10 +196,20 @@ function lookupWithFallback(): LookupFunction {
     isLookingUp = true;
     dns.lookup(host, options, (error, addresses, family) => {
       isLookingUp = false;
-      if (error === null) known = [null, addresses, family];
-      answer(error, addresses, family);
+      if (error?.code === "EAI_AGAIN" && known !== null) return answer(...known);
+      if (error !== null) return answer(error, addresses, family);
+      const isOutdated = waiting === null && known !== null && sortedText(known[1]) !== sortedText(addresses);
+      known = [null, addresses, family];
+      answer(...known);
+      // Never twice in a row: a name server that rotates its addresses would end every attempt.
+      hasGivenUp = isOutdated && !hasGivenUp && giveUp();
     });
   };
+}
+
+function sortedText(addresses: string | readonly dns.LookupAddress[]): string {
+  if (typeof addresses === "string") return addresses;
+  return String(addresses.map(({ address }) => address).sort());
 }
 
 /**

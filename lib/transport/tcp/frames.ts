@@ -144,9 +144,9 @@ export class FrameReader {
     this.#maxFrameBytes = maxFrameBytes;
   }
 
-  /** True if a frame has arrived only in part. */
+  /** True if a frame, or a message in pieces, has arrived only in part. */
   get isMidFrame(): boolean {
-    return this.#partial !== null || this.#at < this.#chunk.length;
+    return this.#partial !== null || this.#pieces.length > 0 || this.#at < this.#chunk.length;
   }
 
   /**

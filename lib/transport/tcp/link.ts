@@ -4,10 +4,13 @@ import type { PeerMessage } from "../../ports.js";
 import { decodeMessage } from "../wire.js";
 import type { TransportContext } from "./connections.js";
 import { emptyFrame, FRAME_TYPE, FrameReader } from "./frames.js";
-import type { SendQueue } from "./send-queue.js";
+import { MAX_WINDOW_RECEIPTS, RECEIPT_BYTES, type SendQueue } from "./send-queue.js";
 
 /** The memory that each connection may use for an incomplete frame without asking `mayHoldMore`. */
 const MAX_HELD_BYTES = 64 << 10;
+
+/** Two windows, because the peer may read a window of receipts before the socket reports the end of their write. */
+const MAX_UNWRITTEN_RECEIPTS = 2 * MAX_WINDOW_RECEIPTS;
 
 interface LinkOptions {
   /** Called once, when the connection has closed. */
@@ -20,6 +23,9 @@ interface LinkOptions {
 export class Link {
   readonly #reader: FrameReader;
   #silentIntervals = 0;
+  /** The bytes that have arrived, less `RECEIPT_BYTES` for each request. Never negative for an honest peer. */
+  #bytesWithoutReceipt = 0;
+  #unwrittenReceipts = 0;
   #error = "";
   #state: "open" | "ending" | "closed" = "open";
   /**
@@ -127,6 +133,7 @@ export class Link {
 
   #receive(chunk: Buffer): void {
     this.#silentIntervals = 0;
+    this.#bytesWithoutReceipt += chunk.length;
     this.#probe?.(true);
     const reader = this.#reader;
     reader.push(chunk);
@@ -157,9 +164,14 @@ export class Link {
     if (this.socket.writableLength === 0) this.#sendEmpty(FRAME_TYPE.pong);
   }
 
-  /** A dropped receipt would narrow the peer's window for ever, so a full queue closes the link. */
+  /** Receipts bypass the queue, because a dropped receipt would narrow the peer's window for ever. */
   #sendReceipt(): void {
-    if (!this.#sendEmpty(FRAME_TYPE.receipt)) this.destroy("the peer has stopped reading");
+    this.#bytesWithoutReceipt -= RECEIPT_BYTES;
+    if (this.#bytesWithoutReceipt < 0 || this.#unwrittenReceipts >= MAX_UNWRITTEN_RECEIPTS)
+      return this.#reject("too many requests for receipts");
+    if (this.socket.writableEnded) return;
+    this.#unwrittenReceipts += 1;
+    this.socket.write(emptyFrame(FRAME_TYPE.receipt), () => (this.#unwrittenReceipts -= 1));
   }
 
   #handleReceipt(): void {
@@ -174,11 +186,9 @@ export class Link {
     this.context.rejections.next({ from: this.peer, reason: short });
   }
 
-  /** Returns false if the queue is full and the frame was dropped. */
-  #sendEmpty(type: number): boolean {
+  #sendEmpty(type: number): void {
     const frame = emptyFrame(type);
-    const isQueued = this.queue.push([frame], frame.length, true);
+    this.queue.push([frame], frame.length, true);
     this.flush();
-    return isQueued;
   }
 }

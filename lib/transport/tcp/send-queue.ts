@@ -78,12 +78,14 @@ export class SendQueue {
 }
 
 /** The sender requests a receipt after this many bytes of bulk frames. */
-const RECEIPT_BYTES = 128 << 10;
+export const RECEIPT_BYTES = 128 << 10;
 /** The limits of the window, in receipts: 512 KiB (42 ms at 100 Mbit/s) and 16 MiB. */
 const MIN_WINDOW_RECEIPTS = 4;
-const MAX_WINDOW_RECEIPTS = 128;
+export const MAX_WINDOW_RECEIPTS = 128;
 /** The time that an urgent frame should wait behind bulk data at most. */
 const TARGET_DELAY_MS = 50;
+/** The shortest round trip expires if no round trip has come close to it for this long. */
+const ROUND_TRIP_EXPIRY_MS = 30_000;
 
 /**
  * Limits the bulk data that was sent but has not arrived. The buffers of kernels and proxies hold megabytes, and a
@@ -91,6 +93,9 @@ const TARGET_DELAY_MS = 50;
  *
  * A fixed window would be too large for a slow link or too small for a long one. So the window is as large as the data
  * that has arrived within the last round trip plus `TARGET_DELAY_MS`. It grows until data waits that long on the way.
+ *
+ * When the shortest round trip expires, the window waits for all receipts and starts again at its minimum. A round trip
+ * on a full link would include the wait behind other data, so the window would grow with each expiry.
  */
 class SendWindow {
   bytesUntilRequest = RECEIPT_BYTES;
@@ -99,6 +104,7 @@ class SendWindow {
   /** The times of the latest receipts, oldest first. */
   readonly #receivedAt: number[] = [];
   #shortestRoundTripMs = Infinity;
+  #expiresAt = Infinity;
 
   get awaitsReceipt(): boolean {
     return this.#requestedAt.length > 0;
@@ -107,6 +113,7 @@ class SendWindow {
   /** True if more bulk data may be sent. */
   get isOpen(): boolean {
     const unanswered = this.#requestedAt.length;
+    if (this.#hasExpired) return false;
     if (unanswered < MIN_WINDOW_RECEIPTS) return true;
     const since = performance.now() - this.#shortestRoundTripMs - TARGET_DELAY_MS;
     return (this.#receivedAt.at(-1 - unanswered) ?? -Infinity) > since; // more recent receipts than unanswered requests
@@ -126,9 +133,19 @@ class SendWindow {
     const requestedAt = this.#requestedAt.shift();
     if (requestedAt === undefined) return false;
     const now = performance.now();
-    this.#shortestRoundTripMs = Math.min(this.#shortestRoundTripMs, now - requestedAt);
+    const roundTripMs = now - requestedAt;
+    if (roundTripMs < this.#shortestRoundTripMs + TARGET_DELAY_MS / 2) this.#expiresAt = now + ROUND_TRIP_EXPIRY_MS;
+    this.#shortestRoundTripMs = Math.min(this.#shortestRoundTripMs, roundTripMs);
     if (this.#receivedAt.push(now) > MAX_WINDOW_RECEIPTS) this.#receivedAt.shift();
+    if (this.#hasExpired && !this.awaitsReceipt) {
+      this.#shortestRoundTripMs = Infinity;
+      this.#receivedAt.length = 0;
+    }
     return true;
+  }
+
+  get #hasExpired(): boolean {
+    return (this.#receivedAt.at(-1) ?? -Infinity) > this.#expiresAt;
   }
 }
 

@@ -3,7 +3,7 @@ import { Duplex, Writable } from "node:stream";
 import { Subject } from "rxjs";
 import { wirePacker } from "../../../lib/codec.js";
 import type { ConnectionChange, Inbound, Rejection } from "../../../lib/ports.js";
-import { FRAME_TYPE } from "../../../lib/transport/tcp/frames.js";
+import { FRAME_TYPE, PIECE_BYTES } from "../../../lib/transport/tcp/frames.js";
 import { Link } from "../../../lib/transport/tcp/link.js";
 import { plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
@@ -21,7 +21,7 @@ function open(maxQueueBytes = 32 << 20): { link: Link; socket: Duplex; sent: Buf
       taken = done;
     },
   });
-  const settings = tcpSettings({ listen: "127.0.0.1:0", maxQueueBytes });
+  const settings = tcpSettings({ listen: "127.0.0.1:0", maxFrameBytes: 64 << 20, maxQueueBytes });
   const context = {
     identity: { clusterId: "test", nodeId: "a" },
     settings,
@@ -49,6 +49,8 @@ function open(maxQueueBytes = 32 << 20): { link: Link; socket: Duplex; sent: Buf
 
 const ping = frame(new Uint8Array(), 0, FRAME_TYPE.ping);
 const pong = frame(new Uint8Array(), 0, FRAME_TYPE.pong);
+const request = frame(new Uint8Array(), 0, FRAME_TYPE.receiptRequest);
+const piece = frame(new Uint8Array(PIECE_BYTES), PIECE_BYTES, FRAME_TYPE.piece);
 
 describe("Link", () => {
   it("answers a ping", () => {
@@ -61,6 +63,32 @@ describe("Link", () => {
   it("closes when the peer requests receipts but never reads them", () => {
     const { link, socket } = open(1024);
     link.open(Buffer.concat(Array<Buffer>(50_000).fill(frame(new Uint8Array(), 0, FRAME_TYPE.receiptRequest))));
+    expect(socket.destroyed).toBe(true);
+  });
+
+  it("closes when the peer requests more than one receipt for 128 KiB", () => {
+    const { link, socket } = open();
+    link.open(Buffer.concat([piece, piece, request]));
+    expect(socket.destroyed).toBe(false);
+    socket.emit("data", request);
+    expect(socket.destroyed).toBe(true);
+  });
+
+  it("holds at most 256 receipts that the peer has not read", () => {
+    const { link, socket, read } = open();
+    const data = Buffer.concat([piece, piece, request]);
+    link.open(data);
+    read();
+    for (let count = 0; count < 256; count += 1) socket.emit("data", data);
+    expect(socket.destroyed).toBe(false);
+    socket.emit("data", data);
+    expect(socket.destroyed).toBe(true);
+  });
+
+  it("rejects a connection that ends between two pieces", () => {
+    const { link, socket } = open();
+    link.open(piece);
+    socket.emit("end");
     expect(socket.destroyed).toBe(true);
   });
 
@@ -201,6 +229,26 @@ describe("SendQueue", () => {
     clock.mockRestore();
     expect(busyMs / now).toBeGreaterThan(0.9);
     expect(longestWaitMs).toBeLessThan(Math.max(100, 4 * sendMs + 1));
+  });
+
+  it.each([60, 200])("fills a link again after its round trip has grown from 1 to %i ms", (roundTripMs) => {
+    let [now, freeAt, busyMs] = [0, 0, 0];
+    const clock = jest.spyOn(performance, "now").mockImplementation(() => now);
+    const { window } = new SendQueue(1000, 1000);
+    const sendMs = 10;
+    const receiptsAt: number[] = [];
+    while (now < 95_000) {
+      while (window.isOpen) {
+        window.recordSent(window.bytesUntilRequest);
+        freeAt = Math.max(freeAt, now) + sendMs;
+        receiptsAt.push(freeAt + (now === 0 ? 1 : roundTripMs));
+      }
+      now = receiptsAt.shift() ?? Infinity;
+      window.recordReceipt();
+      if (now > 35_000) busyMs += sendMs;
+    }
+    clock.mockRestore();
+    expect(busyMs / 60_000).toBeGreaterThan(0.9);
   });
 
   it("keeps the order of thousands of frames", () => {
