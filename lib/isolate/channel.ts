@@ -41,7 +41,8 @@ export class Channel<In extends Message, Out extends Message> {
   /** Bytes that this side has received and not acknowledged yet. */
   #unacknowledgedBytes = 0;
   #isScheduled = false;
-  #isTimed = false;
+  /** Sends a frame that has only lazy messages. Null unless such messages wait. */
+  #lazyTimer: NodeJS.Timeout | null = null;
   #isClosed = false;
   readonly #writer = new BatchWriter();
 
@@ -76,9 +77,12 @@ export class Channel<In extends Message, Out extends Message> {
     if (this.#isClosed) return;
     pack(this.#writer, message);
     if (this.#writer.bytes >= FRAME_BYTES) this.#send();
-    if (this.#isScheduled || this.#isTimed) return;
-    this.#isTimed = true;
-    setTimeout(this.#flushLate, LAZY_MS);
+    else if (!this.#isScheduled) this.#lazyTimer ??= setTimeout(this.#flush, LAZY_MS);
+  }
+
+  /** Sends the waiting lazy messages without further delay. */
+  hurry(): void {
+    this.#schedule();
   }
 
   /** Closes the channel: later messages are ignored. */
@@ -98,13 +102,10 @@ export class Channel<In extends Message, Out extends Message> {
     if (this.#writer.bytes > HEAD_BYTES || this.#unacknowledgedBytes >= ACKNOWLEDGE_BYTES) this.#send();
   };
 
-  readonly #flushLate = (): void => {
-    this.#isTimed = false;
-    if (!this.#isScheduled) this.#flush();
-  };
-
   #send(): void {
     if (this.#isClosed) return;
+    if (this.#lazyTimer !== null) clearTimeout(this.#lazyTimer);
+    this.#lazyTimer = null;
     const frame = this.#writer.takeFrame();
     new DataView(frame).setFloat64(0, this.#unacknowledgedBytes);
     this.#unacknowledgedBytes = 0;

@@ -14,21 +14,14 @@ import type {
   Transport,
   TransportIdentity,
 } from "../ports.js";
-import {
-  type ApplyRun,
-  type ByteStreams,
-  entryCost,
-  type ErrorCodec,
-  type ToApplication,
-  type ToWorker,
-} from "./messages.js";
+import { type ByteStreams, entryCost, type ErrorCodec, type ToApplication, type ToWorker } from "./messages.js";
 
 interface MachineProxyOptions {
   readonly post: (message: ToApplication) => void;
   readonly errors: ErrorCodec;
   readonly streams: ByteStreams;
-  /** Encodes a batch for the `apply` message (`OwnProposals.runsOf`). */
-  readonly runsOf: (batch: readonly Committed<Uint8Array>[]) => readonly ApplyRun[];
+  /** Sends a batch of commands to the application. */
+  readonly postBatch: (batch: readonly Committed<Uint8Array>[]) => void;
 }
 
 interface PendingRequest {
@@ -55,8 +48,7 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined, number,
   constructor(private readonly options: MachineProxyOptions) {}
 
   apply(batch: readonly Committed<Uint8Array>[]): Promise<readonly undefined[]> {
-    const { post, runsOf } = this.options;
-    post({ type: "apply", runs: runsOf(batch) });
+    this.options.postBatch(batch);
     return new Promise((resolve, reject) => (this.#applying = { resolve, reject }));
   }
 

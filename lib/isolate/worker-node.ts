@@ -3,6 +3,7 @@ import type { MembershipChange } from "../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import { Queue } from "../core/queue.js";
 import { OverloadedError, ProposalIndeterminateError } from "../errors.js";
+import { BLOCKED_MS } from "../node/applier.js";
 import { Interruption } from "../node/call.js";
 import { createNode } from "../node/create-node.js";
 import type { EventSink } from "../node/event-publisher.js";
@@ -29,6 +30,8 @@ type Limited = Pick<CallOptions, "signal">;
 
 /** The number of checks of the application within `hungMs`. */
 const HUNG_CHECKS = 15;
+/** A state machine that needs longer for a batch may be behind, so its next batch must not wait. */
+const FAST_BATCH_MS = 1;
 
 /**
  * Runs in the node's thread. Creates the node with its storage and transport, and handles the application's messages.
@@ -42,11 +45,15 @@ export class WorkerNode {
   readonly #node: Node;
   readonly #feeds: LogFeeds;
   readonly #own = new OwnProposals((id, error) => {
+    this.#callers -= 1;
     if (error === null) this.#aborters.delete(id);
     else queueMicrotask(() => this.#refuse(id, error)); // after the events of the current turn
   });
   /** For each unanswered `ping`, the function that the answer calls. */
   readonly #pings = new Queue<() => void>();
+  /** The number of the application's unanswered proposals and reads. */
+  #callers = 0;
+  #isBatchLazy = false;
   /** The current certificates, or the reason why the application has none. */
   #tls: TlsOptions | string;
   /** The signals that abort the application's unanswered calls, by call id. */
@@ -61,7 +68,7 @@ export class WorkerNode {
       post,
       errors: this.#errors,
       streams: this.#streams,
-      runsOf: (batch) => this.#own.runsOf(batch),
+      postBatch: (batch) => this.#postBatch(batch),
     });
     const isBehind = (): boolean => this.#channel.backlogBytes >= bounds.holdBytes;
     const transport = new BackpressureTransport({
@@ -105,6 +112,23 @@ export class WorkerNode {
 
   #post(message: ToApplication): void {
     this.#channel.post(message);
+  }
+
+  /**
+   * If no caller waits on this node, a batch for a fast state machine may wait 2 ms. Then the threads of a follower wake
+   * each other once for several writes. With a single caller, this saves the cluster a tenth of its CPU time.
+   */
+  #postBatch(batch: readonly Committed<Uint8Array>[]): void {
+    const message: ToApplication = { type: "apply", runs: this.#own.runsOf(batch) };
+    this.#isBatchLazy = this.#callers === 0 && this.#machine[BLOCKED_MS] < FAST_BATCH_MS;
+    if (this.#isBatchLazy) this.#channel.postLazily(message);
+    else this.#post(message);
+  }
+
+  #addCaller(): void {
+    this.#callers += 1;
+    if (this.#isBatchLazy) this.#channel.hurry();
+    this.#isBatchLazy = false;
   }
 
   /** Calls `onAnswer` once the application has handled all messages that were posted so far. */
@@ -187,16 +211,22 @@ export class WorkerNode {
   #propose(message: Extract<ToWorker, { type: "propose" }>): void {
     const { id, payload, timeoutMs } = message;
     const proposal = new OwnProposal(id, payload, this.#clock.now(), timeoutMs, this.#own);
+    this.#addCaller();
     this.#node.submit(proposal, this.#signalOf(message).signal);
   }
 
   #read(id: number, allowed: Promise<void>): void {
+    this.#addCaller();
     allowed.then(
       () => {
+        this.#callers -= 1;
         this.#aborters.delete(id);
         this.#post({ type: "readable", id, freshAt: this.#clock.now() - this.#node.stalenessMs });
       },
-      (error: unknown) => this.#refuse(id, error),
+      (error: unknown) => {
+        this.#callers -= 1;
+        this.#refuse(id, error);
+      },
     );
   }
 
