@@ -30,6 +30,8 @@ interface KvServerOptions {
   readonly electionTimeoutMaxMs?: number;
   /** When to take snapshots, and how much log to keep. Default `DEFAULT_SNAPSHOT_POLICY`. */
   readonly snapshotPolicy?: Partial<SnapshotPolicy>;
+  /** Runs the node in a thread of its own. Default false, because no application code can block this process. */
+  readonly isolate?: boolean;
   /** Default: a new `KvMachine`. */
   readonly stateMachine?: KvStateMachine;
   /** Called with the node before it starts, so that subscribers get every event. */
@@ -58,7 +60,6 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
   const services: HttpService[] = [];
   try {
     const node = await openRaftNode<KvCommand, KvResult, KvQuery, KvAnswer>(
-      // No application code runs in this process, so the node needs no thread of its own.
       { stateMachine: new KvMachine(), isolate: false, ...rest, ...timing(electionTimeoutMs, electionTimeoutMaxMs) },
       (created) => {
         services.push(new HttpService(created, httpOptions));

@@ -43,10 +43,7 @@ test("the table has medians, and ratios of builds that were measured in the same
 describe("npm run bench", () => {
   const MAIN = "spec/bench/main.ts";
   let built: Transpiled;
-  beforeAll(
-    () => (built = transpile([MAIN, "spec/bench/in-process.ts", "spec/bench/member.ts", "lib/index.ts"])),
-    60_000,
-  );
+  beforeAll(() => (built = transpile([MAIN, "spec/bench/in-process.ts", "spec/bench/member.ts", "lib/index.ts"])));
   afterAll(() => built.dispose());
 
   it("measures each part and prints the values as JSON", async () => {

@@ -52,6 +52,7 @@ async function main(): Promise<number> {
       ...(peers === null ? {} : { peers }),
       listen,
       dataDir,
+      isolate: id.charCodeAt(id.length - 1) % 2 === 1, // so that the cluster has both kinds of nodes
       http: { host: "127.0.0.1", port: httpPort },
       snapshotPolicy: { entries: snapshotEntries, keepEntries },
       stateMachine: new SessionedStore() as unknown as KvStateMachine,

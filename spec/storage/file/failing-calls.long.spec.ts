@@ -71,7 +71,6 @@ describe("FileStorage on a failing file system", () => {
         ]),
       );
     },
-    60_000,
   ); // this test creates about a hundred stores on a real disk
 
   it("writes the rest when a system call has written only some of the bytes", async () => {
