@@ -1,24 +1,18 @@
-import { Observable, type Subscriber, Subscription } from "rxjs";
+import { map, type Observable, Subscription } from "rxjs";
+import type { Entry, LogIndex } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import { OverloadedError, TimeoutError } from "../errors.js";
 import { Deadlines, PendingCall } from "../node/call.js";
+import type { AppliedLog } from "../node/committed-entries.js";
 import { EventPublisher, type EventPublisherOptions } from "../node/event-publisher.js";
 import { MetricsStream } from "../node/metrics.js";
 import type { NodeLimits } from "../node/options.js";
 import { limitError } from "../node/proposals.js";
-import type { CommittedOptions } from "../node/raft-node.js";
 import { NO_QUERY } from "../node/reads.js";
 import { SlotMap } from "../node/slot-map.js";
 import { MACHINE_PACE_BYTES, paced } from "../node/snapshot-bytes.js";
 import { type CallSignal, type Codec, type Committed, type StateMachine, systemClock } from "../ports.js";
-import {
-  type ApplyRun,
-  type ByteStreams,
-  entryCost,
-  type ErrorCodec,
-  type ToApplication,
-  type ToWorker,
-} from "./messages.js";
+import type { ApplyRun, ByteStreams, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
 
 /**
  * The kind of a call. If the node's thread ends without an answer, the kind determines the error of the call
@@ -271,70 +265,67 @@ export class MachineHost<C, R, Q, A> {
   }
 }
 
-/** Each time the subscribers have taken this many bytes, this thread tells the node, which may then send more. */
-const ACKNOWLEDGE_BYTES = 128 << 10;
+interface LogRequest {
+  readonly from: LogIndex;
+  readonly maxBytes: number;
+  readonly call: PendingCall<readonly Entry[]>;
+}
 
-/** The subscriptions of `committed()`. `LogFeeds` in the node's thread sends their entries. */
-export class LogSubscriptions<C> {
-  private readonly subscribers = new Map<number, Subscriber<Committed<C>>>();
-  private unacknowledgedBytes = 0;
-  private nextId = 1;
+/**
+ * The node's log, for the subscribers of `committed()`. One read is under way at a time, and its entries serve every
+ * subscriber that waits for them. So neither the memory nor the traffic grows with the number of subscribers.
+ */
+export class RemoteLog implements AppliedLog {
+  readonly progress: Observable<void>;
+  /** The waiting reads, oldest first. The first one was sent to the node's thread. */
+  private requests: LogRequest[] = [];
 
   constructor(
-    private readonly codec: Codec<C>,
+    private readonly metrics: MetricsStream["metrics"],
     private readonly errors: ErrorCodec,
     private readonly post: (message: ToWorker) => void,
-  ) {}
-
-  subscribe({ from = 1, signal }: CommittedOptions): Observable<Committed<C>> {
-    return new Observable((subscriber) => {
-      const abort = (): void => subscriber.complete();
-      if (signal?.aborted === true) return abort();
-      const id = this.nextId++;
-      this.subscribers.set(id, subscriber);
-      this.post({ type: "subscribeLog", id, from });
-      signal?.addEventListener("abort", abort, { once: true });
-      subscriber.add(() => {
-        signal?.removeEventListener("abort", abort);
-        if (this.subscribers.delete(id)) this.post({ type: "unsubscribeLog", id });
-      });
-    });
+  ) {
+    this.progress = metrics.pipe(map(() => undefined));
   }
 
-  handle(message: Extract<ToApplication, { type: "entry" | "logEnded" }>): void {
-    const { id } = message;
-    if (message.type === "entry") this.acknowledge(entryCost(message.payload));
-    const subscriber = this.subscribers.get(id);
-    if (subscriber === undefined) return;
-    if (message.type === "logEnded") {
-      this.subscribers.delete(id);
-      if (message.error === null) subscriber.complete();
-      else subscriber.error(this.errors.decode(message.error));
-      return;
-    }
-    const { index, term, payload } = message;
-    try {
-      subscriber.next({ index, term, command: this.codec.decode(payload) });
-    } catch (error) {
-      subscriber.error(error); // the command can't be decoded
-    }
+  get appliedIndex(): LogIndex {
+    return this.metrics.value.applied.index;
   }
 
-  private acknowledge(bytes: number): void {
-    this.unacknowledgedBytes += bytes;
-    if (this.unacknowledgedBytes < ACKNOWLEDGE_BYTES) return;
-    this.post({ type: "entriesTaken", bytes: this.unacknowledgedBytes });
-    this.unacknowledgedBytes = 0;
+  readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]> {
+    const call = new PendingCall<readonly Entry[]>(0, Infinity);
+    if (this.requests.push({ from, maxBytes, call }) === 1) this.sendFirst();
+    return call.promise;
   }
 
-  /**
-   * Ends all subscriptions after the node's thread has ended. `fault` is null if the node was stopped without an error.
-   */
-  end(fault: unknown): void {
-    for (const subscriber of [...this.subscribers.values()]) {
-      if (fault === null) subscriber.complete();
-      else subscriber.error(fault);
-    }
+  handle(message: Extract<ToApplication, { type: "entries" | "readFailed" }>): void {
+    if (message.type === "readFailed") this.requests[0]?.call.reject(this.errors.decode(message.error));
+    else
+      for (const { from, call } of this.requests) {
+        const at = from - (message.entries[0]?.index ?? 0);
+        if (message.entries[at] !== undefined) call.resolve(message.entries.slice(at));
+      }
+    this.requests = this.requests.filter(({ call }) => !call.isDone);
+    this.sendFirst();
+  }
+
+  /** Resolves when no subscriber reads any more. After a stop, the subscribers still get the last entries. */
+  async whenIdle(): Promise<void> {
+    do {
+      await Promise.allSettled(this.requests.map(({ call }) => call.promise));
+      await new Promise<void>((resolve) => systemClock.yield(resolve));
+    } while (this.requests.length > 0);
+  }
+
+  /** Rejects the waiting reads after the node's thread has ended. */
+  end(error: unknown): void {
+    for (const { call } of this.requests.splice(0)) call.reject(error);
+  }
+
+  /** Asks for more than a batch of the state machine, so that a subscriber that has fallen behind catches up. */
+  private sendFirst(): void {
+    const [first] = this.requests;
+    if (first !== undefined) this.post({ type: "readLog", from: first.from, maxBytes: 2 * first.maxBytes });
   }
 }
 

@@ -222,6 +222,7 @@ export class BatchReader {
   }
 }
 
+const ENTRY_KINDS = ["command", "noop", "configuration"] as const;
 const CONSISTENCIES = ["linearizable", "lease", "stale"] as const;
 
 /** The kinds of packed messages. Frequent messages are packed field by field. The rest is serialized as `other`. */
@@ -234,7 +235,7 @@ const KIND = {
   events: 5,
   readable: 6,
   apply: 7,
-  entry: 8,
+  entries: 8,
 } as const;
 
 export function pack(writer: BatchWriter, message: Message): void {
@@ -263,9 +264,13 @@ export function pack(writer: BatchWriter, message: Message): void {
       begin(writer, KIND.apply, message.runs.length);
       for (const run of message.runs) packRun(writer, run);
       return;
-    case "entry":
-      begin(writer, KIND.entry, message.id, message.index, message.term);
-      return writer.data(message.payload);
+    case "entries":
+      begin(writer, KIND.entries, message.entries.length);
+      for (const { kind, index, term, payload } of message.entries) {
+        begin(writer, ENTRY_KINDS.indexOf(kind), index, term);
+        writer.data(payload);
+      }
+      return;
     default: {
       const cloned = serialize(message); // `serialize` may throw, so it runs before anything is written
       writer.byte(KIND.other);
@@ -309,13 +314,15 @@ export function unpack(reader: BatchReader): Message {
       return { type: "readable", id: reader.number(), freshAt: reader.number() };
     case KIND.apply:
       return unpackApply(reader);
-    case KIND.entry:
+    case KIND.entries:
       return {
-        type: "entry",
-        id: reader.number(),
-        index: reader.number(),
-        term: reader.number(),
-        payload: reader.data(),
+        type: "entries",
+        entries: Array.from({ length: reader.number() }, () => ({
+          kind: ENTRY_KINDS[reader.byte()] ?? "noop",
+          index: reader.number(),
+          term: reader.number(),
+          payload: reader.data(),
+        })),
       };
     case KIND.other:
       return deserialize(reader.data()) as Message;

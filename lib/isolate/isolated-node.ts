@@ -17,6 +17,7 @@ import {
 } from "../errors.js";
 import type { CommittedMembership } from "../node/admin-calls.js";
 import { timeoutOf } from "../node/call.js";
+import { committedEntries } from "../node/committed-entries.js";
 import { reportUnhandled } from "../node/event-publisher.js";
 import type { RaftMetrics } from "../node/metrics.js";
 import { type NodeLimits, type NodeOptions, type ResolvedOptions, resolveOptions } from "../node/options.js";
@@ -42,7 +43,7 @@ import {
   Answers,
   type CallKind,
   EventRelay,
-  LogSubscriptions,
+  RemoteLog,
   MachineHost,
   WorkerCall,
   WorkerCalls,
@@ -72,7 +73,7 @@ type State = "initial" | "starting" | "running" | "stopped" | "failed";
  *   Answers             ◄── answers, errors ───
  *   MachineHost         ◄── commands ──────────    MachineProxy
  *   EventRelay          ◄── events ────────────    EventSink
- *   LogSubscriptions    ◄── entries ───────────    LogFeeds
+ *   RemoteLog           ◄── entries ───────────
  * ```
  *
  * messages.ts lists the messages. A `Channel` carries them.
@@ -96,7 +97,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   private readonly streams = new ByteStreams(this.errors, this.post);
   private readonly host: MachineHost<C, R, Q, A>;
   private readonly answers: Answers<C, R, Q, A>;
-  private readonly logSubscriptions: LogSubscriptions<C>;
+  private readonly log: RemoteLog;
   private state: State = "initial";
   private thread: NodeThread | null = null;
   private starting: Promise<void> = Promise.resolve();
@@ -121,7 +122,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     this.calls = new WorkerCalls(resolved.limits);
     this.host = new MachineHost({ machine, commandCodec, calls: this.calls, post, errors, streams });
     this.answers = new Answers(this.calls, this.host, errors);
-    this.logSubscriptions = new LogSubscriptions(commandCodec, errors, post);
+    this.log = new RemoteLog(this.relay.metrics.metrics, errors, post);
     this.events = this.relay.events;
     ({
       metrics: this.metrics,
@@ -242,7 +243,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   committed(options: CommittedOptions = {}): Observable<Committed<C>> {
     return defer(() => {
       this.assertRunning();
-      return this.logSubscriptions.subscribe(options);
+      return committedEntries(this.log, this.options.commandCodec, options);
     });
   }
 
@@ -297,9 +298,9 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       case "apply":
       case "machine":
         return this.host.handle(message);
-      case "entry":
-      case "logEnded":
-        return this.logSubscriptions.handle(message);
+      case "entries":
+      case "readFailed":
+        return this.log.handle(message);
       case "dropped":
         return this.relay.publishOwn([
           { type: "MessagesDropped", term: this.metrics.value.term, count: message.count, queue: "inbound" },
@@ -313,7 +314,8 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       case "failed":
         return this.fail(this.errors.decode(message.error));
       case "closed":
-        return this.thread?.end(message.error === null ? null : (this.errors.decode(message.error) as Error));
+        if (message.error !== null) return this.thread?.end(this.errors.decode(message.error) as Error);
+        return void this.log.whenIdle().then(() => this.thread?.end(null));
       default:
         return this.streams.handle(message);
     }
@@ -366,7 +368,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     this.host.close();
     const { fault } = this;
     this.streams.abandon(fault ?? new StoppedError("stopped"));
-    this.logSubscriptions.end(fault);
+    this.log.end(fault ?? new StoppedError("stopped"));
     this.calls.end((kind) => unansweredError(kind, fault, this.metrics.value.membership.effective));
   }
 

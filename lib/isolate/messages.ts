@@ -1,5 +1,5 @@
 import { serialize } from "node:v8";
-import type { LogIndex, Term } from "../core/entry.js";
+import type { Entry, LogIndex, Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import { Queue } from "../core/queue.js";
 import * as raftErrors from "../errors.js";
@@ -65,9 +65,8 @@ export type ToWorker =
   | { readonly type: "notice"; readonly notice: MachineNotice }
   /** The function in the option `tls` has returned other certificates, or has thrown an error with this message. */
   | { readonly type: "tls"; readonly tls: TlsOptions | string }
-  | { readonly type: "subscribeLog"; readonly id: number; readonly from: LogIndex }
-  | { readonly type: "entriesTaken"; readonly bytes: number }
-  | { readonly type: "unsubscribeLog"; readonly id: number }
+  /** Asks for applied entries. The answer is `entries` or `readFailed`. */
+  | { readonly type: "readLog"; readonly from: LogIndex; readonly maxBytes: number }
   | { readonly type: "pong" }
   | { readonly type: "stop" }
   | StreamMessage;
@@ -93,14 +92,8 @@ export type ToApplication =
    * whose number is `request`.
    */
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
-  | {
-      readonly type: "entry";
-      readonly id: number;
-      readonly index: LogIndex;
-      readonly term: Term;
-      readonly payload: Uint8Array;
-    }
-  | { readonly type: "logEnded"; readonly id: number; readonly error: EncodedError | null }
+  | { readonly type: "entries"; readonly entries: readonly Entry[] }
+  | { readonly type: "readFailed"; readonly error: EncodedError }
   /** Messages of other nodes were dropped because too many messages wait for the application. */
   | { readonly type: "dropped"; readonly count: number }
   /** The application answers with `pong`. Then it has handled all earlier messages. */
@@ -134,11 +127,6 @@ export interface BacklogBounds {
   readonly failBytes: number;
   /** A leader hands over if its application handles no message for this long, because the application seems to hang. */
   readonly hungMs: number;
-}
-
-/** The bytes that an entry counts in the window for the subscribers of `committed()`: its command and its objects. */
-export function entryCost(command: Uint8Array): number {
-  return 64 + command.length;
 }
 
 /** The data with which the node's thread starts. */

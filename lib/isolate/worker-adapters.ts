@@ -1,7 +1,6 @@
 import { type Observable, Subject, Subscription } from "rxjs";
-import type { LogIndex, NodeId } from "../core/entry.js";
+import type { NodeId } from "../core/entry.js";
 import { BLOCKED_MS, type RemoteMachine } from "../node/applier.js";
-import type { RaftNode } from "../node/raft-node.js";
 import type {
   Committed,
   ConnectionChange,
@@ -14,7 +13,7 @@ import type {
   Transport,
   TransportIdentity,
 } from "../ports.js";
-import { type ByteStreams, entryCost, type ErrorCodec, type ToApplication, type ToWorker } from "./messages.js";
+import type { ByteStreams, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
 
 interface MachineProxyOptions {
   readonly post: (message: ToApplication) => void;
@@ -175,61 +174,5 @@ export class BackpressureTransport implements Transport {
       this.#dropped = 0;
     }
     this.#inbound.next(inbound);
-  }
-}
-
-/** `LogFeeds` stops sending while this many sent bytes are not acknowledged. */
-const WINDOW_BYTES = 2 << 20;
-
-/**
- * Sends committed entries to the application's subscribers of `committed()`. Each subscriber has a feed. All feeds
- * share one window, so their memory does not grow with the number of subscribers.
- */
-export class LogFeeds {
-  readonly #running = new Map<number, Subscription>();
-  /** The index of the next entry of each paused feed. */
-  #paused = new Map<number, LogIndex>();
-  #waitingBytes = 0;
-
-  constructor(
-    private readonly node: Pick<RaftNode<Uint8Array, unknown, number, void>, "committed">,
-    private readonly errors: ErrorCodec,
-    private readonly post: (message: ToApplication) => void,
-  ) {}
-
-  open(id: number, from: LogIndex): void {
-    const subscription = new Subscription();
-    this.#running.set(id, subscription);
-    const end = (error: unknown): void => {
-      this.close(id);
-      this.post({ type: "logEnded", id, error: error === null ? null : this.errors.encode(error) });
-    };
-    const next = (entry: Committed<Uint8Array>): void => this.#send(id, entry);
-    subscription.add(this.node.committed({ from }).subscribe({ next, error: end, complete: () => end(null) }));
-  }
-
-  /** Handles an acknowledgement: the subscribers have taken `bytes`. May resume the paused feeds. */
-  taken(bytes: number): void {
-    this.#waitingBytes -= bytes;
-    if (this.#waitingBytes > WINDOW_BYTES / 2) return;
-    const paused = this.#paused;
-    this.#paused = new Map();
-    for (const [id, next] of paused) this.open(id, next);
-  }
-
-  close(id: number): void {
-    this.#running.get(id)?.unsubscribe();
-    this.#running.delete(id);
-    this.#paused.delete(id);
-  }
-
-  #send(id: number, { index, term, command }: Committed<Uint8Array>): void {
-    if (this.#waitingBytes >= WINDOW_BYTES) {
-      this.close(id);
-      this.#paused.set(id, index);
-    } else {
-      this.#waitingBytes += entryCost(command);
-      this.post({ type: "entry", id, index, term, payload: command });
-    }
   }
 }

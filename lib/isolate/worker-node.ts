@@ -23,7 +23,7 @@ import {
   type ToWorker,
   type WorkerSetup,
 } from "./messages.js";
-import { BackpressureTransport, LogFeeds, MachineProxy } from "./worker-adapters.js";
+import { BackpressureTransport, MachineProxy } from "./worker-adapters.js";
 
 type Node = LocalNode<Uint8Array, unknown, number, void>;
 type Limited = Pick<CallOptions, "signal">;
@@ -43,7 +43,6 @@ export class WorkerNode {
   readonly #clock: Clock;
   readonly #machine: MachineProxy;
   readonly #node: Node;
-  readonly #feeds: LogFeeds;
   readonly #own = new OwnProposals((id, error) => {
     this.#callers -= 1;
     if (error === null) this.#aborters.delete(id);
@@ -99,7 +98,6 @@ export class WorkerNode {
       },
       sink,
     );
-    this.#feeds = new LogFeeds(this.#node, this.#errors, post);
     this.#watchApplication(bounds.hungMs, isBehind);
   }
 
@@ -188,14 +186,13 @@ export class WorkerNode {
       case "tls":
         this.#tls = message.tls;
         return;
-      case "subscribeLog":
-        return this.#feeds.open(message.id, message.from);
-      case "entriesTaken":
-        return this.#feeds.taken(message.bytes);
+      case "readLog":
+        return void this.#node.readApplied(message.from, message.maxBytes).then(
+          (entries) => this.#post({ type: "entries", entries }),
+          (error: unknown) => this.#post({ type: "readFailed", error: this.#errors.encode(error) }),
+        );
       case "pong":
         return this.#pings.shift()?.();
-      case "unsubscribeLog":
-        return this.#feeds.close(message.id);
       case "stop":
         return this.#stop();
       default:

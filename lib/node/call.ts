@@ -34,8 +34,7 @@ export class PendingCall<T> {
 
   /** Calls `onAbort` if the signal aborts before the call is settled. */
   watch(signal: CallSignal, onAbort: () => void): void {
-    signal.addEventListener("abort", onAbort, { once: true });
-    this.stopListening = () => signal.removeEventListener("abort", onAbort);
+    this.stopListening = listen(signal, onAbort);
   }
 
   /**
@@ -67,6 +66,31 @@ export class PendingCall<T> {
     this.release?.();
     this.release = null;
   }
+}
+
+/** The callbacks that share one listener of a signal. */
+const SHARED_LISTENERS = new WeakMap<
+  CallSignal,
+  { readonly callbacks: Set<() => void>; readonly notify: () => void }
+>();
+
+/**
+ * Calls `onAbort` when the signal aborts, unless the returned function was called before. All calls with the same
+ * `AbortSignal` share one listener, because Node searches all listeners of a signal whenever one is added.
+ */
+export function listen(signal: CallSignal | undefined, onAbort: () => void): () => void {
+  if (!(signal instanceof AbortSignal)) {
+    signal?.addEventListener("abort", onAbort, { once: true });
+    return () => signal?.removeEventListener("abort", onAbort);
+  }
+  const shared = SHARED_LISTENERS.get(signal);
+  const callbacks = shared?.callbacks ?? new Set();
+  const notify = shared?.notify ?? (() => callbacks.forEach((callback) => callback()));
+  if (shared === undefined) SHARED_LISTENERS.set(signal, { callbacks, notify });
+  if (callbacks.add(onAbort).size === 1) signal.addEventListener("abort", notify, { once: true });
+  return () => {
+    if (callbacks.delete(onAbort) && callbacks.size === 0) signal.removeEventListener("abort", notify);
+  };
 }
 
 /** The reason why a call ended before it had a result. */

@@ -1,5 +1,6 @@
 import { Observable } from "rxjs";
 import type { Entry, LogIndex } from "../core/entry.js";
+import { ConfigError } from "../errors.js";
 import type { Codec, Committed } from "../ports.js";
 import type { CommittedOptions } from "./raft-node.js";
 
@@ -28,6 +29,8 @@ export function committedEntries<C>(
   { from = 1, signal }: CommittedOptions,
 ): Observable<Committed<C>> {
   return new Observable((subscriber) => {
+    if (!Number.isInteger(from))
+      throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry" }]);
     let next = from;
     let isReading = false;
     let hasStopped = false;

@@ -1,5 +1,5 @@
 import type { Configuration } from "../core/configuration.js";
-import type { LogIndex, NodeId } from "../core/entry.js";
+import type { Entry, LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange, NewNode } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
@@ -203,6 +203,10 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
 
   committed(options: CommittedOptions = {}): Observable<Committed<C>> {
     return defer(() => committedEntries(this.runningEngine(), this.options.commandCodec, options));
+  }
+
+  async readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]> {
+    return (this.engine ?? this.runningEngine()).readApplied(from, maxBytes);
   }
 
   private async begin(): Promise<void> {

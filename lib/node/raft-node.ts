@@ -1,5 +1,5 @@
 import type { Observable } from "rxjs";
-import type { LogIndex, NodeId, Term } from "../core/entry.js";
+import type { Entry, LogIndex, NodeId, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
@@ -257,4 +257,6 @@ export type ReplicationMetrics = Pick<RaftMetrics, "replication" | "unreachable"
 export interface LocalNode<C, R, Q, A> extends RaftNode<C, R, Q, A> {
   /** Like `propose`, but the caller creates the `Proposal`. Never throws: an error rejects the proposal. */
   submit(proposal: Proposal, signal?: CallSignal): void;
+  /** See `AppliedLog.readApplied`. After the node has stopped, only entries in memory can be read. */
+  readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]>;
 }

@@ -2,6 +2,7 @@ import { encodeConfiguration } from "../core/configuration.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { EventBodies } from "../core/events.js";
 import type { InstallSnapshotReply, SnapshotMeta } from "../core/messages.js";
+import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
 import type { Input } from "../core/turn.js";
 import { CorruptLogError } from "../errors.js";
@@ -37,7 +38,7 @@ export class SnapshotSender {
    */
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "fail" | "loop" | "storage" | "transport"> & {
-      readonly core: Pick<RaftCore, "term" | "round">;
+      readonly core: Pick<RaftCore, "term" | "round" | "compactedIndex">;
     },
     private readonly stallMs: number,
   ) {}
@@ -95,40 +96,43 @@ export class SnapshotSender {
    * reports a missing chunk or already has more bytes than were sent.
    */
   private async run(transfer: SnapshotTransfer): Promise<Ending> {
-    while (!transfer.isOver) {
-      const { attempt } = transfer;
-      transfer.skipAhead();
-      const snapshot = await this.node.storage.readSnapshot(transfer.sent);
-      if (snapshot === null) return "failed";
-      const isNewer = transfer.meta !== null && snapshot.meta.last.index !== transfer.meta.last.index;
-      if (isNewer || attempt !== transfer.attempt) {
-        await discard(snapshot.chunks);
-        if (isNewer && !transfer.isOver) return "superseded";
-        continue; // during the read, the peer reported a missing chunk or the transfer ended
+    let source = null as SnapshotSource | null;
+    try {
+      while (!transfer.isOver) {
+        transfer.skipAhead();
+        // An older snapshot is of use only while the log still has the entries after it.
+        if (source?.canReadFrom(transfer.sent) === true && source.meta.last.index >= this.node.core.compactedIndex) {
+          if (!(await this.sendChunks(transfer, source))) return "failed";
+          continue;
+        }
+        await source?.close();
+        const offset = transfer.sent;
+        const snapshot = await this.node.storage.readSnapshot(offset);
+        if (snapshot === null) return "failed";
+        source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
+        transfer.meta ??= snapshot.meta;
+        if (snapshot.meta.last.index !== transfer.meta.last.index && !transfer.isOver) return "superseded";
       }
-      transfer.meta = snapshot.meta;
-      if (!(await this.sendChunks(transfer, attempt, snapshot.meta, paced(snapshot.chunks, this.node.clock))))
-        return "failed";
+      return "acknowledged";
+    } finally {
+      await source?.close();
     }
-    return "acknowledged";
   }
 
   /**
    * Sends chunks until the transfer is over or must continue from another byte. Returns false if the peer no longer
    * replies.
    */
-  private async sendChunks(
-    transfer: SnapshotTransfer,
-    attempt: number,
-    meta: SnapshotMeta,
-    chunks: AsyncIterable<Uint8Array>,
-  ): Promise<boolean> {
+  private async sendChunks(transfer: SnapshotTransfer, source: SnapshotSource): Promise<boolean> {
+    const { attempt } = transfer;
+    const { meta } = source;
     const isOnCourse = (): boolean =>
       !transfer.isOver && transfer.attempt === attempt && transfer.acknowledged <= transfer.sent;
     if (isOnCourse() && transfer.sent === meta.bytes) this.probe(transfer);
     // Every chunk also carries the configuration, which leaves less room for data.
     const room = (this.node.transport.maxPayloadBytes ?? Infinity) - encodeConfiguration(meta.configuration).length;
-    for await (const data of split(chunks, Math.max(1, room))) {
+    for await (const data of split(source.from(transfer.sent), Math.max(1, room))) {
+      source.forgetBefore(transfer.acknowledged);
       while (isOnCourse() && !transfer.hasRoom(data.length)) if (!(await this.waitForReply(transfer))) return false;
       if (!isOnCourse()) return true;
       this.sendChunk(transfer, meta, data);
@@ -212,11 +216,46 @@ export class SnapshotSender {
 }
 
 /**
- * Closes the file of a snapshot that is not needed. The file closes only when an iteration over `chunks` ends, so this
- * function begins to read and stops at once.
+ * An open snapshot that keeps its unacknowledged chunks, so that the sender can repeat them. Storage opens only the
+ * latest snapshot. If every lost chunk made the sender open the snapshot again, a long transfer under load would
+ * begin anew with each newer snapshot, and never end.
  */
-async function discard(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-  for await (const _chunk of chunks) return;
+class SnapshotSource {
+  private readonly kept = new Queue<{ readonly offset: number; readonly data: Uint8Array }>();
+  private hasBegun = false;
+
+  /** @param position the offset of the next chunk in `chunks`. */
+  constructor(
+    readonly meta: SnapshotMeta,
+    private readonly chunks: AsyncGenerator<Uint8Array, void>,
+    private position: number,
+  ) {}
+
+  canReadFrom(offset: number): boolean {
+    return (this.kept.first?.offset ?? this.position) <= offset && offset <= this.position;
+  }
+
+  /** Yields the bytes from `start` on. The snapshot stays open if the caller stops early. */
+  async *from(start: number): AsyncGenerator<Uint8Array> {
+    for (const { offset, data } of [...this.kept]) yield data.subarray(Math.max(0, start - offset));
+    this.hasBegun = true;
+    for (let next = await this.chunks.next(); next.done !== true; next = await this.chunks.next()) {
+      this.kept.push({ offset: this.position, data: next.value });
+      this.position += next.value.length;
+      yield next.value;
+    }
+  }
+
+  forgetBefore(offset: number): void {
+    const { kept } = this;
+    while (kept.first !== undefined && kept.first.offset + kept.first.data.length <= offset) kept.shift();
+  }
+
+  /** The file closes only when an iteration over the chunks ends, so an iteration must have begun. */
+  async close(): Promise<void> {
+    if (!this.hasBegun) await this.chunks.next();
+    await this.chunks.return();
+  }
 }
 
 /** The greatest number of unacknowledged bytes that are sent to one peer. */

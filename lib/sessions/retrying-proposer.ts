@@ -8,7 +8,7 @@ import {
   StoppedError,
   TimeoutError,
 } from "../errors.js";
-import { Interruption, timeoutOf } from "../node/call.js";
+import { Interruption, listen, timeoutOf } from "../node/call.js";
 import type { Applied, CallOptions, RaftNode, ServerMetrics } from "../node/raft-node.js";
 import type { CallSignal, Clock } from "../ports.js";
 import { type ClientSession, openSession, type OpenSessionOptions } from "./client-session.js";
@@ -80,6 +80,8 @@ export class RetryingProposer<C, R> {
         };
       } catch (error) {
         cause = error;
+        // A command that waited here for a retry would evade the node's bound on memory.
+        if (uncertain === null && error instanceof OverloadedError && error.resource === "maxPendingBytes") throw error;
         if (error instanceof ProposalIndeterminateError) uncertain = error;
         else if (limits.signal?.aborted !== true && !this.isTemporary(error)) {
           const isStopped = error instanceof StoppedError && uncertain?.reason === "timeout";
@@ -121,7 +123,7 @@ export class RetryingProposer<C, R> {
     const interrupt = (): void => interruption.abort(new NotLeaderError(null, null));
     const abort = (): void => interruption.abort(signal?.reason);
     this.interrupts.add(interrupt);
-    signal?.addEventListener("abort", abort, { once: true });
+    const stopListening = listen(signal, abort);
     try {
       const { value } = await node.propose(command, {
         timeoutMs: Math.max(1, Math.min(timeoutMs, deadline - clock.now())), // the deadline may have just passed
@@ -130,7 +132,7 @@ export class RetryingProposer<C, R> {
       return value;
     } finally {
       this.interrupts.delete(interrupt);
-      signal?.removeEventListener("abort", abort);
+      stopListening();
     }
   }
 
@@ -141,14 +143,14 @@ export class RetryingProposer<C, R> {
       const resume = (): void => {
         cancel();
         this.interrupts.delete(resume);
-        signal?.removeEventListener("abort", resume);
+        stopListening();
         resolve();
       };
       // A timer may fire a fraction of a millisecond early. Pause for at least 1 ms. Otherwise early timers could cause
       // a burst of attempts just before the deadline.
       const cancel = this.parts.clock.schedule(Math.max(1, Math.min(ms, remainingMs)), resume);
       this.interrupts.add(resume);
-      signal?.addEventListener("abort", resume, { once: true });
+      const stopListening = listen(signal, resume);
     });
   }
 
@@ -224,11 +226,11 @@ export function within<T>(
     );
     const settle = (how: () => void): void => {
       cancelTimer();
-      signal?.removeEventListener("abort", abort);
+      stopListening();
       how();
     };
+    const stopListening = listen(signal, abort);
     if (signal?.aborted === true) return abort();
-    signal?.addEventListener("abort", abort, { once: true });
     work.then(
       (value) => settle(() => resolve(value)),
       (error: unknown) => settle(() => reject(error as Error)),

@@ -100,7 +100,17 @@ const message: fc.Arbitrary<Message> = fc.oneof(
       ),
     ),
   }),
-  fc.record({ type: of("entry"), id: number, index: number, term: number, payload: bytes }),
+  fc.record({
+    type: of("entries"),
+    entries: fc.array(
+      fc.record({
+        kind: fc.constantFrom("command", "noop", "configuration"),
+        index: number,
+        term: number,
+        payload: bytes,
+      }),
+    ),
+  }),
   fc.record({
     type: of("answered"),
     id: number,

@@ -53,6 +53,14 @@ describe("a node in a worker thread", () => {
     await expect(node.propose("z")).resolves.toMatchObject({ value: 3 });
   });
 
+  it("a subscriber of the log gets the command that was applied just before a stop", async () => {
+    const { node } = await nodes.leaderAlone();
+    const last = lastValueFrom(node.committed());
+    await node.propose("last");
+    await node.stop();
+    expect(await last).toMatchObject({ command: "last" });
+  });
+
   it("S114 pending proposals are bounded in bytes before they reach the node's thread", async () => {
     const { node } = await nodes.leaderAlone({ maxPendingBytes: 1_000 });
     const first = node.propose("x".repeat(600));

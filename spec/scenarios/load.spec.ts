@@ -1,4 +1,5 @@
-import { type Committed, whileLeader } from "../../lib/index.js";
+import { getEventListeners } from "node:events";
+import { type Committed, MemoryNetwork, MemoryStorage, openReplicated, whileLeader } from "../../lib/index.js";
 import { defined } from "../support/defined.js";
 import { ListMachine } from "../support/list-machine.js";
 import { MemoryCluster, type NodeRun, type NodeSettings, outcomeOf } from "../support/memory-cluster.js";
@@ -54,6 +55,20 @@ describe("snapshots under steady load", () => {
     expect(cluster.eventsOf("d", "SnapshotInstalled")).toHaveLength(1);
     expect(d.machine.words.length).toBeGreaterThan(445);
     expect(leader.node.metrics.value.compacted.index).toBeGreaterThan(420);
+  });
+
+  test("S110 lost chunks are sent again from the same snapshot, although newer snapshots exist", async () => {
+    await open({ snapshotPolicy });
+    await leader.node.propose("x".repeat(600_000));
+    await steadyLoad(50);
+    cluster.network.intercept((_from, _to, message) =>
+      message.type === "installSnapshot" && message.offset > 0 ? "drop" : "deliver",
+    );
+    const d = await addSlowNode(0);
+    await steadyLoad(50);
+    cluster.network.intercept(null);
+    await cluster.until(() => d.machine.words.length === 101);
+    expect(cluster.eventsOf(leader.id, "SnapshotSent")).toMatchObject([{ outcome: "acknowledged" }]);
   });
 
   test("S110 the leader keeps no more than `catchUpBytes` for that follower", async () => {
@@ -141,6 +156,35 @@ describe("memory", () => {
     cluster.disk(leader.id).releaseSync();
     await cluster.settle();
     await expect(leader.node.propose(LARGE)).resolves.toMatchObject({ value: 3 });
+  });
+
+  test("S114 pending actions of a replicated store are bounded in bytes", async () => {
+    await open();
+    const transport = new MemoryNetwork().transport();
+    const node = {
+      id: "a",
+      peers: { a: "" },
+      storage: new MemoryStorage(),
+      transport,
+      clock: cluster.clock,
+      maxMemoryBytes,
+    };
+    const store = await openReplicated({ node, reducer: (count: number, _: string) => count + 1, initial: 0 });
+    await cluster.advance(3_000);
+    const outcomes = await Promise.allSettled([LARGE, LARGE, LARGE].map((action) => store.dispatch(action)));
+    expect(outcomes[2]).toMatchObject({ reason: { name: "OverloadedError" } });
+    await store.dispatch(LARGE);
+    expect(store.state.value).toBe(3);
+    await store.stop();
+  });
+
+  test("waiting calls share one listener of their signal", async () => {
+    await open();
+    const controller = new AbortController();
+    const calls = ["x", "y", "z"].map((word) => leader.node.propose(word, controller));
+    expect(getEventListeners(controller.signal, "abort")).toHaveLength(1);
+    controller.abort("enough");
+    expect(await Promise.allSettled(calls)).toEqual(new Array(3).fill({ status: "rejected", reason: "enough" }));
   });
 
   test.each(["leader", "follower"])("S114 pending proposals are bounded in bytes on a %s", async (role) => {

@@ -10,7 +10,7 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "78be20a835d1d088", committed: 163 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "834e1d0d9667076f", committed: 180 },
   {
     seed: 12,
     turns: 500,
