@@ -2,7 +2,7 @@ import { msgpackCodec } from "./codec.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
 import { createNode } from "./node/create-node.js";
-import type { NodeOptions } from "./node/options.js";
+import { memoryShares, type NodeOptions } from "./node/options.js";
 import type { RaftNode } from "./node/raft-node.js";
 import type { Codec } from "./ports.js";
 import {
@@ -154,5 +154,6 @@ export async function openReplicated<S, A>(options: OpenReplicatedOptions<S, A>)
     node = createRaftNode(nodeOptions);
     await node.start();
   }
-  return new ReplicatedStore({ node, reduced, machine, clock, requestTimeoutMs });
+  const { maxPendingBytes } = memoryShares(options.node);
+  return new ReplicatedStore({ node, reduced, machine, clock, requestTimeoutMs, maxPendingBytes });
 }

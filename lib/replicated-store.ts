@@ -24,6 +24,7 @@ interface ReplicatedStoreParts<S, A> {
   /** The node's clock. */
   readonly clock?: Clock | undefined;
   readonly requestTimeoutMs?: number | undefined;
+  readonly maxPendingBytes: number;
 }
 
 /** A committed action and its position in the log. */
@@ -65,10 +66,11 @@ export class ReplicatedStore<S, A> {
     machine,
     clock = systemClock,
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,
+    maxPendingBytes,
   }: ReplicatedStoreParts<S, A>) {
     this.node = node;
     this.machine = machine;
-    this.session = new ReopeningSession(node, { clock, requestTimeoutMs });
+    this.session = new ReopeningSession(node, { clock, requestTimeoutMs, maxPendingBytes });
     const shown = new BehaviorSubject(reduced.current.value);
     // The node resets the state machine before it restores a snapshot. The filter hides this reset, because subscribers
     // must not see the initial state again.

@@ -1,7 +1,7 @@
 import { map, type Observable, Subscription } from "rxjs";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
-import { OverloadedError, TimeoutError } from "../errors.js";
+import { OverloadedError, StorageError, TimeoutError } from "../errors.js";
 import { Deadlines, PendingCall } from "../node/call.js";
 import type { AppliedLog } from "../node/committed-entries.js";
 import { EventPublisher, type EventPublisherOptions } from "../node/event-publisher.js";
@@ -277,8 +277,9 @@ interface LogRequest {
  */
 export class RemoteLog implements AppliedLog {
   readonly progress: Observable<void>;
-  /** The waiting reads, oldest first. The first one was sent to the node's thread. */
+  /** The waiting reads. The first one was sent to the node's thread. */
   private requests: LogRequest[] = [];
+  private answers = 0;
 
   constructor(
     private readonly metrics: MetricsStream["metrics"],
@@ -305,7 +306,15 @@ export class RemoteLog implements AppliedLog {
         const at = from - (message.entries[0]?.index ?? 0);
         if (message.entries[at] !== undefined) call.resolve(message.entries.slice(at));
       }
+    const [asked] = this.requests;
+    if (asked?.call.isDone === false)
+      asked.call.reject(new StorageError("readEntries", `storage did not return entry ${asked.from}`));
     this.requests = this.requests.filter(({ call }) => !call.isDone);
+    // Every second read serves the subscriber that is furthest ahead, so that replays don't starve a live subscriber.
+    if (++this.answers % 2 === 0 && this.requests.length > 1) {
+      const furthest = this.requests.reduce((a, b) => (b.from > a.from ? b : a));
+      this.requests = [furthest, ...this.requests.filter((request) => request !== furthest)];
+    }
     this.sendFirst();
   }
 

@@ -139,13 +139,18 @@ export const DEFAULT_LIMITS = {
   storageStallMs: 1_000,
 } satisfies NodeLimits;
 
-/** The defaults of these options are shares of `maxMemoryBytes`. */
-const MEMORY_SHARES = [
-  ["maxPendingBytes", 1 / 4],
-  ["maxUncommittedBytes", 1 / 4],
-  ["logCacheBytes", 1 / 4],
-  ["maxInflightBytes", 1 / 16],
-] as const;
+type MemoryShares = Record<"maxPendingBytes" | "maxUncommittedBytes" | "logCacheBytes" | "maxInflightBytes", number>;
+
+/** Returns the options whose defaults are shares of `maxMemoryBytes`. */
+export function memoryShares({
+  maxMemoryBytes = DEFAULT_LIMITS.maxMemoryBytes,
+  maxPendingBytes = Math.floor(maxMemoryBytes / 4),
+  maxUncommittedBytes = Math.floor(maxMemoryBytes / 4),
+  logCacheBytes = Math.floor(maxMemoryBytes / 4),
+  maxInflightBytes = Math.floor(maxMemoryBytes / 16),
+}: Partial<Numbers>): MemoryShares {
+  return { maxPendingBytes, maxUncommittedBytes, logCacheBytes, maxInflightBytes };
+}
 
 const MAX_TIME_MS = 0x7fffffff;
 const MAX_BYTES = 2 ** 40;
@@ -182,17 +187,16 @@ export const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> 
  */
 export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): ResolvedOptions {
   const problems: ConfigProblem[] = [];
-  const numbers: Numbers = { ...DEFAULT_CORE_OPTIONS, ...DEFAULT_LIMITS };
-  if (options.heartbeatIntervalMs !== undefined) numbers.stallThresholdMs = options.heartbeatIntervalMs;
+  const given: Partial<Numbers> = {};
   for (const name of Object.keys(RANGES) as (keyof typeof RANGES)[]) {
     const value: unknown = options[name];
     if (value === undefined) continue;
     const [low, high] = RANGES[name];
-    if (typeof value === "number" && value >= low && value <= high) numbers[name] = value;
+    if (typeof value === "number" && value >= low && value <= high) given[name] = value;
     else problems.push({ option: name, value, allowed: `a number from ${low} to ${high}` });
   }
-  for (const [name, share] of MEMORY_SHARES)
-    if (options[name] === undefined) numbers[name] = Math.floor(share * numbers.maxMemoryBytes);
+  const numbers: Numbers = { ...DEFAULT_CORE_OPTIONS, ...DEFAULT_LIMITS, ...given, ...memoryShares(given) };
+  numbers.stallThresholdMs = given.stallThresholdMs ?? numbers.heartbeatIntervalMs;
   checkTimes(numbers, problems);
   fitToTransport(options, numbers, problems);
   checkPolicy(options.snapshotPolicy ?? {}, problems);

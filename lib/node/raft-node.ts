@@ -235,7 +235,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Emits each applied command once, in log order, beginning at `options.from`: first the existing commands, then each
    * new one. A cold Observable. Errors with StorageError if the next entry was already compacted, and with StoppedError
    * if the node is not running at the time of the subscription. Completes when the node stops, and errors if the node
-   * fails.
+   * fails. Subscribers may share the bytes inside a command, so they must not change them.
    */
   committed(options?: CommittedOptions): Observable<Committed<C>>;
 }

@@ -107,11 +107,14 @@ export class SnapshotSender {
         }
         await source?.close();
         const offset = transfer.sent;
+        const { compactedIndex } = this.node.core;
         const snapshot = await this.node.storage.readSnapshot(offset);
         if (snapshot === null) return "failed";
         source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
         transfer.meta ??= snapshot.meta;
         if (snapshot.meta.last.index !== transfer.meta.last.index && !transfer.isOver) return "superseded";
+        // Only a faulty storage returns such a snapshot. Without this check, the loop would open it for ever.
+        if (snapshot.meta.last.index < compactedIndex) return "failed";
       }
       return "acknowledged";
     } finally {

@@ -13,6 +13,7 @@ import { type Clock, systemClock } from "../ports.js";
 import {
   type Limits,
   limitsFrom,
+  PendingBytes,
   type Persisted,
   RetryingProposer,
   type SessionNode,
@@ -36,6 +37,11 @@ export interface OpenSessionOptions extends CallOptions {
    * OverloadedError. Default 100 000.
    */
   readonly maxWaiting?: number;
+  /**
+   * The greatest estimated size of all pending commands of the session. At this limit, `propose` rejects with
+   * OverloadedError. Default 64 MiB.
+   */
+  readonly maxPendingBytes?: number;
   /** The node's clock. Default: the machine's clock. */
   readonly clock?: Clock;
 }
@@ -63,8 +69,9 @@ export async function openSession<C, R>(
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,
     attemptTimeoutMs = 1_000,
     maxWaiting = 100_000,
+    maxPendingBytes = DEFAULT_LIMITS.maxPendingBytes,
   } = options;
-  checkOptions({ requestTimeoutMs, attemptTimeoutMs, maxWaiting });
+  checkOptions({ requestTimeoutMs, attemptTimeoutMs, maxWaiting, maxPendingBytes });
   const limits = limitsFrom(options, requestTimeoutMs, clock);
   let handleNodeEnd = (): void => undefined;
   const proposer = new RetryingProposer<C, R>({ node, clock, attemptTimeoutMs, onEnded: () => handleNodeEnd() });
@@ -80,6 +87,7 @@ export async function openSession<C, R>(
       sessionTimeoutMs,
       maxResultsPerSession,
       maxWaiting,
+      pendingBytes: new PendingBytes(maxPendingBytes),
       requestTimeoutMs,
       clock,
       proposer,
@@ -116,6 +124,7 @@ interface ClientSessionParts<C, R> {
   readonly sessionTimeoutMs: number;
   readonly maxResultsPerSession: number;
   readonly maxWaiting: number;
+  readonly pendingBytes: PendingBytes;
   readonly requestTimeoutMs: number;
   readonly clock: Clock;
   readonly proposer: RetryingProposer<C, R>;
@@ -168,7 +177,8 @@ export class ClientSession<C, R> {
     const { id, clock, proposer } = this.parts;
     const limits = limitsFrom(options, this.parts.requestTimeoutMs, clock);
     if (this.currentState !== "open") throw new SessionExpiredError(id, this.currentState);
-    const sequence = this.window.take() ?? (await this.waitForSequence(limits));
+    const release = this.parts.pendingBytes.reserve(command);
+    const sequence = this.window.take() ?? (await this.waitForSequence(limits, release));
     let builtAt = clock.now();
     try {
       const persisted = await proposer.propose(() => {
@@ -186,6 +196,7 @@ export class ClientSession<C, R> {
       this.keepAlive.noteActive(builtAt);
       return applied;
     } finally {
+      release();
       this.window.settle(sequence);
     }
   }
@@ -229,12 +240,15 @@ export class ClientSession<C, R> {
     }
   }
 
-  private async waitForSequence(limits: Limits): Promise<number> {
-    const { sequence, cancel } = this.window.wait();
+  /** @param release is called if the command gets no sequence number. */
+  private async waitForSequence(limits: Limits, release: () => void): Promise<number> {
+    let waiting: ReturnType<SequenceWindow["wait"]> | undefined;
     try {
-      return await within(sequence, limits, this.parts.clock, "propose");
+      waiting = this.window.wait();
+      return await within(waiting.sequence, limits, this.parts.clock, "propose");
     } catch (error) {
-      cancel();
+      waiting?.cancel();
+      release();
       throw error;
     }
   }

@@ -9,6 +9,7 @@ import {
   TimeoutError,
 } from "../errors.js";
 import { Interruption, listen, timeoutOf } from "../node/call.js";
+import { DEFAULT_LIMITS } from "../node/options.js";
 import type { Applied, CallOptions, RaftNode, ServerMetrics } from "../node/raft-node.js";
 import type { CallSignal, Clock } from "../ports.js";
 import { type ClientSession, openSession, type OpenSessionOptions } from "./client-session.js";
@@ -80,8 +81,6 @@ export class RetryingProposer<C, R> {
         };
       } catch (error) {
         cause = error;
-        // A command that waited here for a retry would evade the node's bound on memory.
-        if (uncertain === null && error instanceof OverloadedError && error.resource === "maxPendingBytes") throw error;
         if (error instanceof ProposalIndeterminateError) uncertain = error;
         else if (limits.signal?.aborted !== true && !this.isTemporary(error)) {
           const isStopped = error instanceof StoppedError && uncertain?.reason === "timeout";
@@ -238,6 +237,43 @@ export function within<T>(
   });
 }
 
+/** Limits the total size of the commands that a session holds. A single command may exceed the limit. */
+export class PendingBytes {
+  private bytes = 0;
+
+  constructor(private readonly limit: number = DEFAULT_LIMITS.maxPendingBytes) {}
+
+  /** Counts the command until the returned function is called. @throws {OverloadedError} if the command doesn't fit. */
+  reserve(command: unknown): () => void {
+    const bytes = estimateBytes(command);
+    if (this.bytes > 0 && this.bytes + bytes > this.limit) throw new OverloadedError("maxPendingBytes", this.limit);
+    this.bytes += bytes;
+    return () => void (this.bytes -= bytes);
+  }
+}
+
+/** A session holds commands before they are encoded, so it can only estimate their size. */
+function estimateBytes(command: unknown): number {
+  const objects = new Set<object>();
+  let bytes = 0;
+  const count = (value: unknown): void => {
+    bytes += 8;
+    if (typeof value === "string") bytes += value.length;
+    else if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) bytes += value.byteLength;
+    else if (typeof value === "object" && value !== null) objects.add(value);
+  };
+  count(command);
+  // The loop also visits the objects that `count` adds meanwhile.
+  for (const object of objects)
+    if (Array.isArray(object) || object instanceof Map || object instanceof Set) for (const item of object) count(item);
+    else
+      for (const [key, value] of Object.entries(object)) {
+        bytes += key.length;
+        count(value);
+      }
+  return bytes;
+}
+
 /**
  * Opens a session for the first command, and a new session whenever the current one has expired. If the expired session
  * has refused a command, the command is proposed again in the new session. But if an earlier attempt may have taken
@@ -247,6 +283,8 @@ export class ReopeningSession<C, R> {
   private current: Promise<ClientSession<C, R>> | null = null;
   private readonly clock: Clock;
   private readonly requestTimeoutMs: number;
+  /** The commands that wait for a session to open. */
+  private readonly waiting: PendingBytes;
 
   constructor(
     private readonly node: SessionNode<C, R>,
@@ -255,6 +293,7 @@ export class ReopeningSession<C, R> {
       readonly requestTimeoutMs: number;
     },
   ) {
+    this.waiting = new PendingBytes(options.maxPendingBytes);
     this.clock = options.clock;
     this.requestTimeoutMs = options.requestTimeoutMs;
   }
@@ -268,9 +307,10 @@ export class ReopeningSession<C, R> {
     const { signal } = options;
     const limits = limitsFrom(options, this.requestTimeoutMs, clock);
     for (;;) {
+      const release = this.waiting.reserve(command);
       const opening = this.session();
       try {
-        const session = await within(opening, limits, clock, "propose");
+        const session = await within(opening, limits, clock, "propose").finally(release);
         const remainingMs = limits.deadline - clock.now();
         if (remainingMs <= 0) throw new TimeoutError("propose", limits.timeoutMs);
         return await session.propose(command, { timeoutMs: remainingMs, ...(signal === undefined ? {} : { signal }) });

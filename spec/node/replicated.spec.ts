@@ -233,3 +233,17 @@ describe("the replicated machine", () => {
     expect(other.current.value).toEqual({ state: [], index: 0 });
   });
 });
+
+test("D11: actions that wait for the first leader are limited in bytes", async () => {
+  const clock = new ManualClock();
+  const transport = new MemoryNetwork({ clock }).transport();
+  const store = await openReplicated({
+    node: { id: "a", peers: { a: "", b: "" }, storage: new MemoryStorage(), transport, clock, maxMemoryBytes: 1 << 20 },
+    reducer: (state: null, _action: object) => state,
+    initial: null,
+  });
+  const outcomes = [1, 2, 3].map(() => outcomeOf(store.dispatch({ files: [{ data: new Uint8Array(100_000) }] })));
+  await clock.settle();
+  expect(outcomes.map(({ state }) => state)).toEqual(["pending", "pending", "rejected"]);
+  expect(outcomes[2]?.error).toMatchObject({ name: "OverloadedError", resource: "maxPendingBytes" });
+});

@@ -92,6 +92,21 @@ describe("a client session", () => {
     expect(outcomes.map(({ state }) => state)).toEqual(["resolved", "resolved", "pending", "pending"]);
   });
 
+  test("D11: pending and waiting commands are limited in bytes, and commands that end make room", async () => {
+    const session = await open({ maxPendingBytes: 3_500 });
+    for (let round = 0; round < 2; round += 1) {
+      let fail = (_error: Error): void => undefined;
+      const answer = new Promise<WordResult>((_resolve, reject) => (fail = reject));
+      node.answer = () => answer;
+      const outcomes = [1, 2, 3, 4].map(() => outcomeOf(session.propose("x".repeat(1_000))));
+      await clock.settle();
+      expect(outcomes.map(({ state }) => state)).toEqual(["pending", "pending", "pending", "rejected"]);
+      expect(outcomes[3]?.error).toMatchObject({ name: "OverloadedError", resource: "maxPendingBytes" });
+      fail(new Error("failed"));
+      await clock.settle();
+    }
+  });
+
   test("a waiting command that is aborted or times out uses no sequence number", async () => {
     const session = await open({ maxWaiting: 2 });
     node.answer = never;
