@@ -13,7 +13,8 @@ export default {
   moduleNameMapper: {
     "^rxraft$": "<rootDir>/lib/index.ts",
     "^rxraft/(storage|transport)/(.*)$": "<rootDir>/lib/$1/$2.ts",
-    "^rxraft/(core|recovery|testing)$": "<rootDir>/lib/$1/index.ts",
+    "^rxraft/(core|ops|recovery|testing)$": "<rootDir>/lib/$1/index.ts",
+    "^rxraft/(prometheus|opentelemetry)$": "<rootDir>/lib/telemetry/$1.ts",
     // A worker thread needs JavaScript, and the file that says where it is needs `import.meta`.
     "^\\./worker-code\\.js$": "<rootDir>/spec/support/worker-code.ts",
     "^(\\.{1,2}/.*)\\.js$": "$1",
