@@ -5,6 +5,8 @@ import type { LogIndex, NodeId } from "./core/entry.js";
 export abstract class RaftError extends Error {
   /** Each class spells out its name, because a minifier renames classes. */
   abstract override readonly name: string;
+  /** Identifies the class, for example `RAFT_TIMEOUT`. A release may change messages, but never codes. */
+  abstract readonly code: string;
 }
 
 /**
@@ -13,6 +15,7 @@ export abstract class RaftError extends Error {
  */
 export class NotLeaderError extends RaftError {
   override readonly name = "NotLeaderError";
+  readonly code = "RAFT_NOT_LEADER";
 
   constructor(
     readonly leaderId: NodeId | null,
@@ -30,6 +33,7 @@ export class NotLeaderError extends RaftError {
  */
 export class ProposalIndeterminateError extends RaftError {
   override readonly name = "ProposalIndeterminateError";
+  readonly code = "RAFT_PROPOSAL_INDETERMINATE";
 
   constructor(
     readonly reason:
@@ -53,6 +57,7 @@ export class ProposalIndeterminateError extends RaftError {
 /** The command did not take effect and never will. A retry is safe. */
 export class ProposalRejectedError extends RaftError {
   override readonly name = "ProposalRejectedError";
+  readonly code = "RAFT_PROPOSAL_REJECTED";
 
   constructor(readonly reason: string) {
     super(`the proposal did not take effect (${reason}); it is safe to retry`);
@@ -62,6 +67,7 @@ export class ProposalRejectedError extends RaftError {
 /** The command's session has expired, was closed or never existed. The command did not take effect. */
 export class SessionExpiredError extends RaftError {
   override readonly name = "SessionExpiredError";
+  readonly code = "RAFT_SESSION_EXPIRED";
 
   constructor(
     readonly session: LogIndex,
@@ -79,6 +85,7 @@ export class SessionExpiredError extends RaftError {
  */
 export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";
+  readonly code = "RAFT_ACTION_REFUSED";
 
   constructor(readonly reason: string) {
     super(`the reducer refused the action: ${reason}`);
@@ -91,6 +98,7 @@ export class ActionRefusedError extends RaftError {
  */
 export class OutdatedError extends RaftError {
   override readonly name = "OutdatedError";
+  readonly code = "RAFT_OUTDATED";
 
   /** @param index the first entry that needs the newer version; null if a snapshot needs it. */
   constructor(
@@ -110,6 +118,7 @@ export class OutdatedError extends RaftError {
  */
 export class OverloadedError extends RaftError {
   override readonly name = "OverloadedError";
+  readonly code = "RAFT_OVERLOADED";
 
   /** @param limit the limit that was reached; Infinity if only the leader knows the limit. */
   constructor(
@@ -130,6 +139,7 @@ export class OverloadedError extends RaftError {
  */
 export class CommandTooLargeError extends RaftError {
   override readonly name = "CommandTooLargeError";
+  readonly code = "RAFT_COMMAND_TOO_LARGE";
 
   /** @param bytes the length of the encoded command. */
   constructor(
@@ -147,6 +157,7 @@ export class CommandTooLargeError extends RaftError {
  */
 export class TimeoutError extends RaftError {
   override readonly name = "TimeoutError";
+  readonly code = "RAFT_TIMEOUT";
 
   constructor(
     readonly operation: string,
@@ -163,6 +174,7 @@ export class TimeoutError extends RaftError {
  */
 export class StoppedError extends RaftError {
   override readonly name = "StoppedError";
+  readonly code = "RAFT_STOPPED";
 
   constructor(
     readonly state: string,
@@ -179,6 +191,7 @@ export class StoppedError extends RaftError {
  */
 export class StorageError extends RaftError {
   override readonly name = "StorageError";
+  readonly code = "RAFT_STORAGE";
 
   constructor(
     readonly operation: string,
@@ -195,6 +208,7 @@ export class StorageError extends RaftError {
  */
 export class CorruptLogError extends RaftError {
   override readonly name = "CorruptLogError";
+  readonly code = "RAFT_CORRUPT_LOG";
 
   constructor(
     readonly where: string,
@@ -210,16 +224,17 @@ export interface ConfigProblem {
   readonly option: string;
   readonly value: unknown;
   readonly allowed: string;
+  /** True if no option has this name. Then `allowed` suggests a name, and `value` is left out: it may be a secret. */
+  readonly isUnknown?: boolean;
 }
 
 /** One or more options are wrong. `problems` describes each of them. */
 export class ConfigError extends RaftError {
   override readonly name = "ConfigError";
+  readonly code = "RAFT_CONFIG";
 
   constructor(readonly problems: readonly ConfigProblem[]) {
-    super(
-      `invalid options:\n${problems.map((p) => `  ${p.option} is ${show(p.value)}; allowed: ${p.allowed}`).join("\n")}`,
-    );
+    super(`invalid options:\n${problems.map((problem) => `  ${describeProblem(problem)}`).join("\n")}`);
   }
 }
 
@@ -234,6 +249,7 @@ export class ConfigError extends RaftError {
  */
 export class MembershipChangeError extends RaftError {
   override readonly name = "MembershipChangeError";
+  readonly code = "RAFT_MEMBERSHIP_CHANGE";
 
   constructor(
     readonly reason: string,
@@ -257,6 +273,7 @@ export class MembershipChangeError extends RaftError {
  */
 export class TransferError extends RaftError {
   override readonly name = "TransferError";
+  readonly code = "RAFT_TRANSFER";
 
   constructor(
     readonly outcome: "refused" | "aborted" | "timedOut",
@@ -269,6 +286,7 @@ export class TransferError extends RaftError {
 /** The node failed and has stopped. `cause` is the reason. The `FatalErrorRaised` event has the same reason. */
 export class FatalError extends RaftError {
   override readonly name = "FatalError";
+  readonly code = "RAFT_FATAL";
 
   constructor(
     readonly operation: string,
@@ -282,9 +300,68 @@ export class FatalError extends RaftError {
   }
 }
 
+/**
+ * Returns a problem for each key of `options` that is not in `knownNames`. The problem names the nearest known option.
+ * Also returns a problem if `options` is not an object.
+ * @param path the name of `options`, if this object is itself an option.
+ */
+export function unknownOptions(options: unknown, knownNames: readonly string[], path?: string): ConfigProblem[] {
+  if (typeof options !== "object" || options === null || Array.isArray(options))
+    return [{ option: path ?? "options", value: options, allowed: `an object with ${listOf(knownNames)}` }];
+  return Object.keys(options)
+    .filter((name) => !knownNames.includes(name))
+    .map((name) => {
+      const nearest = nearestName(name, knownNames);
+      const allowed = nearest === null ? `remove it, or use ${listOf(knownNames)}` : `did you mean ${nearest}?`;
+      return { option: path === undefined ? name : `${path}.${name}`, value: undefined, allowed, isUnknown: true };
+    });
+}
+
+/** @throws {ConfigError} with the problems that `unknownOptions` finds. */
+export function refuseUnknownOptions(options: unknown, knownNames: readonly string[], path?: string): void {
+  const problems = unknownOptions(options, knownNames, path);
+  if (problems.length > 0) throw new ConfigError(problems);
+}
+
+/** Returns the known name that `name` most likely misspells, shortens or extends. Returns null if none is similar. */
+export function nearestName(name: string, knownNames: readonly string[]): string | null {
+  const given = name.toLowerCase();
+  const similar = knownNames.flatMap((knownName) => {
+    const known = knownName.toLowerCase();
+    const distance = editDistance(given, known);
+    const overlaps = (given.length > 2 && known.includes(given)) || given.startsWith(known) || given.endsWith(known);
+    return overlaps || distance <= Math.max(given.length, known.length) * 0.4 ? [{ knownName, distance }] : [];
+  });
+  return similar.sort((a, b) => a.distance - b.distance)[0]?.knownName ?? null;
+}
+
+/** Counts the insertions, deletions, replacements and swaps of neighbours that turn `a` into `b`. */
+function editDistance(a: string, b: string): number {
+  const distances: number[] = [];
+  const at = (i: number, j: number): number =>
+    i < 0 || j < 0 ? Math.max(i, j) + 1 : (distances[i * b.length + j] ?? 0);
+  for (let i = 0; i < a.length; i += 1) {
+    for (let j = 0; j < b.length; j += 1) {
+      const swapped = a[i] === b[j - 1] && a[i - 1] === b[j] ? at(i - 2, j - 2) + 1 : Infinity;
+      distances.push(Math.min(at(i - 1, j) + 1, at(i, j - 1) + 1, at(i - 1, j - 1) + (a[i] === b[j] ? 0 : 1), swapped));
+    }
+  }
+  return at(a.length - 1, b.length - 1);
+}
+
+function listOf(names: readonly string[]): string {
+  return names.length > 12 ? `${names.slice(0, 6).join(", ")} or another documented option` : names.join(", ");
+}
+
+function describeProblem({ option, value, allowed, isUnknown = false }: ConfigProblem): string {
+  if (isUnknown) return `${option} is not an option; ${allowed}`;
+  const isNumberAsText = typeof value === "string" && /^\d+(\.\d+)?$/.test(value) && allowed.includes("number");
+  return `${option} is ${show(value)}; allowed: ${allowed}${isNumberAsText ? "; convert the text with Number()" : ""}`;
+}
+
 function show(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value);
   if (typeof value === "object" && value !== null)
     return Array.isArray(value) ? `an array of ${value.length}` : "an object";
-  return String(value);
+  return typeof value === "function" ? "a function" : String(value);
 }
