@@ -50,6 +50,7 @@ export {
   type RecentEvents,
   type StreamItem,
 } from "./node/event-buffers.js";
+export { describeEvent, EVENT_TYPES, isEventType, type Severity, severityOf } from "./node/event-text.js";
 export {
   initialMetrics,
   type LatencySummary,

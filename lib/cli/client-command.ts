@@ -1,5 +1,5 @@
 import { stripVTControlCharacters } from "node:util";
-import { isEventType } from "../server/event-streams.js";
+import { isEventType } from "../node/event-text.js";
 import { parseEndpoints, parseId, parseInteger, parseKnownAddress } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { Style, Terminal } from "./terminal.js";

@@ -1,5 +1,5 @@
 import type { RaftEvent } from "../core/events.js";
-import { ESSENTIAL_EVENTS } from "../server/event-streams.js";
+import { ESSENTIAL_EVENTS } from "../node/event-text.js";
 import { httpOf } from "../server/member-report.js";
 import type { ClientCommand, ClientContext } from "./client-command.js";
 import { EventPrinter } from "./event-line.js";

@@ -4,7 +4,7 @@ import type { NodeInfo } from "../core/configuration.js";
 import type { RaftEvent } from "../core/events.js";
 import { ConfigError } from "../errors.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../node/options.js";
-import { ESSENTIAL_EVENTS } from "../server/event-streams.js";
+import { ESSENTIAL_EVENTS } from "../node/event-text.js";
 import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
 import { HTTP_LABEL } from "../server/member-report.js";
 import { type Address, addressText, type Peer } from "./addresses.js";

@@ -1,5 +1,6 @@
 import type { EventType } from "../core/events.js";
 import { bufferEvents, recent, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
+import { isEventType } from "../node/event-text.js";
 import { badParameter, choiceParam, type Exchange, paramsOf, HttpProblem } from "./exchange.js";
 import type { KvNode } from "./kv-server.js";
 import type { HttpLimits } from "./limits.js";
@@ -127,98 +128,4 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
   const unknown = types.find((name) => !isEventType(name));
   if (unknown !== undefined) throw badParameter(`${JSON.stringify(unknown)} in "?type=" is not a kind of event`);
   return new Set(types.filter(isEventType));
-}
-
-/**
- * Says which kinds of event are essential. The log of `rxraft serve` has only the essential events. `rxraft events` and
- * `rxraft cluster` show the routine events, too, if the user asks for them.
- */
-const KINDS: Readonly<Record<EventType, "essential" | "routine">> = Object.freeze({
-  NodeStarted: "essential",
-  ClusterBootstrapped: "essential",
-  FoundingDelayed: "essential",
-  PeersIgnored: "essential",
-  RoleChanged: "essential",
-  FatalErrorRaised: "essential",
-  NodeStopped: "essential",
-  EventLoopStalled: "essential",
-  ElectionTimeoutElapsed: "routine",
-  ElectionTimeoutExtended: "essential",
-  QuorumCheckExtended: "essential",
-  ElectionsPaused: "essential",
-  ElectionsResumed: "essential",
-  PreVoteStarted: "routine",
-  PreVoteConcluded: "routine",
-  ElectionStarted: "essential",
-  VoteGranted: "routine",
-  VoteRejected: "routine",
-  VoteReceived: "routine",
-  ElectionWon: "essential",
-  ElectionLost: "essential",
-  TermAdvanced: "routine",
-  HardStatePersisted: "routine",
-  NewLeader: "essential",
-  LeaderLost: "essential",
-  LeadershipAcquired: "routine",
-  LeadershipEstablished: "essential",
-  LeadershipLost: "essential",
-  LeadershipTransferStarted: "essential",
-  LeadershipTransferEnded: "essential",
-  TransferRejected: "essential",
-  LeaseChanged: "routine",
-  LatestLog: "routine",
-  EntriesPersisted: "routine",
-  LogTruncated: "essential",
-  AppendRejected: "routine",
-  CommitAdvanced: "routine",
-  EntriesApplied: "routine",
-  LogCompacted: "essential",
-  MembershipAppended: "routine",
-  MembershipCommitted: "essential",
-  MembershipReverted: "essential",
-  MembershipRejected: "essential",
-  MemberLostData: "essential",
-  RemovedFromCluster: "essential",
-  LearnerPromoted: "essential",
-  LearnerHeldBack: "essential",
-  ReplicationStarted: "routine",
-  ReplicationStopped: "routine",
-  ReplicationStateChanged: "routine",
-  ReplicationProgressed: "routine",
-  PeerContacted: "routine",
-  PeerUnreachable: "essential",
-  PeerRecovered: "essential",
-  QuorumAcknowledged: "routine",
-  SnapshotStarted: "routine",
-  SnapshotFailed: "essential",
-  SnapshotSaved: "essential",
-  SnapshotSent: "essential",
-  SnapshotReceived: "routine",
-  SnapshotInstalled: "essential",
-  ProposalsAccepted: "routine",
-  ProposalRejected: "routine",
-  ProposalsDropped: "routine",
-  ProposalsCommitted: "routine",
-  ReadServed: "routine",
-  SessionOpened: "routine",
-  SessionExpired: "essential",
-  SessionClosed: "routine",
-  ApplyingStopped: "essential",
-  StorageStalled: "essential",
-  CorruptionDetected: "essential",
-  MessageRejected: "essential",
-  MessagesDropped: "routine",
-  SubscriberFailed: "essential",
-});
-
-/** Every kind of event. */
-export const EVENT_TYPES: readonly EventType[] = Object.freeze(Object.keys(KINDS) as EventType[]);
-
-/** The essential kinds of event. */
-export const ESSENTIAL_EVENTS: readonly EventType[] = Object.freeze(
-  (Object.keys(KINDS) as EventType[]).filter((type) => KINDS[type] === "essential"),
-);
-
-export function isEventType(text: string): text is EventType {
-  return Object.hasOwn(KINDS, text);
 }

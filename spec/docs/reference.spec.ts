@@ -5,7 +5,7 @@ import { EXIT } from "../../lib/cli/terminal.js";
 import { DEFAULT_CORE_OPTIONS } from "../../lib/core/options.js";
 import * as errors from "../../lib/errors.js";
 import { DEFAULT_LIMITS, DEFAULT_SNAPSHOT_POLICY } from "../../lib/node/options.js";
-import { ESSENTIAL_EVENTS } from "../../lib/server/event-streams.js";
+import { ESSENTIAL_EVENTS } from "../../lib/node/event-text.js";
 import { HttpFixture } from "../support/http-fixture.js";
 import { optionsOf, wordsOf } from "./command-line.js";
 import { readDocuments, ROOT, rowsUnder } from "./markdown.js";

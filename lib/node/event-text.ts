@@ -1,0 +1,366 @@
+import { type Configuration, isJoint } from "../core/configuration.js";
+import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
+
+/**
+ * How much an event matters. Each severity is also the name of a method of `console` and of `pino`.
+ *
+ * - `debug`: a routine step. Its frequency grows with the load.
+ * - `info`: a change in a healthy cluster, such as a new leader.
+ * - `warn`: something is wrong, but the node carries on.
+ * - `error`: an operator must act.
+ */
+export type Severity = "debug" | "info" | "warn" | "error";
+
+/**
+ * Returns the severity of an event. An unknown kind, from a newer version of rxraft, is `debug`.
+ *
+ * @example
+ * const reporter = { report: (event: RaftEvent) => logger[severityOf(event)](event, describeEvent(event)) };
+ */
+export function severityOf(event: RaftEvent): Severity {
+  const severity = kindOf(event)?.[0] ?? "debug";
+  return typeof severity === "string" ? severity : severity(event);
+}
+
+/**
+ * Describes an event in a sentence: "a no longer leads, because a majority has stopped answering". For an unknown kind,
+ * lists the event's fields. The wording is meant for people, and may change in any version.
+ */
+export function describeEvent(event: RaftEvent): string {
+  return kindOf(event)?.[1](event, event.nodeId) ?? `${event.nodeId} reports ${event.type} ${fieldsOf(event)}`.trim();
+}
+
+/** True if `text` names a kind of event that this version knows. */
+export function isEventType(text: string): text is EventType {
+  return Object.hasOwn(KINDS, text);
+}
+
+function kindOf({ type }: RaftEvent): Kind<RaftEvent> | undefined {
+  return isEventType(type) ? (KINDS[type] as Kind<RaftEvent>) : undefined;
+}
+
+type Kind<E> = readonly [severity: Severity | ((event: E) => Severity), sentence: (event: E, node: string) => string];
+
+const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
+  // — The node —
+  NodeStarted: [
+    "info",
+    ({ role, lastLog, configuration }, node) =>
+      lastLog.index === 0
+        ? `${node} started without data`
+        : `${node} started as ${ROLES[role]}, with a log up to entry ${lastLog.index} and ${members(configuration)}`,
+  ],
+  ClusterBootstrapped: ["info", (e, node) => `${node} founded a new cluster with ${members(e.configuration)}`],
+  // Founders rarely start at the same moment, so their silence is no fault.
+  FoundingDelayed: [(e) => warnIf(e.members.length + e.disagreeing.length > 0), (e) => e.message],
+  PeersIgnored: ["warn", (e) => e.message],
+  RoleChanged: ["info", (e, node) => `${node} is now ${ROLES[e.to]}${because(e.reason)}`],
+  FatalErrorRaised: ["error", (e, node) => `${node} failed in "${e.operation}" and must be restarted: ${e.error}`],
+  NodeStopped: [
+    (e) => (e.reason === "requested" ? "info" : "error"),
+    (e, node) => `${node} stopped${because(e.reason)}`,
+  ],
+  EventLoopStalled: ["warn", (e, node) => `${node} was blocked or paused for ${ms(e.stalledMs)}`],
+
+  // — Elections and leadership —
+  ElectionTimeoutElapsed: ["debug", (e, node) => `${node} has heard from no leader for ${ms(e.timeoutMs)}`],
+  ElectionTimeoutExtended: [
+    "info",
+    (e, node) => `${node} waits longer for the leader, because its own timer was ${ms(e.lateMs)} late`,
+  ],
+  QuorumCheckExtended: [
+    "info",
+    (e, node) => `${node} waits longer for its followers, because it was itself paused or busy for ${ms(e.sleptMs)}`,
+  ],
+  ElectionsPaused: ["info", (_, node) => `${node} leaves elections to the other nodes until it is resumed`],
+  ElectionsResumed: ["info", (_, node) => `${node} may start elections again`],
+  PreVoteStarted: ["debug", (_, node) => `${node} asks whether the other nodes would elect it`],
+  PreVoteConcluded: [
+    "debug",
+    (e, node) =>
+      `${e.granted ? "a" : "no"} majority would elect ${node} (for: ${list(e.by)}; against: ${list(e.against)})`,
+  ],
+  ElectionStarted: [
+    "info",
+    (e, node) => `${node} started an election${because(e.trigger === "timeout" ? "electionTimeout" : e.trigger)}`,
+  ],
+  VoteGranted: ["debug", (e, node) => `${node} ${vote(true, e.preVote)} for ${e.to}`],
+  VoteRejected: ["debug", (e, node) => `${node} ${vote(false, e.preVote)} for ${e.to}${because(e.reason)}`],
+  VoteReceived: ["debug", (e, node) => `${e.from} ${vote(e.granted, e.preVote)} for ${node}`],
+  ElectionWon: ["info", (e, node) => `${node} won the election after ${ms(e.durationMs)}`],
+  ElectionLost: ["info", (e, node) => `${node} lost the election${because(e.reason)}`],
+  TermAdvanced: [
+    "debug",
+    (e, node) => `${node} entered election term ${e.to}${because(e.cause === "message" ? "higherTerm" : e.cause)}`,
+  ],
+  HardStatePersisted: [
+    "debug",
+    ({ persistedTerm, votedFor }, node) =>
+      `${node} saved election term ${persistedTerm}${votedFor === null ? "" : ` and its vote for ${votedFor}`} to disk`,
+  ],
+  NewLeader: [
+    "info",
+    ({ leaderId, previousLeaderId: previous }) =>
+      `${leaderId} leads${previous === null ? "" : previous === leaderId ? " again" : ` in place of ${previous}`}`,
+  ],
+  LeaderLost: ["info", (e, node) => `${node} knows no leader now; the last leader was ${e.previousLeaderId}`],
+  LeadershipAcquired: ["debug", (_, node) => `${node} begins to lead, and waits for a majority to confirm this`],
+  LeadershipEstablished: ["info", (_, node) => `a majority follows ${node}, so the cluster serves reads and writes`],
+  LeadershipLost: [
+    (e) => warnIf(!["transferred", "removed", "requested", "stopped"].includes(e.reason)),
+    (e, node) => `${node} no longer leads${because(e.reason)}`,
+  ],
+  LeadershipTransferStarted: ["info", (e, node) => `${node} hands the leadership to ${e.to}`],
+  LeadershipTransferEnded: [
+    (e) => warnIf(e.outcome !== "transferred"),
+    ({ to, outcome, reason }, node) =>
+      outcome === "transferred"
+        ? `${to} has taken over from ${node}`
+        : `${to} has not taken over from ${node}${becauseText(reason || outcome)}`,
+  ],
+  TransferRejected: [
+    "info",
+    (e, node) => `${node} can't hand the leadership to ${e.to ?? "another node"}${becauseText(e.reason)}`,
+  ],
+  LeaseChanged: [
+    "debug",
+    (e, node) =>
+      e.valid
+        ? `${node} holds the lease, so no other node can be elected for now`
+        : `${node} no longer holds the lease, so another node could be elected`,
+  ],
+
+  // — Log —
+  LatestLog: ["debug", (e, node) => `${node} added ${entries(e.first, e.logId.index)} to its log`],
+  EntriesPersisted: ["debug", (e, node) => `${node} saved its log up to entry ${e.through.index} in ${ms(e.ioMs)}`],
+  LogTruncated: [
+    "info",
+    ({ after, removed }, node) =>
+      `${node} removed the uncommitted ${entries(after.index + 1, after.index + removed)}, because the leader's log differs`,
+  ],
+  AppendRejected: ["debug", (e, node) => `${node} refused entries from ${e.from}${because(e.reason)}`],
+  CommitAdvanced: [
+    "debug",
+    (e, node) => `${node} knows that the log is final up to entry ${e.to.index}, because a majority has saved it`,
+  ],
+  EntriesApplied: [
+    "debug",
+    (e, node) => `${node} applied the log up to entry ${e.to.index} to its state in ${ms(e.applyMs)}`,
+  ],
+  LogCompacted: [
+    "info",
+    (e, node) => `${node} deleted its log up to entry ${e.through.index}, because a snapshot replaces that part`,
+  ],
+
+  // — Membership —
+  MembershipAppended: ["debug", (e, node) => `${node} begins to work with ${members(e.configuration)}`],
+  MembershipCommitted: ["info", (e) => `the cluster has agreed on ${members(e.configuration)}`],
+  MembershipReverted: [
+    "warn",
+    (e, node) => `${node} returns to ${members(e.configuration)}, because the leader lacks the newer change`,
+  ],
+  MembershipRejected: ["info", (e, node) => `${node} refused to change the members${becauseText(e.reason)}`],
+  MemberLostData: ["error", (e) => e.message],
+  RemovedFromCluster: ["warn", (e) => e.message],
+  LearnerPromoted: ["info", (e) => `${e.learner} has caught up and becomes a voter`],
+  LearnerHeldBack: ["warn", (e) => `${e.learner} can't become a voter yet${because(e.reason)}`],
+
+  // — Replication —
+  ReplicationStarted: ["debug", (e, node) => `${node} begins to copy its log to ${e.peer}`],
+  ReplicationStopped: ["debug", (e, node) => `${e.peer} gets no more entries from ${node}${because(e.reason)}`],
+  ReplicationStateChanged: ["debug", (e, node) => `${node} ${REPLICATION_STEPS[e.state]} ${e.peer}`],
+  ReplicationProgressed: ["debug", (e, node) => `${node} knows that ${e.peer} has the log up to entry ${e.matched}`],
+  PeerContacted: [
+    "debug",
+    (e, node) => `${e.peer} answered a heartbeat of ${node}${e.rttMs === null ? "" : ` in ${ms(e.rttMs)}`}`,
+  ],
+  QuorumAcknowledged: ["debug", (_, node) => `a majority has confirmed that ${node} still leads`],
+
+  // — Snapshots —
+  SnapshotStarted: ["debug", (e, node) => `${node} begins to save a snapshot of its state${because(e.trigger)}`],
+  SnapshotFailed: ["error", (e, node) => `${node} could not save a snapshot: ${e.error}`],
+  SnapshotSaved: [
+    "info",
+    (e, node) => `${node} saved a snapshot of its state at entry ${e.last.index}: ${e.bytes} bytes in ${ms(e.ms)}`,
+  ],
+  SnapshotSent: [
+    (e) => warnIf(e.outcome === "failed"),
+    (e, node) =>
+      e.outcome === "acknowledged"
+        ? `${e.peer} got a snapshot from ${node} in ${ms(e.ms)}`
+        : `${e.peer} did not get the snapshot from ${node}${because(e.outcome === "superseded" ? "resent" : e.outcome)}`,
+  ],
+  SnapshotReceived: [
+    "debug",
+    (e, node) => `${node} has received ${e.receivedBytes} of ${e.bytes} bytes of a snapshot from ${e.from}`,
+  ],
+  SnapshotInstalled: ["info", (e, node) => `${node} caught up to entry ${e.last.index} with the leader's snapshot`],
+
+  // — Clients —
+  ProposalsAccepted: ["debug", (e, node) => `${some(e.count, "command")} of ${node} entered the leader's log`],
+  ProposalRejected: ["debug", (e, node) => `${node} refused ${some(e.count, "command")}${because(e.reason)}`],
+  ProposalsDropped: ["debug", (e, node) => `${node} has no result for ${some(e.count, "command")}${because(e.reason)}`],
+  ProposalsCommitted: ["debug", (e, node) => `${node} completed ${some(e.count, "command")} within ${ms(e.commitMs)}`],
+  ReadServed: ["debug", (e, node) => `${node} answered ${some(e.count, "read")} ${READ_MODES[e.mode]}`],
+  SessionOpened: ["debug", (e) => `a client opened session ${e.session}`],
+  SessionExpired: [
+    (e) => warnIf(e.reason === "evicted"),
+    (e) => `session ${e.session} ended after ${ms(e.idleMs)} without use${because(e.reason)}`,
+  ],
+  SessionClosed: ["debug", (e) => `a client closed session ${e.session}`],
+
+  // — Storage, network and reporter —
+  StorageStalled: ["warn", (e, node) => `${node} has been waiting ${ms(e.ms)} for a write to its disk`],
+  ApplyingStopped: [
+    "error",
+    (e, node) =>
+      `${node} stopped updating its state, because its version ${e.version} is too old; restart it with version ${e.neededVersion}`,
+  ],
+  CorruptionDetected: [
+    (e) => (e.action === "discarded" ? "warn" : "error"),
+    (e, node) => `${node} found damaged data and ${CORRUPTION_ACTIONS[e.action]}: ${e.where}`,
+  ],
+  // A cluster is founded in term 1. Until its first election, a peer may still be starting.
+  PeerUnreachable: [(e) => warnIf(e.term > 1), (e, node) => `${node} can't reach ${e.peer}: ${e.error}`],
+  PeerRecovered: ["info", (e) => `${e.peer} is reachable again`],
+  MessageRejected: [
+    "warn",
+    (e, node) => `${node} refused a message from ${e.from ?? "an unknown sender"}: ${e.reason}`,
+  ],
+  MessagesDropped: [
+    "debug",
+    (e, node) => `${node} dropped ${some(e.count, "message")}, because its ${e.queue} queue was full`,
+  ],
+  SubscriberFailed: [
+    "error",
+    (e, node) => `a listener to the events of ${node} threw ${some(e.count, "error")}: ${e.error}`,
+  ],
+};
+
+/** Every kind of event. */
+export const EVENT_TYPES: readonly EventType[] = Object.freeze(Object.keys(KINDS) as EventType[]);
+
+/** The kinds whose severity is above `debug`. The `rxraft` command shows these kinds by default. */
+export const ESSENTIAL_EVENTS: readonly EventType[] = Object.freeze(
+  EVENT_TYPES.filter((type) => KINDS[type][0] !== "debug"),
+);
+
+const ROLES: Readonly<Record<Role, string>> = {
+  follower: "a follower",
+  preCandidate: "a possible candidate",
+  candidate: "a candidate",
+  leader: "the leader",
+  learner: "a learner without a vote",
+};
+
+const REPLICATION_STEPS = {
+  probe: "looks for the last entry that it shares with",
+  replicate: "streams new entries to",
+  snapshot: "sends a snapshot of its whole state to",
+};
+
+const READ_MODES = {
+  linearizable: "with state that a majority has confirmed as current",
+  lease: "with state that the leader's lease guarantees as current",
+  stale: "with its own state, which may be out of date",
+};
+
+const CORRUPTION_ACTIONS = { refusedToStart: "refused to start", stopped: "stopped", discarded: "discarded it" };
+
+/** The words after "because" for each reason. "It" is the subject of the sentence. */
+const REASONS = {
+  aborted: "the call was cancelled",
+  alreadyVoted: "it has voted for another node",
+  dataLost: "it has lost its data",
+  election: "it starts an election",
+  electionLost: "it lost the election",
+  electionTimeout: "it has heard from no leader",
+  electionWon: "it won the election",
+  evicted: "there were too many sessions",
+  failed: "the transfer failed",
+  fatalError: "it had a fatal error",
+  higherTerm: "it has learned of a newer election",
+  idle: "it was idle for too long",
+  indeterminate: "it can no longer learn the outcome",
+  leaderAlive: "it still hears from a leader",
+  leaderDiscovered: "it has heard from a leader",
+  leadershipLost: "the sender no longer leads",
+  logBehind: "the candidate's log is behind its own",
+  logMismatch: "they don't continue its log",
+  manual: "it was asked to",
+  membership: "the members have changed",
+  notLeader: "it is not the leader",
+  otherLeader: "another node has won",
+  overloaded: "too many commands are waiting",
+  policy: "its log has grown",
+  preVoteWon: "a majority would elect it",
+  quorumLost: "a majority has stopped answering",
+  quorumOutOfTouch: "too few voters have answered recently",
+  rejected: "too many nodes refused their vote",
+  removed: "it was removed from the cluster",
+  requested: "it was asked to",
+  resent: "a newer transfer replaced this transfer",
+  slow: "it catches up too slowly",
+  staleTerm: "the sender has missed a newer election",
+  stopped: "it is stopping",
+  stopping: "it is stopping",
+  superseded: "a new leader has committed other commands instead",
+  timedOut: "the time ran out",
+  timeout: "too few votes arrived in time",
+  transfer: "the leadership is being handed over",
+  transferFailed: "the handover of the leadership failed",
+  transferred: "the leadership was handed over",
+  transferring: "the leadership is being handed over",
+  votedForOther: "it has voted for another node",
+};
+
+/** Takes only listed reasons, so that the compiler asks for the words of a new reason. */
+function because(reason: keyof typeof REASONS): string {
+  return becauseText(reason);
+}
+
+/** Also takes free text, and the reasons of newer versions. */
+function becauseText(reason: string): string {
+  return Object.hasOwn(REASONS, reason) ? `, because ${REASONS[reason as keyof typeof REASONS]}` : `: ${reason}`;
+}
+
+function warnIf(isWrong: boolean): Severity {
+  return isWrong ? "warn" : "info";
+}
+
+function vote(isGranted: boolean, isPreVote: boolean): string {
+  if (isPreVote) return isGranted ? "would vote" : "would not vote";
+  return isGranted ? "voted" : "did not vote";
+}
+
+function members(configuration: Configuration): string {
+  const { voters, votersOutgoing, learners } = configuration;
+  const outgoing = isJoint(configuration) ? ` (replacing ${list(votersOutgoing)})` : "";
+  return `the voters ${list(voters)}${outgoing}${learners.length === 0 ? "" : ` and the learners ${list(learners)}`}`;
+}
+
+function list(ids: readonly string[]): string {
+  return ids.join(", ") || "none";
+}
+
+function entries(first: number, last: number): string {
+  return first === last ? `entry ${first}` : `entries ${first} to ${last}`;
+}
+
+function some(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+function ms(duration: number): string {
+  return `${duration < 10 ? duration.toFixed(1) : Math.round(duration)} ms`;
+}
+
+const ENVELOPE: ReadonlySet<string> = new Set(["type", "seq", "runId", "nodeId", "at", "wallTime", "term"]);
+
+/** Formats the event's own fields as `count=3 reason="superseded"`. */
+function fieldsOf(event: RaftEvent): string {
+  return Object.entries(event)
+    .filter(([name]) => !ENVELOPE.has(name))
+    .map(([name, value]) => `${name}=${JSON.stringify(value)}`)
+    .join(" ");
+}

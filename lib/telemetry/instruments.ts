@@ -1,0 +1,180 @@
+import type { Subscription } from "rxjs";
+import { membersOf } from "../core/configuration.js";
+import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
+import type { PeerMetrics, RaftCounters, RaftMetrics } from "../node/metrics.js";
+import type { RaftNode } from "../node/raft-node.js";
+
+/** The part of a node that is measured. Every `RaftNode` fits. */
+export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "id" | "events" | "metrics">;
+
+export type Instrument = Reading | Histogram;
+
+interface Named {
+  /** The name by OpenTelemetry's conventions, without the prefix `rxraft.`. `prometheusName` converts it. */
+  readonly name: string;
+  /** A UCUM unit: `s`, or the counted thing in braces. Empty for a flag or a position. */
+  readonly unit: string;
+  readonly help: string;
+}
+
+/** An instrument that is read from the node's metrics at each collection. It costs nothing in between. */
+export interface Reading extends Named {
+  readonly type: "gauge" | "counter";
+  /** The label that tells the series of one node apart, if there are several. */
+  readonly label?: string;
+  readonly read: (metrics: RaftMetrics) => readonly Sample[];
+}
+
+type Sample = readonly [value: number, labelValue?: string];
+
+/** An instrument that takes a duration from each event of one kind. */
+export interface Histogram extends Named {
+  readonly type: "histogram";
+  readonly kind: EventType;
+  readonly measure: (event: RaftEvent) => Measurement;
+}
+
+/** A duration, and the number of operations that took this long. */
+type Measurement = readonly [ms: number, count: number];
+
+const ROLES: readonly Role[] = ["leader", "follower", "preCandidate", "candidate", "learner"];
+
+/** The gauges and counters of `/metrics`, `rxraft/prometheus` and `rxraft/opentelemetry`. */
+export const READINGS: readonly Reading[] = [
+  gauge("running", "", "1 while the node runs.", (m) => m.runningState === "running"),
+  gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
+  gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null),
+  gauge("is_leader", "", "1 if the node is the leader.", (m) => m.leadership !== null),
+  gaugeBy("role", "role", "", "1 for the node's role, 0 for the other roles.", (m) =>
+    ROLES.map((role) => [Number(m.role === role), role]),
+  ),
+  gauge("term", "", "The current term. Each election raises it.", (m) => m.term),
+  gauge("voters", "{node}", "Members that vote.", (m) => m.membership.effective.voters.length),
+  gauge("learners", "{node}", "Members that don't vote.", (m) => m.membership.effective.learners.length),
+  gauge("log.last_index", "", "The last entry in the log.", (m) => m.lastLog.index),
+  gauge("log.persisted_index", "", "The last entry on the node's disk.", (m) => m.persisted.index),
+  gauge("log.commit_index", "", "The last entry known to be committed.", (m) => m.committed.index),
+  gauge("log.applied_index", "", "The last entry that the state machine has applied.", (m) => m.applied.index),
+  gauge("log.snapshot_index", "", "The last entry in the latest snapshot.", (m) => m.snapshot.index),
+  gauge("log.entries", "{entry}", "Entries that the log keeps.", (m) => m.lastLog.index - m.compacted.index),
+  gauge("proposals.pending", "{proposal}", "Accepted proposals without a result yet.", (m) => m.pendingProposals),
+  gaugeBy("peer", "peer.unreachable", "", "1 if the connection to the peer has failed.", (m) =>
+    membersOf(m.membership.effective)
+      .filter((id) => id !== m.nodeId)
+      .map((id) => [Number(Object.hasOwn(m.unreachable, id)), id]),
+  ),
+  gaugeBy("peer", "peer.lag_entries", "{entry}", "Entries that the peer lacks. On the leader only.", (m) =>
+    byPeer(m, ({ matched }) => m.lastLog.index - matched),
+  ),
+  gaugeBy("peer", "peer.round_trip", "s", "The latest round trip of a heartbeat. On the leader only.", (m) =>
+    byPeer(m, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000)),
+  ),
+  ...counters({
+    electionsStarted: ["elections.started", "{election}", "Elections that the node has started."],
+    electionsWon: ["elections.won", "{election}", "Elections that the node has won."],
+    electionsLost: ["elections.lost", "{election}", "Elections that the node has lost."],
+    proposalsAccepted: ["proposals.accepted", "{proposal}", "Proposals of this node that entered the leader's log."],
+    proposalsRejected: ["proposals.rejected", "{proposal}", "Proposals that the node neither appended nor forwarded."],
+    proposalsDropped: ["proposals.dropped", "{proposal}", "Accepted proposals that ended without a result."],
+    proposalsCommitted: ["proposals.committed", "{proposal}", "Proposals of this node that got their result."],
+    readsServed: ["reads.served", "{read}", "Reads that the node has answered."],
+    sessionsOpened: ["sessions.opened", "{session}", "Client sessions that were opened."],
+    sessionsExpired: ["sessions.expired", "{session}", "Client sessions that were idle for too long, or evicted."],
+    snapshotsSent: ["snapshots.sent", "{snapshot}", "Snapshots that peers have received from this node."],
+    snapshotsReceived: ["snapshots.received", "{snapshot}", "Snapshots that the node has received from a leader."],
+    messagesRejected: ["messages.rejected", "{message}", "Messages that the node has refused."],
+    messagesDropped: ["messages.dropped", "{message}", "Messages that did not fit into a queue."],
+    subscriberErrors: ["subscriber.errors", "{error}", "Exceptions that the reporter has thrown."],
+    entriesTruncated: ["log.truncated_entries", "{entry}", "Uncommitted entries that a leader has replaced."],
+    storageStalls: ["storage.stalls", "{stall}", "Reports of a disk write that takes too long."],
+  }),
+];
+
+export const HISTOGRAMS: readonly Histogram[] = [
+  histogram(
+    "proposal.duration",
+    "Time from a proposal to its result. Proposals that end together count with the longest time.",
+    "ProposalsCommitted",
+    (e) => [e.commitMs, e.count],
+  ),
+  histogram("storage.write.duration", "Time to make a batch durable.", "EntriesPersisted", (e) => [e.ioMs, 1]),
+  histogram("apply.duration", "Time to apply a batch.", "EntriesApplied", (e) => [e.applyMs, 1]),
+  histogram("snapshot.save.duration", "Time to save a snapshot.", "SnapshotSaved", (e) => [e.ms, 1]),
+  histogram("election.duration", "Time to win an election.", "ElectionWon", (e) => [e.durationMs, 1]),
+  histogram(
+    "event_loop.stall.duration",
+    "Time for which the node's thread was blocked or paused.",
+    "EventLoopStalled",
+    (e) => [e.stalledMs, 1],
+  ),
+];
+
+/** The upper bounds of every histogram's buckets: from a write to a fast disk up to a large snapshot. */
+export const BUCKET_SECONDS: readonly number[] = [
+  0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60,
+];
+
+/**
+ * Feeds the histograms from the node's events, until the node ends or the caller unsubscribes.
+ * @param recorderOf called once for each histogram. Returns the function that records one duration.
+ */
+export function recordDurations(
+  node: MeasuredNode,
+  recorderOf: (histogram: Histogram) => (seconds: number) => void,
+): Subscription {
+  const byKind = new Map(HISTOGRAMS.map((each) => [each.kind, { measure: each.measure, record: recorderOf(each) }]));
+  return node.events.subscribe({
+    next(event) {
+      const target = byKind.get(event.type);
+      if (target === undefined) return;
+      const [ms, count] = target.measure(event);
+      for (let done = 0; done < count; done += 1) target.record(ms / 1000);
+    },
+    error: () => undefined, // the gauge `running` reports that the node has failed
+  });
+}
+
+/** The instrument's name by the conventions of Prometheus. OpenTelemetry's collector derives the same name. */
+export function prometheusName({ name, unit, type }: Instrument): string {
+  return `rxraft_${name.replaceAll(".", "_")}${unit === "s" ? "_seconds" : ""}${type === "counter" ? "_total" : ""}`;
+}
+
+/** The current series of a reading, each with its labels for Prometheus. */
+export function prometheusSeries({ label, read }: Reading, node: MeasuredNode): [Record<string, string>, number][] {
+  return read(node.metrics.value).map(([value, labelValue = ""]) => [
+    label === undefined ? { node_id: node.id } : { node_id: node.id, [label]: labelValue },
+    value,
+  ]);
+}
+
+function gauge(name: string, unit: string, help: string, read: (metrics: RaftMetrics) => number | boolean): Reading {
+  return { type: "gauge", name, unit, help, read: (metrics) => [[Number(read(metrics))]] };
+}
+
+function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {
+  return { type: "gauge", name, unit, help, label, read };
+}
+
+function byPeer({ replication }: RaftMetrics, read: (peer: PeerMetrics) => number | null): Sample[] {
+  return Object.entries(replication).flatMap(([id, peer]): Sample[] => {
+    const value = read(peer);
+    return value === null ? [] : [[value, id]];
+  });
+}
+
+/** Takes a row for every counter of the node, so that the compiler asks for the row of a new counter. */
+function counters(rows: Record<keyof RaftCounters, [name: string, unit: string, help: string]>): Reading[] {
+  return (Object.keys(rows) as (keyof RaftCounters)[]).map((field) => {
+    const [name, unit, help] = rows[field];
+    return { type: "counter", name, unit, help, read: (metrics) => [[metrics.counters[field]]] };
+  });
+}
+
+function histogram<K extends EventType>(
+  name: string,
+  help: string,
+  kind: K,
+  measure: (event: EventOf<K>) => Measurement,
+): Histogram {
+  return { type: "histogram", name, unit: "s", help, kind, measure: measure as Histogram["measure"] };
+}
