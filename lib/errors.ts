@@ -93,6 +93,26 @@ export class ActionRefusedError extends RaftError {
 }
 
 /**
+ * A job could not run as planned. The job's `onError` receives this error.
+ * - `stuck`: the previous run ignores its signal, so the next run can't start.
+ * - `skipped`: slots of a schedule were later than `catchUpMs`.
+ * - `gaveUp`: a slot has used up its `maxAttempts`.
+ * - `unrecorded`: the node could not record the end of a slot, so the slot may run again.
+ * - `clock`: the last finished slot lies in the future.
+ */
+export class JobError extends RaftError {
+  override readonly name = "JobError";
+  readonly code = "RAFT_JOB";
+
+  constructor(
+    readonly reason: "stuck" | "skipped" | "gaveUp" | "unrecorded" | "clock",
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+/**
  * The log or a snapshot needs a newer version of the reducer or state machine than this node has. The node applies
  * nothing more, but still votes and stores entries. A call that fails with this error had no effect.
  */

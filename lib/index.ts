@@ -28,6 +28,7 @@ export {
   type ConfigProblem,
   CorruptLogError,
   FatalError,
+  JobError,
   MembershipChangeError,
   NotLeaderError,
   OutdatedError,
@@ -41,6 +42,8 @@ export {
   TimeoutError,
   TransferError,
 } from "./errors.js";
+export { onSchedule, type ScheduleNode, type ScheduleOptions, type SlotContext } from "./jobs/on-schedule.js";
+export { type Job, type JobContext, type JobOptions, whileLeader } from "./jobs/while-leader.js";
 export {
   bufferEvents,
   type BufferEventsOptions,
@@ -74,7 +77,6 @@ export {
   roleChanges,
   waitFor,
   type WaitOptions,
-  whileLeader,
 } from "./node/operators.js";
 export type { NodeOptions } from "./node/options.js";
 export { type Proposed, type Proposer, proposeTo, type ProposeToOptions } from "./node/propose-to.js";
@@ -132,6 +134,7 @@ export {
 } from "./replicated-store.js";
 export { ClientSession, openSession, type OpenSessionOptions } from "./sessions/client-session.js";
 export type { SessionNode } from "./sessions/retrying-proposer.js";
+export type { ScheduleCommand, ScheduleProgress } from "./sessions/schedule-table.js";
 export {
   DEFAULT_SESSION_LIMITS,
   sessionCodec,

@@ -1,21 +1,17 @@
 import {
   defer,
   distinctUntilChanged,
-  EMPTY,
   endWith,
   filter,
   firstValueFrom,
-  from,
   map,
   merge,
   mergeMap,
   NEVER,
   Observable,
-  type ObservableInput,
   of,
   type OperatorFunction,
   scan,
-  switchMap,
   take,
   throwError,
   throwIfEmpty,
@@ -116,7 +112,7 @@ export interface WaitOptions {
 }
 
 /** The longest delay of `setTimeout`. */
-const MAX_TIMER_MS = 2_147_483_647;
+export const MAX_TIMER_MS = 2_147_483_647;
 
 /**
  * Waits until the node's metrics satisfy the predicate, then resolves with these metrics. The predicate is called at
@@ -147,7 +143,7 @@ export function waitFor(
 }
 
 /** Errors with the signal's reason when the signal aborts. */
-function aborted(signal: CallSignal | undefined): Observable<never> {
+export function aborted(signal: CallSignal | undefined): Observable<never> {
   if (signal === undefined) return NEVER;
   return new Observable((subscriber) => {
     const abort = () => subscriber.error(signal.reason);
@@ -182,50 +178,10 @@ export interface ActiveLeadership {
 }
 
 /**
- * Runs a job on the leader only. The operator subscribes to the job while this node's leadership is established and its
- * lease is valid. It unsubscribes (`x` in the picture) as soon as the leadership or the lease ends. At that time, no
- * other leader can be established yet, unless this process was paused or its clock is too slow (see `fencingToken`).
- * The job starts only after the state machine has applied all commands of earlier leaders.
- *
- *     leadership  ──┤ term 3 ├────────┤ term 7 ├──
- *     job           ├─a──b──x         ├─a──b──x
- *
- * If this node already leads, the job starts on subscription. Only one job runs at a time, as with `switchMap`. The job
- * starts again with each new leadership of this node. It also starts again if the lease ends and becomes valid again in
- * the same term; then the token stays the same. If the job errors, the stream errors. Otherwise the stream completes
- * when the node stops, and errors if the node fails.
- *
- * @example
- * whileLeader(node, ({ fencingToken }) => interval(1000).pipe(concatMap(() => runJob(fencingToken)))).subscribe();
- */
-export function whileLeader<T>(
-  node: ObservedNode,
-  project: (leadership: ActiveLeadership) => ObservableInput<T>,
-): Observable<T> {
-  return activeLeadership(node).pipe(
-    switchMap((leadership) => (leadership === null ? EMPTY : jobUnder(leadership, project))),
-  );
-}
-
-/**
- * Calls `project` and subscribes to the job that it returns. If the leadership ends during the call of `project`, the
- * job must not start. `switchMap` alone would still start it.
- */
-function jobUnder<T>(
-  leadership: ActiveLeadership,
-  project: (leadership: ActiveLeadership) => ObservableInput<T>,
-): Observable<T> {
-  return new Observable((subscriber) => {
-    const job = project(leadership);
-    return subscriber.closed ? undefined : from(job).subscribe(subscriber);
-  });
-}
-
-/**
  * Emits the current leadership if a job may run, and null otherwise. Emits on subscription and at every change. Emits a
  * final null when the node stops.
  */
-function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
+export function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
   return defer(() => {
     const { seq, leadership } = node.metrics.value;
     // `of(null)` makes `scan` emit the initial leadership. `of(null)` comes last, so that `node.events` is already

@@ -2,6 +2,7 @@ import { type Observable, Subject } from "rxjs";
 import type { LogIndex, Term } from "../core/entry.js";
 import { ConfigError, type ConfigProblem, OutdatedError } from "../errors.js";
 import type { Codec, Committed, MachineNotice, StateMachine } from "../ports.js";
+import { applyToSchedules, isScheduleName, type ScheduleCommand, type ScheduleProgress } from "./schedule-table.js";
 import {
   ByteReader,
   type CachedResult,
@@ -58,7 +59,7 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
  * restarts and are included in snapshots.
  *
  * The state machine stays deterministic, because it takes the time from the commands and not from a clock. Clients open
- * a session with `openSession`.
+ * a session with `openSession`. The new state machine also stores the progress of `onSchedule`.
  *
  * @throws {ConfigError} if a limit is out of range.
  * @example
@@ -182,7 +183,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const { index, term, command } = entry;
     if (!isSessionCommand(command)) return this.refuse(index, "malformed"); // a client may have sent anything
     table.neededVersion = Math.max(table.neededVersion, versionOf(command));
-    if (command.type !== "plain") table.advanceTime(command.wallTime, index);
+    if (hasTime(command)) table.advanceTime(command.wallTime, index);
     switch (command.type) {
       case "openSession": {
         const limits = checkedLimits(command);
@@ -209,6 +210,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
         table.skipped.add(index);
         return { type: "again", record: admission.result };
       }
+      case "openSchedule":
+      case "startSlot":
+      case "finishSlot":
+        return { type: "schedule", ...applyToSchedules(table.schedules, command, term) };
       default:
         return command satisfies never;
     }
@@ -275,6 +280,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 }
 
+function hasTime<C>(command: SessionCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
+  return FIELDS[command.type][0] === "wallTime";
+}
+
 function versionOf(command: unknown): number {
   return isSessionCommand(command) && (command.type === "command" || command.type === "plain")
     ? (command.version ?? 0)
@@ -324,7 +333,8 @@ export type SessionCommand<C> =
     }
   | { readonly type: "closeSession"; readonly session: SessionId; readonly wallTime: number }
   /** A command without a session. If the log contains the command twice, it is applied twice. */
-  | { readonly type: "plain"; readonly version?: number; readonly command: C };
+  | { readonly type: "plain"; readonly version?: number; readonly command: C }
+  | ScheduleCommand;
 
 /** The result of a session command. */
 export type SessionResult<R> =
@@ -337,6 +347,7 @@ export type SessionResult<R> =
     }
   /** The command was applied. A retry returns the index, term and result of the first entry with this command. */
   | { readonly type: "applied"; readonly index: LogIndex; readonly term: Term; readonly value: R }
+  | ({ readonly type: "schedule" } & ScheduleProgress)
   | { readonly type: "kept" }
   | { readonly type: "closed" }
   | { readonly type: "refused"; readonly reason: SessionRefusal };
@@ -379,6 +390,11 @@ export function isSessionCommand(value: unknown): value is SessionCommand<unknow
       return isCount(command["session"]) && isTime(command["wallTime"]);
     case "plain":
       return isOptionalCount(command["version"]) && "command" in command;
+    case "openSchedule":
+    case "finishSlot":
+      return isScheduleName(command["name"]) && isCount(command["slot"]);
+    case "startSlot":
+      return isScheduleName(command["name"]) && FIELDS.startSlot.every((field) => isCount(command[field]));
     default:
       return false;
   }
@@ -405,14 +421,29 @@ function isTime(value: unknown): value is number {
  *   keepAlive     3  wallTime  session  ackedThrough
  *   closeSession  4  wallTime  session
  *   plain         5  version  command…
+ *   openSchedule  6  slot  name…
+ *   startSlot     7  slot  attempt  term  name…
+ *   finishSlot    8  slot  name…
  */
-const KINDS = ["openSession", "command", "keepAlive", "closeSession", "plain"] as const;
+const KINDS = [
+  "openSession",
+  "command",
+  "keepAlive",
+  "closeSession",
+  "plain",
+  "openSchedule",
+  "startSlot",
+  "finishSlot",
+] as const;
 const FIELDS = {
   openSession: ["wallTime", ...LIMITS],
   command: ["wallTime", "session", "ackedThrough", "sequence", "version"],
   keepAlive: ["wallTime", "session", "ackedThrough"],
   closeSession: ["wallTime", "session"],
   plain: ["version"],
+  openSchedule: ["slot"],
+  startSlot: ["slot", "attempt", "term"],
+  finishSlot: ["slot"],
 } as const;
 
 /**
@@ -426,7 +457,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
   return {
     encode(command) {
       const fields: readonly string[] = FIELDS[command.type];
-      const payload = "command" in command ? inner.encode(command.command) : null;
+      const name = "name" in command ? new TextEncoder().encode(command.name) : null;
+      const payload = "command" in command ? inner.encode(command.command) : name;
       const headBytes = 1 + 8 * fields.length;
       const bytes = new Uint8Array(headBytes + (payload?.length ?? 0));
       const view = new DataView(bytes.buffer);
@@ -442,7 +474,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       const fields: readonly string[] = type === undefined ? [] : FIELDS[type];
       const headBytes = 1 + 8 * fields.length;
       const hasPayload = type === "command" || type === "plain";
-      if (type === undefined || bytes.length < headBytes || (!hasPayload && bytes.length > headBytes))
+      const hasName = fields[0] === "slot";
+      if (type === undefined || bytes.length < headBytes || (!hasPayload && !hasName && bytes.length > headBytes))
         throw new Error("the bytes are not a session command");
       const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
       const command: Record<string, unknown> = { type };
@@ -450,6 +483,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
         const value = view.getFloat64(1 + 8 * i);
         if (!Number.isNaN(value)) command[field] = value;
       });
+      if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
       const isNewer = Number(command["version"]) > version;
       if (hasPayload) command["command"] = isNewer ? undefined : inner.decode(bytes.subarray(headBytes));
       if (!isSessionCommand(command)) throw new Error("a number of this session command is out of range");

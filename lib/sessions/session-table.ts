@@ -1,6 +1,7 @@
 import { concatBytes } from "../codec/decoder.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { MachineNotice } from "../ports.js";
+import type { ScheduleProgress } from "./schedule-table.js";
 import type { SessionId } from "./session-machine.js";
 
 /**
@@ -56,6 +57,7 @@ interface TableView {
   readonly sessions: readonly Session[];
   readonly skippedFrom: LogIndex;
   readonly entriesWithoutEffect: readonly LogIndex[];
+  readonly schedules: readonly (readonly [name: string, progress: ScheduleProgress])[];
 }
 
 /**
@@ -73,6 +75,8 @@ type CommandAdmission =
  */
 export class SessionTable {
   readonly skipped: SkippedEntries;
+  /** The progress of each schedule, by name. */
+  readonly schedules: Map<string, ScheduleProgress>;
   /** The highest version of the state machine that a command in the log has named so far. */
   neededVersion: number;
   /** Replicated time, ms since 1970: the greatest `wallTime` in the log so far. */
@@ -86,10 +90,18 @@ export class SessionTable {
 
   constructor(
     private readonly notify: (notice: MachineNotice) => void,
-    from: TableView = { neededVersion: 0, time: 0, sessions: [], skippedFrom: 0, entriesWithoutEffect: [] },
+    from: TableView = {
+      neededVersion: 0,
+      time: 0,
+      sessions: [],
+      skippedFrom: 0,
+      entriesWithoutEffect: [],
+      schedules: [],
+    },
   ) {
     this.neededVersion = from.neededVersion;
     this.time = from.time;
+    this.schedules = new Map(from.schedules);
     this.sessions = new Map(from.sessions.map((session) => [session.id, session]));
     this.skipped = new SkippedEntries(from.skippedFrom, from.entriesWithoutEffect);
   }
@@ -165,6 +177,7 @@ export class SessionTable {
       sessions: [...this.sessions.values()],
       skippedFrom: this.skipped.knownFrom,
       entriesWithoutEffect: this.skipped.toArray(),
+      schedules: [...this.schedules],
     };
   }
 
@@ -260,14 +273,21 @@ class SkippedEntries {
  *            lastActiveAt f64  ackedThrough f64  results u32                × sessions, longest idle first
  *   result   sequence f64  index f64  term f64  length u32  bytes           × results, after their session
  *
+ * Version 3 adds the schedules. A table without schedules is written as version 2, which older builds can read:
+ *
+ *   count    schedules u32
+ *   schedule slot f64  attempt f64  term f64  length u32  name in UTF-8     × schedules, longest unused first
+ *
  * A length of 2^32 − 1 stands for a result that could not be encoded. The table has no checksum, because the storage
  * adds one. Two nodes in the same state write the same bytes.
  */
 const MAGIC = 0x52585345;
-const VERSION = 2;
+const VERSION = 3;
+const VERSION_WITHOUT_SCHEDULES = 2;
 const HEADER_BYTES = 40;
 const SESSION_BYTES = 44;
 const RESULT_BYTES = 28;
+const SCHEDULE_BYTES = 28;
 const NO_RESULT = 0xffffffff;
 const CHUNK_BYTES = 64 * 1024;
 
@@ -281,9 +301,11 @@ export function* encodeTable({
   sessions,
   skippedFrom,
   entriesWithoutEffect: skipped,
+  schedules,
 }: TableView): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
-  chunk.u32(MAGIC).u32(VERSION).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
+  const version = schedules.length > 0 ? VERSION : VERSION_WITHOUT_SCHEDULES;
+  chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
   for (const index of skipped) {
     if (!chunk.hasRoomFor(8)) yield chunk.take();
     chunk.f64(index);
@@ -309,20 +331,31 @@ export function* encodeTable({
     }
   }
   yield chunk.take();
+  if (version === VERSION) yield* encodeSchedules(schedules);
+}
+
+function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<Uint8Array> {
+  const chunk = new Chunk().u32(schedules.length);
+  for (const [name, { slot, attempt, term }] of schedules) {
+    const bytes = new TextEncoder().encode(name);
+    if (!chunk.hasRoomFor(SCHEDULE_BYTES + bytes.length)) yield chunk.take();
+    chunk.f64(slot).f64(attempt).f64(term).u32(bytes.length).bytes(bytes);
+  }
+  yield chunk.take();
 }
 
 /**
  * Reads the bytes that `encodeTable` has written. The bytes after the table stay in `reader`.
- * @throws {Error} if the bytes are not a table of this version.
+ * @throws {Error} if the bytes are not a table of a known version.
  */
 export async function decodeTable(reader: ByteReader): Promise<TableView> {
   await reader.need(8);
   if (reader.u32() !== MAGIC)
     throw new Error("the snapshot has no session table: it was taken by a state machine without sessions");
   const version = reader.u32();
-  if (version !== VERSION)
+  if (version !== VERSION && version !== VERSION_WITHOUT_SCHEDULES)
     throw new Error(
-      `the session table of the snapshot has format version ${version}; this build reads version ${VERSION}`,
+      `the session table of the snapshot has format version ${version}; this build reads version ${VERSION_WITHOUT_SCHEDULES} or ${VERSION}`,
     );
   await reader.need(HEADER_BYTES - 8);
   const neededVersion = reader.count();
@@ -337,7 +370,21 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
   }
   const sessions: Session[] = [];
   for (let i = 0; i < sessionCount; i += 1) sessions.push(await decodeSession(reader));
-  return { neededVersion, time, sessions, skippedFrom, entriesWithoutEffect: skipped };
+  const schedules = version === VERSION ? await decodeSchedules(reader) : [];
+  return { neededVersion, time, sessions, skippedFrom, entriesWithoutEffect: skipped, schedules };
+}
+
+async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {
+  const schedules: [string, ScheduleProgress][] = [];
+  await reader.need(4);
+  for (let left = reader.u32(); left > 0; left -= 1) {
+    await reader.need(SCHEDULE_BYTES);
+    const progress = { slot: reader.count(), attempt: reader.count(), term: reader.count() };
+    const length = reader.u32();
+    await reader.need(length);
+    schedules.push([new TextDecoder().decode(reader.bytes(length)), progress]);
+  }
+  return schedules;
 }
 
 async function decodeSession(reader: ByteReader): Promise<Session> {

@@ -139,6 +139,7 @@ describe("given damaged or random bytes, the following functions return valid da
         sessions: [session, { ...session, id: 4 }],
         skippedFrom: 1,
         entriesWithoutEffect: [2, 7],
+        schedules: [["report", { slot: 8, attempt: 1, term: 2 }]],
       }),
     ]);
     return fuzz(valid, (bytes) => decodeTable(new ByteReader(chunked(bytes, 17))), isMeant);

@@ -3,7 +3,8 @@ import { type Observable, of } from "rxjs";
 import type { EventOf, RaftEvent, RaftEventBody } from "../../lib/core/events.js";
 import { bufferEvents, type EventsMissed, type RecentEvents, type StreamItem } from "../../lib/node/event-buffers.js";
 import { type RaftMetrics, type reduceMetrics, toMetrics } from "../../lib/node/metrics.js";
-import { type ActiveLeadership, type ObservedNode, ofType, waitFor, whileLeader } from "../../lib/node/operators.js";
+import { type Job, whileLeader } from "../../lib/index.js";
+import { type ActiveLeadership, type ObservedNode, ofType, waitFor } from "../../lib/node/operators.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
 
 // The compiler is the test: it checks these functions, and nothing calls them.
@@ -50,8 +51,8 @@ describe("the types of the operators", () => {
   test("whileLeader emits values of the job's type", () => {
     void (() => {
       const job = (leadership: ActiveLeadership) => of(leadership.fencingToken);
-      expectTypeOf(whileLeader(node, job)).toEqualTypeOf<Observable<number>>();
-      expectTypeOf(whileLeader(node, async () => Promise.resolve("x"))).toEqualTypeOf<Observable<string>>();
+      expectTypeOf(whileLeader(node, job)).toEqualTypeOf<Observable<number> & Job>();
+      expectTypeOf(whileLeader(node, async () => Promise.resolve("x"))).toEqualTypeOf<Observable<string> & Job>();
     });
   });
 

@@ -5,7 +5,7 @@ import type { NewNode } from "../../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../../core/options.js";
 import { ProposalIndeterminateError } from "../../errors.js";
 import { createNode } from "../../node/create-node.js";
-import { whileLeader } from "../../node/operators.js";
+import { whileLeader } from "../../jobs/while-leader.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { PeerMessage } from "../../ports.js";
 import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";

@@ -1,7 +1,8 @@
 import { EMPTY, NEVER, Observable, of, throwError } from "rxjs";
 import type { RaftEvent } from "../../../lib/core/events.js";
 import { CurrentValue, initialMetrics } from "../../../lib/node/metrics.js";
-import { type ActiveLeadership, type ObservedNode, whileLeader } from "../../../lib/node/operators.js";
+import { whileLeader } from "../../../lib/index.js";
+import type { ActiveLeadership, ObservedNode } from "../../../lib/node/operators.js";
 import { body, deposedIn, electedIn as elected, event } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
 import { marbles } from "../../support/marbles.js";
@@ -125,7 +126,7 @@ describe("whileLeader", () => {
 
   test("passes the job a fencing token that grows with every leadership", () => {
     const seen: ActiveLeadership[] = [];
-    whileLeader(node, (leadership) => {
+    whileLeader(node, ({ signal: _signal, ...leadership }) => {
       seen.push(leadership);
       return NEVER;
     }).subscribe();

@@ -57,6 +57,7 @@ class Model {
   private order = 0;
 
   apply(index: number, command: WordCommand): unknown {
+    if ("slot" in command) throw new Error("the model has no schedules");
     if (command.type !== "plain") {
       this.time = Math.max(this.time, command.wallTime);
       this.sessions = this.sessions.filter(({ active }) => this.time - active <= 100);

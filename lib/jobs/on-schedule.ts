@@ -1,0 +1,287 @@
+import { firstValueFrom, isObservable, lastValueFrom, Observable, takeUntil } from "rxjs";
+import {
+  ConfigError,
+  JobError,
+  NotLeaderError,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  StoppedError,
+  TimeoutError,
+  unknownOptions,
+} from "../errors.js";
+import { aborted, MAX_TIMER_MS, type ObservedNode } from "../node/operators.js";
+import type { Applied, CallOptions } from "../node/raft-node.js";
+import {
+  isScheduleName,
+  MAX_NAME_LENGTH,
+  type ScheduleCommand,
+  type ScheduleProgress,
+} from "../sessions/schedule-table.js";
+import type { SessionResult } from "../sessions/session-machine.js";
+import { Slots } from "./slots.js";
+import {
+  isAbort,
+  type Job,
+  JOB_OPTIONS,
+  type JobContext,
+  type JobOptions,
+  jobProblems,
+  JobRunner,
+  type JobSettings,
+  jobSettings,
+  nodeOf,
+  outOfRange,
+} from "./while-leader.js";
+
+/** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
+export interface ScheduleNode extends ObservedNode {
+  readonly propose: (command: ScheduleCommand, options?: CallOptions) => Promise<Applied<SessionResult<unknown>>>;
+}
+
+/** The argument of a scheduled job. */
+export interface SlotContext extends JobContext {
+  /** The planned time of this run. It is the same in every attempt, so it can serve as an idempotency key. */
+  readonly slot: Date;
+  /** Counts the attempts at this slot in the whole cluster, from 1. */
+  readonly attempt: number;
+}
+
+export interface ScheduleOptions extends JobOptions {
+  /** The schedule's key in the replicated state, 1 to 200 characters. Default: the expression. */
+  readonly name?: string;
+  /** The IANA time zone of the expression, such as `Europe/Berlin`. Default `UTC`, whatever the machine's zone is. */
+  readonly timeZone?: string;
+  /** A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5. */
+  readonly maxAttempts?: number;
+  /** A slot that is later than this, in ms, is skipped if a newer slot is due. May be Infinity. Default 60 000. */
+  readonly catchUpMs?: number;
+  /** A new leader waits this long for the former leader to finish a slot, ms. Then it runs the slot. Default 5 000. */
+  readonly handoverMs?: number;
+}
+
+const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs", "handoverMs"] as const;
+
+/** The names of each node's schedules. Two schedules with one name would take each other's slots. */
+const namesInUse = new WeakMap<ScheduleNode, Set<string>>();
+
+/**
+ * Runs a job at the times of a cron expression, once in the whole cluster. Call it on every node. Each of these times
+ * is a slot. The leader records the start of a slot in the replicated state, runs the job, and records that the slot is
+ * finished. Slots run in order, one at a time. A finished slot never runs again.
+ *
+ * A slot runs again if its job throws, or if its leader fails before it has recorded the end. A job that returns has
+ * finished its slot, even after an abort: leave early with `signal.throwIfAborted()`. `onError` receives the errors of
+ * the job, and a `JobError` when slots are skipped or given up.
+ *
+ * @param expression five fields from minute to weekday, or six fields that begin with the second.
+ * @throws {ConfigError} if an argument is wrong, or if this node already has a schedule with this name.
+ * @example
+ * onSchedule(store, '0 3 * * *', ({ slot, signal }) => sendReport(slot, signal), { name: 'report' });
+ */
+export function onSchedule(
+  node: ScheduleNode | { readonly node: ScheduleNode },
+  expression: string,
+  job: (context: SlotContext) => unknown,
+  options: ScheduleOptions = {},
+): Job {
+  const { name = expression, timeZone = "UTC", maxAttempts = 5, catchUpMs = 60_000, handoverMs = 5_000 } = options;
+  const slots = new Slots(expression, timeZone);
+  const problems = [
+    ...unknownOptions(options, OPTIONS),
+    ...jobProblems(node, job, options),
+    ...outOfRange("maxAttempts", maxAttempts, 1, Infinity),
+    ...outOfRange("catchUpMs", catchUpMs, 0, Infinity),
+    ...outOfRange("handoverMs", handoverMs, 0, MAX_TIMER_MS),
+    ...(isScheduleName(name) ? [] : [{ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` }]),
+  ];
+  if (problems.length > 0) throw new ConfigError(problems);
+
+  const releaseName = reserveName(nodeOf(node), name);
+  const settings = { ...jobSettings(`the schedule "${name}"`, options), name, maxAttempts, catchUpMs, handoverMs };
+  const schedule = new Schedule(nodeOf(node), slots, job, settings);
+  const runner = new JobRunner(nodeOf(node), (context) => schedule.lead(context), settings);
+  let stopped: Promise<void> | undefined;
+  return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
+}
+
+/** Returns a function that releases the name. */
+function reserveName(node: ScheduleNode, name: string): () => void {
+  const names = namesInUse.get(node) ?? new Set();
+  if (names.has(name))
+    throw new ConfigError([{ option: "name", value: name, allowed: "a name that no other schedule of this node has" }]);
+  namesInUse.set(node, names.add(name));
+  return () => void names.delete(name);
+}
+
+type Settings = JobSettings & Required<Pick<ScheduleOptions, "name" | "maxAttempts" | "catchUpMs" | "handoverMs">>;
+
+/** A waiting schedule reads the wall clock this often, because the clock can be set while a timer runs. */
+const CLOCK_CHECK_MS = 10_000;
+/** A finished slot that lies further in the future is reported. */
+const MAX_CLOCK_DIFFERENCE_MS = 60_000;
+/** The pause before a command is proposed again. */
+const REPEAT_MS = 100;
+/** A node that no longer leads tries for this long to record the end of its slot. */
+const FINISH_MS = 5_000;
+/** After these errors, a later proposal or the next leader can succeed. */
+const TEMPORARY_ERRORS = [
+  NotLeaderError,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  StoppedError,
+  TimeoutError,
+];
+
+/** One schedule on one node. */
+class Schedule {
+  private readonly createdAt: number;
+  /** The last slot whose job has returned on this node. The cluster may not have recorded this yet. */
+  private completedSlot: number | null = null;
+
+  constructor(
+    private readonly node: ScheduleNode,
+    private readonly slots: Slots,
+    private readonly job: (context: SlotContext) => unknown,
+    private readonly settings: Settings,
+  ) {
+    this.createdAt = Math.floor(settings.clock.wallTime());
+  }
+
+  /** Runs slots until the signal aborts. */
+  async lead(context: JobContext): Promise<void> {
+    const { signal } = context;
+    let progress = await this.takeOver(signal);
+    while (!signal.aborted) {
+      const { slot, attempt } = progress;
+      if (attempt === 0) progress = await this.run(await this.nextSlot(slot, signal), 1, context);
+      else if (slot === this.completedSlot) progress = await this.finish(slot, signal);
+      else if (attempt < this.settings.maxAttempts) progress = await this.run(slot, attempt + 1, context);
+      else {
+        this.report(
+          "gaveUp",
+          `gives up the slot ${iso(slot)}: attempt ${attempt} has failed or was interrupted; check whether its work is done`,
+        );
+        progress = await this.finish(slot, signal);
+      }
+    }
+  }
+
+  /** Reads the progress. If a slot is unfinished, gives the former leader `handoverMs` to finish it. */
+  private async takeOver(signal: AbortSignal): Promise<ScheduleProgress> {
+    const { clock, name, handoverMs } = this.settings;
+    const deadline = clock.now() + handoverMs;
+    for (let pauseMs = REPEAT_MS; ; pauseMs *= 2) {
+      const progress = await this.record({ type: "openSchedule", name, slot: this.createdAt }, signal);
+      if (progress.attempt === 0 || progress.slot === this.completedSlot || clock.now() >= deadline) return progress;
+      await this.pause(Math.min(pauseMs, deadline - clock.now()), signal);
+    }
+  }
+
+  /** Waits until a slot after `finished` is due, and returns that slot. */
+  private async nextSlot(finished: number, signal: AbortSignal): Promise<number> {
+    const { clock, catchUpMs } = this.settings;
+    if (finished > clock.wallTime() + MAX_CLOCK_DIFFERENCE_MS)
+      this.report(
+        "clock",
+        `waits, because it has already reached ${iso(finished)}, which is in the future; correct the clocks, or give the schedule a new name`,
+      );
+    const first = this.slots.after(finished);
+    while (clock.wallTime() < first) await this.pause(Math.min(first - clock.wallTime(), CLOCK_CHECK_MS), signal);
+    const slot = this.slots.due(first, Math.floor(clock.wallTime()), catchUpMs);
+    if (slot > first)
+      this.report(
+        "skipped",
+        `skips from ${iso(first)} to ${iso(slot)}, because the earlier slots are more than ${catchUpMs} ms late; raise catchUpMs to run such slots`,
+      );
+    return slot;
+  }
+
+  /** Makes one attempt at a slot. */
+  private async run(slot: number, attempt: number, context: JobContext): Promise<ScheduleProgress> {
+    const { name, maxAttempts, report, retryDelayMs } = this.settings;
+    const { signal, term } = context;
+    const progress = await this.record({ type: "startSlot", name, slot, attempt, term }, signal);
+    if (signal.aborted || progress.slot !== slot || progress.attempt !== attempt || progress.term !== term)
+      return progress;
+    try {
+      await this.callJob({ ...context, slot: new Date(slot), attempt });
+    } catch (error) {
+      if (!isAbort(error, signal)) report(error);
+      if (attempt < maxAttempts) await this.pause(retryDelayMs(attempt), signal);
+      return progress;
+    }
+    this.completedSlot = slot;
+    return await this.finish(slot, signal);
+  }
+
+  /** Gives each attempt its own signal. Otherwise the job's listeners would pile up during a long leadership. */
+  private async callJob(context: SlotContext): Promise<void> {
+    const controller = new AbortController();
+    const abort = (): void => controller.abort(context.signal.reason);
+    context.signal.addEventListener("abort", abort);
+    try {
+      const result = await this.job({ ...context, signal: controller.signal });
+      if (!isObservable(result)) return;
+      controller.signal.throwIfAborted();
+      await lastValueFrom(result.pipe(takeUntil(aborted(controller.signal))), { defaultValue: null });
+    } catch (error) {
+      abort();
+      throw error;
+    } finally {
+      context.signal.removeEventListener("abort", abort);
+    }
+  }
+
+  /** Records the end of a slot. This goes on after the abort, so that the next leader does not repeat the slot. */
+  private async finish(slot: number, signal: AbortSignal): Promise<ScheduleProgress> {
+    const { clock, name } = this.settings;
+    const deadline = clock.now() + FINISH_MS;
+    do {
+      const progress = await this.propose({ type: "finishSlot", name, slot }, { timeoutMs: FINISH_MS });
+      if (progress !== null) return progress;
+      await this.pause(REPEAT_MS);
+    } while (!signal.aborted || (clock.now() < deadline && this.node.metrics.value.runningState === "running"));
+    const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or reaches no leader`;
+    throw new JobError("unrecorded", message);
+  }
+
+  /** Proposes a command until it is applied. @throws the signal's reason. */
+  private async record(command: ScheduleCommand, signal: AbortSignal): Promise<ScheduleProgress> {
+    for (;;) {
+      const progress = await this.propose(command, { signal });
+      if (progress !== null) return progress;
+      await this.pause(REPEAT_MS, signal);
+    }
+  }
+
+  /** Returns null after a temporary error. */
+  private async propose(command: ScheduleCommand, options: CallOptions): Promise<ScheduleProgress | null> {
+    try {
+      const { value } = await this.node.propose(command, options);
+      if (value?.type === "schedule") return value;
+    } catch (error) {
+      if (TEMPORARY_ERRORS.some((kind) => error instanceof kind)) return null;
+      throw error;
+    }
+    const allowed = "a store, or a node whose state machine was created with withSessions";
+    throw new ConfigError([{ option: "node", value: this.node.metrics.value.nodeId, allowed }]);
+  }
+
+  /** @throws the signal's reason. */
+  private pause(delayMs: number, signal?: AbortSignal): Promise<void> {
+    const elapsed = new Observable<void>((subscriber) =>
+      this.settings.clock.schedule(delayMs, () => subscriber.next()),
+    );
+    return firstValueFrom(elapsed.pipe(takeUntil(aborted(signal))));
+  }
+
+  private report(reason: JobError["reason"], text: string): void {
+    this.settings.report(new JobError(reason, `the schedule "${this.settings.name}" ${text}`));
+  }
+}
+
+function iso(time: number): string {
+  return new Date(time).toISOString();
+}

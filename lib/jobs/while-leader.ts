@@ -1,0 +1,250 @@
+import {
+  EMPTY,
+  from,
+  Observable,
+  type ObservableInput,
+  ReplaySubject,
+  share,
+  type Subscriber,
+  Subscription,
+  switchMap,
+  takeUntil,
+} from "rxjs";
+import { ConfigError, type ConfigProblem, JobError, unknownOptions } from "../errors.js";
+import { type ActiveLeadership, activeLeadership, MAX_TIMER_MS, type ObservedNode } from "../node/operators.js";
+import { type Clock, systemClock } from "../ports.js";
+
+/** The argument of a job. */
+export interface JobContext extends ActiveLeadership {
+  /** Aborts when this run must end: the leadership or the lease has ended, the run has failed, or the job is stopped. */
+  readonly signal: AbortSignal;
+}
+
+export interface JobOptions {
+  /**
+   * Receives every error of an async job, also after its signal has aborted. The abort itself is not an error. Receives
+   * the failure of the node, too, unless the job has a subscriber. Default: `console.error`.
+   */
+  readonly onError?: (error: unknown) => unknown;
+  /** The pause after an error, ms. It doubles with each further error. Default 1 000. */
+  readonly retryDelayMs?: number;
+  /** The longest pause after an error, ms. Default 60 000, or `retryDelayMs` if that is longer. */
+  readonly maxRetryDelayMs?: number;
+  /** The source of time, for tests. Default `systemClock`. */
+  readonly clock?: Clock;
+}
+
+/** A job that runs whenever this node leads. It ends with the node. */
+export interface Job {
+  /**
+   * Ends the job on this node for good, and aborts its signal. Resolves once the current run has ended, so the job
+   * itself must not await this call. Never rejects. The node keeps its leadership.
+   */
+  stop(): Promise<void>;
+}
+
+/**
+ * Runs a job on the leader only. The job starts when this node's leadership is established, its lease is valid, and its
+ * state machine has applied all commands of earlier leaders. The job is told to end (`x` in the picture) as soon as the
+ * leadership or the lease ends. At that time, no other leader can be established yet, unless this process was paused or
+ * its clock is too slow (see `fencingToken`).
+ *
+ *     leadership  ──┤ term 3 ├────────┤ term 7 ├──
+ *     job           ├─a──b──x         ├─a──b──x
+ *
+ * The job starts again with each new leadership, and when a lease becomes valid again in the same term.
+ *
+ * - **A job that returns a promise** needs no subscriber. Its `signal` tells it to end. The next run on this node waits
+ *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause.
+ * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. Its error ends the stream.
+ *   Without a subscriber, the function `job` may be called once, but its Observable is not subscribed.
+ *
+ * @returns the values of the job. All subscribers share one job, which ends when the last subscriber leaves. The stream
+ * completes when the node or the job is stopped, and errors if the node fails.
+ * @throws {ConfigError} if an argument is wrong.
+ * @example
+ * whileLeader(node, async ({ signal, fencingToken }) => {
+ *   for await (const order of queue.consume({ signal })) await ship(order, fencingToken);
+ * });
+ * @example
+ * whileLeader(node, () => interval(1000)).subscribe({ next: console.log, error: console.error });
+ * @see `onSchedule` for a job that runs at fixed times.
+ */
+export function whileLeader<T>(
+  node: ObservedNode | { readonly node: ObservedNode },
+  job: (context: JobContext) => ObservableInput<T>,
+  options: JobOptions = {},
+): Observable<T> & Job {
+  const problems = [...unknownOptions(options, JOB_OPTIONS), ...jobProblems(node, job, options)];
+  if (problems.length > 0) throw new ConfigError(problems);
+  const runner = new JobRunner(nodeOf(node), job, jobSettings("the job of whileLeader", options));
+  return Object.assign(runner.values, { stop: () => runner.stop() });
+}
+
+/** A run that delays the next run for this long is reported. */
+const STUCK_MS = 10_000;
+
+/** Starts and ends the runs of one job. */
+export class JobRunner<T> implements Job {
+  readonly values: Observable<T>;
+  private readonly stopped = new ReplaySubject<void>(1);
+  /** True once `values` has had a subscriber. */
+  private wasSubscribed = false;
+  /** Keeps the job alive until it gets a subscriber, or turns out to be an Observable. */
+  private readonly ownSubscription = new Subscription();
+  /** Resolves when the promise of the current run has settled. Null if no promise is pending. */
+  private running: Promise<void> | null = null;
+
+  constructor(
+    node: ObservedNode,
+    private readonly job: (context: JobContext) => ObservableInput<T>,
+    private readonly settings: JobSettings,
+  ) {
+    const runs = activeLeadership(node).pipe(
+      switchMap((leadership) =>
+        leadership === null ? EMPTY : new Observable<T>((subscriber) => this.start(leadership, subscriber)),
+      ),
+      takeUntil(this.stopped),
+      share(),
+    );
+    this.values = new Observable((subscriber) => {
+      this.wasSubscribed = true;
+      runs.subscribe(subscriber);
+      this.ownSubscription.unsubscribe();
+    });
+    // Only its result tells whether a function is async, so every job starts unless its caller subscribes at once.
+    void Promise.resolve().then(() => {
+      if (!this.wasSubscribed) this.ownSubscription.add(runs.subscribe({ error: settings.report }));
+    });
+  }
+
+  async stop(): Promise<void> {
+    this.stopped.next();
+    await this.running;
+  }
+
+  /** Runs the job once the previous run has ended. `subscriber` closes when the leadership ends. */
+  private start(leadership: ActiveLeadership, subscriber: Subscriber<T>): void {
+    if (this.running === null) return this.run(leadership, subscriber, 0);
+    const warning = this.after(STUCK_MS, subscriber, () => {
+      const message = `the job can't start, because its previous run has ignored the abort for ${STUCK_MS} ms; end the job when its signal aborts`;
+      this.settings.report(new JobError("stuck", message));
+    });
+    void this.running.then(() => {
+      warning.unsubscribe();
+      this.run(leadership, subscriber, 0);
+    });
+  }
+
+  /** @param failures the number of runs that have failed in a row. */
+  private run(leadership: ActiveLeadership, subscriber: Subscriber<T>, failures: number): void {
+    if (subscriber.closed) return;
+    const { clock, report, retryDelayMs, maxRetryDelayMs } = this.settings;
+    const controller = new AbortController();
+    const abort = new Subscription(() => controller.abort());
+    subscriber.add(abort);
+    const startedAt = clock.now();
+    const retry = (error: unknown): void => {
+      if (!isAbort(error, controller.signal)) report(error);
+      abort.unsubscribe();
+      const inARow = clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1;
+      this.after(retryDelayMs(inARow), subscriber, () => this.run(leadership, subscriber, inARow));
+    };
+
+    try {
+      const result = this.job({ ...leadership, signal: controller.signal });
+      if (result === undefined) return; // a plain function in JavaScript; it may still use its signal
+      if (isPromise(result)) {
+        this.running = Promise.resolve(result)
+          .finally(() => (this.running = null))
+          .then((value) => subscriber.next(value), retry);
+        return;
+      }
+      const values = from(result);
+      this.ownSubscription.unsubscribe();
+      // The leadership may have ended during the call of the job.
+      if (this.wasSubscribed && !subscriber.closed) values.subscribe(subscriber);
+    } catch (error) {
+      if (this.wasSubscribed && !subscriber.closed) subscriber.error(error);
+      else retry(error);
+    }
+  }
+
+  /** Calls `callback` after a delay, unless `lifetime` or the returned subscription ends first. */
+  private after(delayMs: number, lifetime: Subscription, callback: () => void): Subscription {
+    const timer: Subscription = new Subscription(
+      this.settings.clock.schedule(delayMs, () => {
+        timer.unsubscribe();
+        callback();
+      }),
+    );
+    lifetime.add(timer);
+    return timer;
+  }
+}
+
+function isPromise<T>(value: ObservableInput<T>): value is PromiseLike<T> {
+  return typeof (value as Partial<PromiseLike<T>> | undefined)?.then === "function";
+}
+
+/** True if the error only says that the signal has aborted. `fetch` throws the reason; Node's own modules wrap it. */
+export function isAbort(error: unknown, signal: AbortSignal): boolean {
+  if (!signal.aborted) return false;
+  const { name, cause } = (error ?? {}) as Partial<Error>;
+  return error === signal.reason || (name === "AbortError" && cause === signal.reason);
+}
+
+/** The options of a job, with their defaults. */
+export interface JobSettings {
+  readonly clock: Clock;
+  readonly maxRetryDelayMs: number;
+  /** Returns the pause after this number of failures in a row. */
+  readonly retryDelayMs: (failures: number) => number;
+  /** Passes an error to `onError`. Never throws. */
+  readonly report: (error: unknown) => void;
+}
+
+/** @param title names the job on the console. */
+export function jobSettings(title: string, options: JobOptions): JobSettings {
+  // eslint-disable-next-line no-console -- an error must not vanish, and throwing it would end the process
+  const print = (...errors: unknown[]): void => console.error(`rxraft: error in ${title}:`, ...errors);
+  const { onError = print, clock = systemClock, retryDelayMs = 1_000 } = options;
+  const { maxRetryDelayMs = Math.max(60_000, retryDelayMs) } = options;
+  return {
+    clock,
+    maxRetryDelayMs,
+    retryDelayMs: (failures) => Math.min(retryDelayMs * 2 ** (failures - 1), maxRetryDelayMs),
+    report(error) {
+      new Promise((resolve) => resolve(onError(error))).catch((own: unknown) =>
+        print(error, "onError failed too:", own),
+      );
+    },
+  };
+}
+
+export const JOB_OPTIONS = ["onError", "retryDelayMs", "maxRetryDelayMs", "clock"] as const;
+
+/** Checks the arguments that `whileLeader` and `onSchedule` have in common. */
+export function jobProblems(node: unknown, job: unknown, options: JobOptions): ConfigProblem[] {
+  const problems: ConfigProblem[] = [];
+  if (!("events" in Object(nodeOf(Object(node) as object))))
+    problems.push({ option: "node", value: node, allowed: "a node or a store; await the call that opens it" });
+  if (typeof job !== "function") problems.push({ option: "job", value: job, allowed: "a function" });
+  if (options.onError !== undefined && typeof options.onError !== "function")
+    problems.push({ option: "onError", value: options.onError, allowed: "a function" });
+  return [
+    ...problems,
+    ...outOfRange("retryDelayMs", options.retryDelayMs, 1, MAX_TIMER_MS),
+    ...outOfRange("maxRetryDelayMs", options.maxRetryDelayMs, 1, MAX_TIMER_MS),
+  ];
+}
+
+export function outOfRange(option: string, value: unknown, min: number, max: number): ConfigProblem[] {
+  const isInRange = typeof value === "number" && Math.floor(value) === value && value >= min && value <= max;
+  return value === undefined || isInRange ? [] : [{ option, value, allowed: `a whole number from ${min} to ${max}` }];
+}
+
+/** Returns the node of a store, or the node itself. */
+export function nodeOf<N extends object>(source: N | { readonly node: N }): N {
+  return "events" in source ? (source as N) : (source as { readonly node: N }).node;
+}
