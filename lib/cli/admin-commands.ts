@@ -1,5 +1,5 @@
 import type { EventOf } from "../core/events.js";
-import type { ConfigurationReport, MembersReport } from "../server/member-report.js";
+import type { ConfigurationReport, MembersReport } from "../ops/member-report.js";
 import { parseId, parseKnownAddress } from "./addresses.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { EventTail } from "./events-command.js";

@@ -1,4 +1,4 @@
-import type { LeaderReport, MembersReport } from "../server/member-report.js";
+import type { LeaderReport, MembersReport } from "../ops/member-report.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 import { Agent, type IncomingHttpHeaders, request } from "node:http";
 

@@ -1,6 +1,6 @@
 import type { RaftEvent } from "../core/events.js";
 import { ESSENTIAL_EVENTS } from "../node/event-text.js";
-import { httpOf } from "../server/member-report.js";
+import { httpOf } from "../ops/member-report.js";
 import type { ClientCommand, ClientContext } from "./client-command.js";
 import { EventPrinter } from "./event-line.js";
 import { type Survey, survey } from "./status-command.js";

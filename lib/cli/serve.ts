@@ -6,7 +6,7 @@ import { ConfigError } from "../errors.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../node/options.js";
 import { ESSENTIAL_EVENTS } from "../node/event-text.js";
 import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
-import { HTTP_LABEL } from "../server/member-report.js";
+import { HTTP_LABEL } from "../ops/member-report.js";
 import { type Address, addressText, type Peer } from "./addresses.js";
 import { clockTime, eventLine } from "./event-line.js";
 import { CliError, EXIT, messageOf, plainStyle } from "./terminal.js";
@@ -65,7 +65,7 @@ export async function serve(
   const end = await Promise.race([failed, stopped]);
   const reason = typeof end === "string" ? end : `the node failed: ${messageOf(end.error)}`;
   log.info("stopping", { node, reason });
-  await server.stop(flags.stopTimeoutMs);
+  await server.stop();
   events.unsubscribe();
   log.info("stopped", { node });
   return typeof end === "string" ? EXIT.ok : EXIT.failed;
@@ -91,6 +91,7 @@ async function open(flags: ServeFlags, listen: string, log: Log, onCreated: (nod
     listen,
     http,
     dataDir: data,
+    stopTimeoutMs: flags.stopTimeoutMs,
     onCreated,
     ...(peers === undefined ? {} : { peers: nodesOf(peers) }),
     ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),

@@ -1,6 +1,6 @@
 import type { Configuration } from "../core/configuration.js";
 import type { RaftMetrics } from "../node/metrics.js";
-import { httpOf } from "../server/member-report.js";
+import { httpOf } from "../ops/member-report.js";
 import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
 import type { ClusterClient } from "./cluster-client.js";
 import { CliError, EXIT, interruptedExit, messageOf, type Style, unlessInterrupted } from "./terminal.js";

@@ -1,103 +1,90 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import { Server as HttpsServer, type ServerOptions } from "node:https";
 import type { AddressInfo, Socket } from "node:net";
-import { filter, firstValueFrom, merge, startWith, Subject, timer } from "rxjs";
-import { Interruption } from "../node/call.js";
-import { ADMIN_ROUTES } from "./admin-routes.js";
-import { EventStreams } from "./event-streams.js";
-import { discardRest, Exchange, HttpProblem, problemOf, rawResponse } from "./exchange.js";
-import { KV_ROUTES } from "./kv-routes.js";
+import { setImmediate as nextPass } from "node:timers/promises";
+import { filter, firstValueFrom, merge, startWith, timer } from "rxjs";
+import { type AccessRole, forbidden } from "../ops/access.js";
+import type { Connections } from "../ops/connections.js";
+import { HttpProblem, type OpsRequest } from "../ops/exchange.js";
+import { type OpsOptions, OpsService } from "../ops/handler.js";
+import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "../ops/limits.js";
+import { KV_LIMITS } from "./kv-machine.js";
+import { kvRoutes } from "./kv-routes.js";
 import type { KvNode } from "./kv-server.js";
-import { AdmissionControl, type HttpLimits, resolveLimits } from "./limits.js";
-import { Readiness, STATUS_ROUTES } from "./status-routes.js";
 
-export interface HttpServiceOptions {
+/** Without `authorize`, clients on this machine may do everything, and other clients get only health and metrics. */
+export interface HttpServiceOptions extends Pick<OpsOptions, "authorize" | "allowedHosts" | "onError"> {
   readonly limits?: Partial<HttpLimits>;
-  /**
-   * Called with every unexpected error. The client gets status 500 without the reason. Default: the error is ignored.
-   */
-  readonly onError?: (error: unknown) => void;
+  /** Turns on HTTPS. Called for each connection; a new object replaces the certificate. Must return a valid pair. */
+  readonly tls?: () => KeyPair;
 }
 
-/** Responds to a request. If the handler throws or rejects, the client gets an error response. */
-export type Handler = (exchange: Exchange, service: HttpService) => Promise<void> | void;
+/** A certificate and its private key, in PEM. */
+export interface KeyPair {
+  readonly cert: string;
+  readonly key: string;
+}
+
+export interface HttpLimits extends OpsLimits {
+  /** The largest value that a PUT may have. Default and maximum: 1 MiB, the limit of the store. */
+  readonly maxBodyBytes: number;
+  /** The most checksums of the whole store in progress at the same time. Default 4. */
+  readonly maxChecksums: number;
+  /** The most open connections; the oldest idle connection gives way to a new one. Default 2048. */
+  readonly maxConnections: number;
+  /** How long the headers of a request may take to arrive. Default 10 s. */
+  readonly headersTimeoutMs: number;
+  /** How long a connection may idle between two requests. Default 75 s, because load balancers often wait 60 s. */
+  readonly keepAliveTimeoutMs: number;
+}
+
+export const DEFAULT_HTTP_LIMITS: HttpLimits = Object.freeze({
+  maxBodyBytes: KV_LIMITS.maxValueBytes,
+  maxChecksums: 4,
+  maxConnections: 2048, // above `maxInFlight`, so that some connections are idle
+  headersTimeoutMs: 10_000,
+  keepAliveTimeoutMs: 75_000,
+  ...DEFAULT_OPS_LIMITS,
+});
 
 /**
- * The resources by path. Each has a help text for `GET /`, and a handler for each method that it takes. The GET handler
- * also answers HEAD, except for `/events`.
- */
-export type Routes = Readonly<Record<string, { readonly help: string } & Readonly<Partial<Record<Method, Handler>>>>>;
-
-type Method = "GET" | "PUT" | "POST" | "DELETE";
-
-const ROUTES: Routes = {
-  ...KV_ROUTES,
-  "/events": {
-    help: "GET: the node's events as server-sent events; ?type=NewLeader,… selects kinds, ?since=start includes past events; the header Last-Event-ID resumes a stream",
-    GET: (exchange, { eventStreams }) => eventStreams.open(exchange),
-  },
-  ...ADMIN_ROUTES,
-  ...STATUS_ROUTES,
-  "/": {
-    help: "GET: this list",
-    GET: (exchange, { node }) => {
-      const resources = Object.fromEntries(Object.entries(ROUTES).map(([path, { help }]) => [path, help]));
-      exchange.json({ node: node.id, resources });
-    },
-  },
-};
-
-/**
- * Serves the key-value store over HTTP. Create the service before the node starts, so that the event streams have every
- * event. The service neither starts nor stops the node.
+ * The HTTP server of `rxraft serve`: the resources of `opsHandler`, and the keys. Create the service before the node
+ * starts, so that the event streams have every event. The service neither starts nor stops the node.
  *
  * For a clean shutdown, call `drain()`, stop the node, then call `close()`. The event streams then end with the last
  * event of the node.
  */
 export class HttpService {
   readonly limits: HttpLimits;
-  readonly admission: AdmissionControl;
   readonly checksums: AdmissionControl;
-  /** Limits the number of concurrent backups, because each backup keeps a snapshot file on the disk. */
-  readonly backups = new AdmissionControl(2, 1);
-  readonly eventStreams: EventStreams;
-  readonly #readiness: Readiness;
+  readonly ops: OpsService;
   readonly #server: Server;
-  /** The open connections, each with a signal that aborts when the connection closes. */
-  readonly #connections = new Map<Socket, Interruption>();
-  /** Responses that are not complete, event streams included. */
-  readonly #unanswered = new Set<ServerResponse>();
-  /** Emits when a response is complete, or when its connection has closed. */
-  readonly #answered = new Subject<void>();
-  readonly #onError: (error: unknown) => void;
   #isDraining = false;
   #gathering: Promise<void> | null = null;
+  #lastOwnPass = Promise.resolve();
 
   /** @throws {ConfigError} when a limit is out of range. */
   constructor(
     readonly node: KvNode,
-    { limits, onError = () => undefined }: HttpServiceOptions = {},
+    { limits, tls, ...options }: HttpServiceOptions = {},
   ) {
-    this.limits = resolveLimits(limits);
-    this.admission = new AdmissionControl(this.limits.maxInFlight, this.limits.maxBufferedBytes);
+    this.limits = resolveLimits(DEFAULT_HTTP_LIMITS, limits, {
+      maxBodyBytes: KV_LIMITS.maxValueBytes,
+      maxUrlBytes: 15_360,
+    });
     this.checksums = new AdmissionControl(this.limits.maxChecksums, 1);
-    this.eventStreams = new EventStreams(node, this.limits);
-    this.#readiness = new Readiness(node);
-    this.#onError = onError;
-    this.#server = this.#createServer();
-  }
-
-  /** The reason why a load balancer should send no requests to this node; null when the node is ready. */
-  get notReadyReason(): string | null {
-    return this.#isDraining ? "the node is shutting down" : this.#readiness.obstacle;
+    this.ops = new OpsService(node, this.limits, { authorize: trustLoopback, ...options }, kvRoutes(this));
+    this.#server = this.#createServer(tls);
   }
 
   /** The resources in use. All are zero soon after `close()`. */
   get load(): { connections: number; requests: number; bodyBytes: number; eventStreams: number } {
-    const eventStreams = this.eventStreams.count;
+    const { connections, admission } = this.ops;
+    const eventStreams = this.ops.eventStreams?.count ?? 0;
     return {
-      connections: this.#connections.size,
-      requests: this.#unanswered.size - eventStreams,
-      bodyBytes: this.admission.bytes,
+      connections: connections.count,
+      requests: connections.unanswered - eventStreams,
+      bodyBytes: admission.bytes,
       eventStreams,
     };
   }
@@ -110,7 +97,7 @@ export class HttpService {
       this.#server.once("error", reject);
       // Without `exclusive`, workers of `node:cluster` would share the port, and a client would reach a random node.
       this.#server.listen({ host, port, exclusive: true }, () => {
-        this.#server.off("error", reject);
+        this.#server.off("error", reject).on("error", this.ops.onError); // a failed `accept` must not end the process
         const { address, port: actual } = this.#server.address() as AddressInfo; // not a path: the server uses TCP
         resolve({ host: address, port: actual });
       });
@@ -123,7 +110,9 @@ export class HttpService {
    */
   async drain(deadlineMs: number): Promise<void> {
     this.#isDraining = true;
-    for (const outgoing of this.#unanswered) outgoing.shouldKeepAlive = false;
+    this.ops.readiness.shutDown();
+    for (const outgoing of this.ops.connections.responses) outgoing.shouldKeepAlive = false;
+    this.ops.eventStreams?.outliveServer();
     if (this.#server.listening) this.#server.close();
     await this.#until(() => this.load.requests === 0, deadlineMs);
   }
@@ -134,10 +123,9 @@ export class HttpService {
    */
   async close(deadlineMs: number): Promise<void> {
     if (!this.#isDraining) await this.drain(deadlineMs);
-    this.eventStreams.end();
-    await this.#until(() => this.eventStreams.count === 0, deadlineMs);
-    for (const socket of this.#connections.keys()) socket.destroy();
-    this.#readiness.close();
+    this.ops.close();
+    await this.#until(() => this.load.eventStreams === 0, deadlineMs);
+    this.ops.connections.closeAll();
   }
 
   /**
@@ -155,20 +143,29 @@ export class HttpService {
     return this.#gathering;
   }
 
-  #createServer(): Server {
+  /** Resolves in a pass of the event loop in which no other call of this method resolves. Spreads out costly work. */
+  ownPass(): Promise<void> {
+    this.#lastOwnPass = this.#lastOwnPass.then(() => nextPass());
+    return this.#lastOwnPass;
+  }
+
+  #createServer(tls: HttpServiceOptions["tls"]): Server {
     const { limits } = this;
-    const server = createServer({
+    const { connections } = this.ops;
+    const options = {
+      noDelay: true,
+      handshakeTimeout: limits.headersTimeoutMs,
       headersTimeout: limits.headersTimeoutMs,
       requestTimeout: limits.headersTimeoutMs + limits.bodyTimeoutMs + 1000,
       keepAliveTimeout: limits.keepAliveTimeoutMs,
       connectionsCheckingInterval: Math.min(1000, limits.headersTimeoutMs),
-    });
-    server.maxConnections = limits.maxConnections;
+    };
+    const server = tls === undefined ? createServer(options) : createSecureServer(options, tls, connections);
     // Closes a connection on which no data has moved for this long, for example because the client does not read.
     server.timeout = limits.callTimeoutMs + limits.bodyTimeoutMs + limits.streamStallMs;
-    server.on("connection", (socket) => {
-      this.#connections.set(socket, new Interruption());
-      socket.on("close", () => this.#forget(socket));
+    server.on("connection", (socket: Socket) => {
+      if (connections.count >= limits.maxConnections) connections.closeIdlest();
+      connections.add(socket);
     });
     server.on("request", (incoming, outgoing) => this.#serve(incoming, outgoing));
     server.on("checkContinue", (incoming, outgoing) => {
@@ -182,71 +179,56 @@ export class HttpService {
   }
 
   #serve(incoming: IncomingMessage, outgoing: ServerResponse): void {
-    const gone = this.#connections.get(incoming.socket);
-    if (gone === undefined) return void outgoing.destroy(); // the connection is closed already
     if (this.#isDraining) outgoing.shouldKeepAlive = false;
-    this.#unanswered.add(outgoing);
-    outgoing.once("close", () => {
-      this.#unanswered.delete(outgoing);
-      queueMicrotask(() => this.#answered.next()); // runs after the other `close` listeners
-      if (!incoming.complete && !incoming.destroyed) discardRest(incoming);
-    });
-    void this.#answer(new Exchange(incoming, outgoing, gone));
-  }
-
-  /** Handles a request. Never rejects: the client gets every error as a response. */
-  async #answer(exchange: Exchange): Promise<void> {
-    const { incoming, outgoing } = exchange;
-    try {
-      const { host = "" } = incoming.headers;
-      if (!isHost(host))
-        throw new HttpProblem(400, "bad_host", `the Host header is ${JSON.stringify(host)}, not a host`);
-      if ((incoming.url ?? "").length > this.limits.maxUrlBytes)
-        throw new HttpProblem(414, "uri_too_long", `path and query are longer than ${this.limits.maxUrlBytes} bytes`);
-      await handlerOf(exchange)(exchange, this);
-    } catch (error) {
-      const problem = problemOf(error);
-      // After the client has closed the connection, errors are expected.
-      if (problem.status === 500 && !outgoing.destroyed) this.#onError(error);
-      exchange.refuse(problem);
-    }
-  }
-
-  #forget(socket: Socket): void {
-    this.#connections.get(socket)?.abort(new Error("the client closed the connection"));
-    this.#connections.delete(socket);
-    // Node.js emits `close` for the response that it is sending, but not for the pipelined responses that wait behind
-    // it.
-    for (const outgoing of this.#unanswered) {
-      if (outgoing.req.socket !== socket || outgoing.socket !== null) continue;
-      outgoing.destroy();
-      outgoing.emit("close");
-    }
+    this.ops.serve(incoming, outgoing);
   }
 
   /** Resolves as soon as the condition holds, or after the deadline. */
   async #until(isTrue: () => boolean, deadlineMs: number): Promise<void> {
-    await firstValueFrom(merge(this.#answered.pipe(startWith(undefined), filter(isTrue)), timer(deadlineMs)));
+    await firstValueFrom(
+      merge(this.ops.connections.answered.pipe(startWith(undefined), filter(isTrue)), timer(deadlineMs)),
+    );
   }
 }
 
-/** @throws {HttpProblem} 404 or 405. */
-function handlerOf({ path, incoming: { method = "" } }: Exchange): Handler {
-  const route = path.startsWith("/kv/") && path !== "/kv/" ? "/kv/<key>" : path;
-  const resource = Object.hasOwn(ROUTES, route) ? ROUTES[route] : undefined;
-  if (resource === undefined)
-    throw new HttpProblem(404, "no_such_resource", `there is no resource ${path}; GET / lists the resources`);
-  const hasHead = route !== "/events"; // the event stream never ends, so HEAD makes no sense
-  const handler = resource[(method === "HEAD" && hasHead ? "GET" : method) as Method];
-  if (typeof handler === "function") return handler;
-  const methods = Object.keys(resource).filter((name) => name !== "help");
-  const allowed = methods.join(", ").replace("GET", hasHead ? "GET, HEAD" : "GET");
-  throw new HttpProblem(405, "method_not_allowed", `${path} takes ${allowed}, not ${method}`, { Allow: allowed });
+/**
+ * Trusts the clients on this machine. A request that a proxy has forwarded may come from anywhere.
+ * @throws {HttpProblem} 403 for all other clients.
+ */
+export function trustLoopback({ socket, headers }: OpsRequest): AccessRole {
+  const isForwarded = (headers.forwarded ?? headers["x-forwarded-for"] ?? headers["x-real-ip"]) !== undefined;
+  if (isLoopback(socket.remoteAddress ?? "") && !isForwarded) return "admin";
+  throw forbidden(
+    "this node has no tokens, so it serves only health and metrics beyond loopback; start it with --tokens <file>",
+  );
 }
 
-/** True for a host name or an address, with an optional port (RFC 9112 §3.2). An empty text is allowed, too. */
-function isHost(text: string): boolean {
-  return /^[\w.~!$&'()*+,;=%-]*(:\d*)?$|^\[[\w.:%~-]+\](:\d*)?$/.test(text);
+export function isLoopback(ip: string): boolean {
+  return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || ip === "::1";
+}
+
+/** A connection counts by its TCP socket during the handshake, and by its TLS socket afterwards. */
+function createSecureServer(options: ServerOptions, tls: () => KeyPair, connections: Connections): Server {
+  let keyPair = tls();
+  const server = new HttpsServer({ ...options, ...keyPair });
+  const tcpSockets = new Map<string, Socket>();
+  const endsOf = (socket: Socket): string => [socket.localAddress, socket.remoteAddress, socket.remotePort].join(" ");
+  server.prependListener("connection", (socket: Socket) => {
+    if (tls() !== keyPair) server.setSecureContext((keyPair = tls()));
+    const ends = endsOf(socket);
+    tcpSockets.set(ends, socket);
+    socket.once("close", () => {
+      if (tcpSockets.get(ends) === socket) tcpSockets.delete(ends);
+    });
+  });
+  server.prependListener("secureConnection", (socket) => {
+    const tcpSocket = tcpSockets.get(endsOf(socket));
+    if (tcpSocket === undefined) return void socket.destroy(); // the client has reset the connection
+    connections.forget(tcpSocket);
+    connections.add(socket);
+  });
+  server.prependListener("tlsClientError", (_error, socket) => socket.destroy());
+  return server;
 }
 
 /**
@@ -263,4 +245,18 @@ function refuseUnreadable(
   else if (error.code === "HPE_HEADER_OVERFLOW")
     socket.end(rawResponse(431, "headers_too_large", "the request line and the headers are too large"));
   else socket.end(rawResponse(400, "bad_request", `this is not a valid HTTP request: ${error.message}`));
+}
+
+/** The text of a whole response, for a socket from which Node.js could not read a complete request. */
+function rawResponse(status: 400 | 408 | 431, code: string, message: string): string {
+  const { body } = new HttpProblem(status, code, message);
+  const reason = { 400: "Bad Request", 408: "Request Timeout", 431: "Request Header Fields Too Large" }[status];
+  return [
+    `HTTP/1.1 ${status} ${reason}`,
+    "Connection: close",
+    "Content-Type: application/json",
+    `Content-Length: ${Buffer.byteLength(body)}`,
+    "",
+    body,
+  ].join("\r\n");
 }

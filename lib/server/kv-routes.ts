@@ -1,14 +1,16 @@
 import type { Applied, ReadOptions } from "../node/raft-node.js";
 import {
-  badParameter,
   choiceParam,
   countParam,
   decodePercent,
   type Exchange,
   paramsOf,
   HttpProblem,
-} from "./exchange.js";
-import type { HttpService, Routes } from "./http.js";
+  READ_PARAMS,
+  readOptionsOf,
+} from "../ops/exchange.js";
+import type { Routes } from "../ops/handler.js";
+import type { HttpService } from "./http.js";
 import {
   type Expectation,
   keyProblem,
@@ -23,23 +25,36 @@ import {
  * The requests for keys. Every node answers them: a follower forwards writes to the leader. Before a follower answers a
  * linearizable read or a lease read, it asks the leader for the commit index.
  */
-export const KV_ROUTES: Routes = {
-  "/kv/<key>": {
-    help: "GET, HEAD, PUT, DELETE: the value of a key, as bytes. The ETag is its revision. The headers `If-Match` and `If-None-Match: *` make a write conditional. A read takes `consistency=linearizable|lease|stale`; a stale read also takes `maxStalenessMs`",
-    GET: (exchange, service) => service.admission.admit(0, () => get(exchange, service)),
-    PUT: (exchange, service) =>
-      service.admission.admit(exchange.declaredLength(service.limits.maxBodyBytes), () => put(exchange, service)),
-    DELETE: (exchange, service) => service.admission.admit(0, () => remove(exchange, service)),
-  },
-  "/kv": {
-    help: "GET: keys in order; ?prefix=&after=&limit=&values=none|base64",
-    GET: (exchange, service) => service.admission.admit(0, () => list(exchange, service)),
-  },
-};
+export function kvRoutes(service: HttpService): Routes {
+  return {
+    "/kv/<key>": {
+      help: "GET, HEAD, PUT, DELETE: the value of a key, as bytes. The ETag is its revision. The headers `If-Match` and `If-None-Match: *` make a write conditional. A read takes `consistency=linearizable|lease|stale`; a stale read also takes `maxStalenessMs`",
+      changedBy: "write",
+      GET: (exchange, { admission }) => admission.admit(0, () => get(exchange, service)),
+      PUT: (exchange, { admission }) =>
+        admission.admit(exchange.declaredLength(service.limits.maxBodyBytes), () => put(exchange, service)),
+      DELETE: (exchange, { admission }) => admission.admit(0, () => remove(exchange, service)),
+    },
+    "/kv": {
+      help: "GET: keys in order; ?prefix=&after=&limit=&values=none|base64",
+      GET: (exchange, { admission }) => admission.admit(0, () => list(exchange, service)),
+    },
+    "/state.json": {
+      help: "GET: size and checksum of this node's copy of the store; with ?consistency=linearizable, the copy has every acknowledged write",
+      GET: (exchange) => {
+        const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "stale", service.limits.callTimeoutMs);
+        // Each checksum reads the whole store.
+        return service.checksums.admit(0, async () =>
+          exchange.json(await read(exchange, service, { type: "stats" }, options)),
+        );
+      },
+    },
+  };
+}
 
 async function get(exchange: Exchange, service: HttpService): Promise<void> {
   const key = keyOf(exchange);
-  const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "linearizable", service);
+  const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "linearizable", service.limits.callTimeoutMs);
   const answer = await read(exchange, service, { type: "get", key }, options);
   if (answer.type !== "entry") throw unexpected(answer);
   exchange.set("X-Raft-Index", String(answer.index));
@@ -77,6 +92,9 @@ async function remove(exchange: Exchange, service: HttpService): Promise<void> {
   exchange.empty(204);
 }
 
+/** A larger page takes so long to encode that hundreds of them in a row would delay heartbeats and health checks. */
+const LARGE_PAGE_BYTES = 32 * 1024;
+
 async function list(exchange: Exchange, service: HttpService): Promise<void> {
   const params = paramsOf(exchange.query, ["prefix", "limit", "after", "values", ...READ_PARAMS]);
   const query: KvQuery = {
@@ -86,8 +104,16 @@ async function list(exchange: Exchange, service: HttpService): Promise<void> {
     limit: countParam(params, "limit", 100, KV_LIMITS.maxPageEntries),
     values: choiceParam(params, "values", ["none", "base64"], "none") === "base64",
   };
-  const answer = await read(exchange, service, query, readOptionsOf(params, "linearizable", service));
+  const answer = await read(
+    exchange,
+    service,
+    query,
+    readOptionsOf(params, "linearizable", service.limits.callTimeoutMs),
+  );
   if (answer.type !== "page") throw unexpected(answer);
+  const pageBytes = answer.entries.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
+  if (pageBytes > LARGE_PAGE_BYTES) await service.ownPass();
+  exchange.gone.throwIfAborted();
   const entries = answer.entries.map(({ value, ...entry }) =>
     value === null ? entry : { ...entry, value: Buffer.from(value).toString("base64") },
   );
@@ -111,29 +137,11 @@ function writeOf(exchange: Exchange): { readonly key: string; readonly expect?: 
   return expect === undefined ? { key } : { key, expect };
 }
 
-/** The parameters of every read. */
-export const READ_PARAMS = ["consistency", "maxStalenessMs"] as const;
-const MAX_STALENESS_MS = 86_400_000;
-
-/** @throws {HttpProblem} 400 when the parameters are wrong or contradict each other. */
-export function readOptionsOf(
-  params: ReadonlyMap<string, string>,
-  fallback: "linearizable" | "stale",
-  { limits }: HttpService,
-): ReadOptions {
-  const consistency = choiceParam(params, "consistency", ["linearizable", "lease", "stale"], fallback);
-  const timeoutMs = limits.callTimeoutMs;
-  if (!params.has("maxStalenessMs")) return { consistency, timeoutMs };
-  if (consistency !== "stale")
-    throw badParameter(`maxStalenessMs needs consistency=stale; a ${consistency} read is never stale`);
-  return { consistency, timeoutMs, maxStalenessMs: countParam(params, "maxStalenessMs", 1, MAX_STALENESS_MS) };
-}
-
 /**
  * Sends a query to the node. The query is aborted when the client closes the connection. For a stale read, the response
  * header `X-Raft-Staleness-Ms` says how old the answer can be at most.
  */
-export async function read(
+async function read(
   exchange: Exchange,
   { node }: HttpService,
   query: KvQuery,

@@ -20,7 +20,7 @@ interface KvServerOptions {
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
   /** The Raft address (`host:port`) on which this node listens. Default: this node's address in `peers`. */
   readonly listen?: string;
-  /** TLS between the nodes. HTTP is served without TLS. */
+  /** TLS between the nodes. */
   readonly tls?: NonNullable<OpenNodeOptions<KvCommand, KvResult, KvQuery, KvAnswer>["tls"]>;
   readonly dataDir: string;
   readonly http: { readonly host: string; readonly port: number };
@@ -32,6 +32,8 @@ interface KvServerOptions {
   readonly snapshotPolicy?: Partial<SnapshotPolicy>;
   /** Runs the node in a thread of its own. Default false, because no application code can block this process. */
   readonly isolate?: boolean;
+  /** How long `stop()` may take. Default 5000. */
+  readonly stopTimeoutMs?: number;
   /** Default: a new `KvMachine`. */
   readonly stateMachine?: KvStateMachine;
   /** Called with the node before it starts, so that subscribers get every event. */
@@ -45,22 +47,32 @@ export interface KvServer {
   /** The address at which HTTP is served. */
   readonly http: { readonly host: string; readonly port: number };
   /**
-   * Answers the requests in progress, stops the node, then ends the event streams. Waits at most `deadlineMs` for the
-   * requests, and at most another `deadlineMs` for the streams.
+   * Answers the requests in progress, stops the node, then ends the event streams. All three steps together take
+   * less than `stopTimeoutMs`, unless the disk hangs.
    */
-  stop(deadlineMs: number): Promise<void>;
+  stop(): Promise<void>;
 }
+
+/** The parts of `stopTimeoutMs` that the steps of `stop()` may wait. The rest is for closing the storage. */
+const STOP_SHARES = { requests: 0.3, node: 0.4, eventStreams: 0.1 } as const;
 
 /**
  * Opens a node of the key-value store with durable storage and TCP, and serves HTTP. Rejects when an address is not
  * available, the data directory belongs to another node, or an option is wrong. After a rejection, nothing stays open.
  */
 export async function openKvServer(options: KvServerOptions, httpOptions: HttpServiceOptions = {}): Promise<KvServer> {
-  const { http: address, electionTimeoutMs, electionTimeoutMaxMs, onCreated, ...rest } = options;
+  const { http: address, electionTimeoutMs, electionTimeoutMaxMs, onCreated, stopTimeoutMs = 5000, ...rest } = options;
+  const drainTimeoutMs = Math.floor(stopTimeoutMs * STOP_SHARES.node);
   const services: HttpService[] = [];
   try {
     const node = await openRaftNode<KvCommand, KvResult, KvQuery, KvAnswer>(
-      { stateMachine: new KvMachine(), isolate: false, ...rest, ...timing(electionTimeoutMs, electionTimeoutMaxMs) },
+      {
+        stateMachine: new KvMachine(),
+        isolate: false,
+        drainTimeoutMs,
+        ...rest,
+        ...timing(electionTimeoutMs, electionTimeoutMaxMs),
+      },
       (created) => {
         services.push(new HttpService(created, httpOptions));
         onCreated?.(created);
@@ -72,10 +84,9 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
       await node.stop();
       throw error;
     });
-    const stop = async (deadlineMs: number): Promise<void> => {
-      await service.drain(deadlineMs);
-      await node.stop();
-      await service.close(deadlineMs);
+    const stop = async (): Promise<void> => {
+      await service.drain(stopTimeoutMs * STOP_SHARES.requests);
+      await node.stop().finally(() => service.close(stopTimeoutMs * STOP_SHARES.eventStreams));
     };
     return { node, service, http, stop };
   } catch (error) {

@@ -11,7 +11,7 @@ import {
 } from "../../lib/cli/cluster.js";
 import { messageOf } from "../../lib/cli/terminal.js";
 import type { NodeInfo } from "../../lib/core/configuration.js";
-import { HTTP_LABEL } from "../../lib/server/member-report.js";
+import { HTTP_LABEL } from "../../lib/ops/member-report.js";
 import type { Guard } from "./guard.js";
 import type { Network } from "./network.js";
 import type { ChildAnswer, ChildOptions, ChildOrder } from "./node.js";

@@ -54,6 +54,7 @@ async function main(): Promise<number> {
       dataDir,
       isolate: id.charCodeAt(id.length - 1) % 2 === 1, // so that the cluster has both kinds of nodes
       http: { host: "127.0.0.1", port: httpPort },
+      stopTimeoutMs: STOP_TIMEOUT_MS,
       snapshotPolicy: { entries: snapshotEntries, keepEntries },
       stateMachine: new SessionedStore() as unknown as KvStateMachine,
       onCreated: (node) => handleRequests(node, fail),
@@ -66,7 +67,7 @@ async function main(): Promise<number> {
   process.send?.({ type: "ready", http: `127.0.0.1:${server.http.port}` });
   const end = await Promise.race([failed, stopped]);
   if (typeof end !== "string") say(`the node failed: ${messageOf(end.error)}`);
-  await server.stop(STOP_TIMEOUT_MS);
+  await server.stop();
   return typeof end === "string" ? 0 : 1;
 }
 

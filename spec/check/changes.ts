@@ -1,6 +1,6 @@
 import { ClusterClient, type HttpClient } from "../../lib/cli/cluster-client.js";
 import { type NodePlan, poll, metricsOf, leaderOf, exitText, type NodeProcess } from "../../lib/cli/cluster.js";
-import type { MembersReport } from "../../lib/server/member-report.js";
+import type { MembersReport } from "../../lib/ops/member-report.js";
 
 /** The part of a cluster that `Changes` uses to start and stop nodes. */
 interface Processes {

@@ -1,6 +1,8 @@
 import type { CallSignal } from "../../lib/ports.js";
 import { eventually, HttpFixture } from "../support/http-fixture.js";
 
+const MIB = 1024 * 1024;
+
 /** Scenario 78: HTTP connections are limited in number and time, and leak no resource. */
 describe("slow, idle and abandoned HTTP connections", () => {
   let http: HttpFixture;
@@ -13,6 +15,7 @@ describe("slow, idle and abandoned HTTP connections", () => {
     await http.close();
     await eventually(() => http.service.load.connections === 0);
     expect(http.service.load).toEqual({ connections: 0, requests: 0, bodyBytes: 0, eventStreams: 0 });
+    expect(http.service.ops.connections.unreadBytes).toBe(0);
   });
 
   it("S78 a connection without a request is closed", async () => {
@@ -45,55 +48,90 @@ describe("slow, idle and abandoned HTTP connections", () => {
     expect(await client.closed()).toContain("404 Not Found");
   });
 
-  it("S78 connections above the limit are closed at once", async () => {
-    await open({ maxConnections: 1 });
-    const first = http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n");
-    await first.saw("404");
-    expect(await http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n").closed()).toBe("");
+  it.each([
+    ["silent connections", ""],
+    ["half-open requests", "GET /healthz HTTP/1.1\r\nHost: x\r\n"],
+    ["half-sent bodies", "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc"],
+  ])("E7: %s give way to a health check, and requests in progress and event streams stay", async (_, text) => {
+    await open({ maxConnections: 5 });
+    http.node.hangs = true;
+    await http.raw("GET /events HTTP/1.1\r\nHost: x\r\n\r\n").saw("retry");
+    http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n");
+    await eventually(() => http.node.pending === 1);
+    const flood = Array.from({ length: 50 }, () => http.raw(text));
+    await eventually(() => flood.filter(({ isClosed }) => isClosed).length === 47);
+    expect(http.service.load.connections).toBe(5);
+    expect((await http.send("GET", "/healthz")).status).toBe(200);
+    expect([http.node.pending, http.service.load.eventStreams]).toEqual([1, 1]);
   });
 
-  it("S78 connections of a flood are closed on arrival, open connections still work, and new connections are accepted afterwards", async () => {
-    await open({ maxConnections: 3 });
-    const first = http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n");
-    await first.saw("404");
-    const flood = Array.from({ length: 200 }, () => http.raw(""));
-    await eventually(() => flood.filter(({ isClosed }) => isClosed).length === 198);
-    expect(http.service.load.connections).toBe(3);
-    first.received = "";
-    first.socket.write("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n");
-    await first.saw("404");
-    for (const { socket } of flood) socket.destroy();
+  it("E7: the connection that has been idle longest gives way", async () => {
+    await open({ maxConnections: 2 });
+    const first = http.raw("");
     await eventually(() => http.service.load.connections === 1);
+    const second = http.raw("");
+    await eventually(() => http.service.load.connections === 2);
+    first.socket.write("GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n");
+    await first.saw("200");
+    http.raw("");
+    await second.closed();
+    expect(first.isClosed).toBe(false);
+  });
+
+  it("E7: a health check is answered even if every connection waits for the node", async () => {
+    await open({ maxConnections: 1 });
+    http.node.hangs = true;
+    http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n");
+    await eventually(() => http.node.pending === 1);
     expect((await http.send("GET", "/healthz")).status).toBe(200);
   });
 
-  it("S78 pipelined requests count towards the limit of concurrent requests, and the service stops reading at the limit", async () => {
-    await open({ maxInFlight: 2 });
-    http.node.hangs = true;
-    const client = http.raw("");
-    client.socket.pause();
-    const request = "GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n";
-    const sent = 20_000;
-    client.socket.write(request.repeat(sent));
-    await eventually(() => http.node.pending === 2 && http.service.load.requests > 2);
-    await eventually(() => isSteady(http.service.load.requests));
-    expect(http.service.load.requests).toBeLessThan(sent / 2);
-    // The service has stopped reading, so it would not notice that the client disconnects.
-    await http.service.close(10);
+  it("E4: a client that pipelines and does not read makes the node hold one response", async () => {
+    await open();
+    await http.send("PUT", "/kv/a", { body: Buffer.alloc(MIB) });
+    http.raw("GET /kv?values=base64 HTTP/1.1\r\nHost: x\r\n\r\n".repeat(100)).socket.pause();
+    const unread = (): unknown[] => http.service.ops.connections.responses.filter((each) => each.writableLength > 0);
+    await eventually(() => unread().length > 0);
+    expect((await http.send("GET", "/healthz")).status).toBe(200);
+    expect(unread().length).toBeLessThanOrEqual(1);
+    expect(http.node.reads.length).toBeLessThan(50); // the operating system takes the first responses
   });
 
-  it("S78 when a connection closes, the calls of its pipelined requests and its event streams end", async () => {
-    await open({ maxEventStreams: 2 });
+  it("E4: the unread responses of all connections count against one bound", async () => {
+    await open({ maxUnreadBytes: 3.5 * MIB });
+    await http.send("PUT", "/kv/a", { body: Buffer.alloc(MIB), headers: { Connection: "close" } });
+    for (let i = 0; i < 6; i += 1) http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n".repeat(40)).socket.pause();
+    await eventually(() => http.service.load.connections >= 4);
+    await eventually(() => http.service.load.connections <= 3);
+    expect(http.service.ops.connections.unreadBytes).toBeLessThanOrEqual(3.5 * MIB);
+    expect((await http.send("GET", "/kv/a")).body.length).toBe(MIB);
+  });
+
+  it("E4: pipelined requests that wait count against the bound, too", async () => {
+    await open({ maxUnreadBytes: MIB });
     http.node.hangs = true;
-    const client = http.raw("");
-    client.socket.write(
-      "GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n".repeat(3) + "GET /events HTTP/1.1\r\nHost: x\r\n\r\n".repeat(2),
+    expect(await http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n".repeat(1000)).closed()).toBe("");
+  });
+
+  it("S78 pipelined reads and writes take effect in their order", async () => {
+    await open();
+    const put = "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n";
+    const get = "GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n";
+    const client = http.raw(`${put}<1>${get}${put}<2>${get}`);
+    await client.saw("<2>");
+    expect(client.received.match(/<\d>/g)).toEqual(["<1>", "<2>"]);
+  });
+
+  it("S78 when a connection closes, its call ends, and its pipelined requests never start", async () => {
+    await open();
+    http.node.hangs = true;
+    const client = http.raw(
+      "GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n".repeat(3) + "GET /events HTTP/1.1\r\nHost: x\r\n\r\n",
     );
-    await eventually(() => http.node.pending === 3 && http.service.load.eventStreams === 2);
+    await eventually(() => http.node.pending === 1 && http.service.load.requests === 4);
     client.socket.destroy();
-    await eventually(
-      () => http.node.pending === 0 && http.service.load.eventStreams === 0 && http.service.load.requests === 0,
-    );
+    await eventually(() => http.node.pending === 0 && http.service.load.requests === 0);
+    expect(http.node.reads).toHaveLength(1);
   });
 
   it("S78 many pipelined requests end with their connection", async () => {
@@ -135,14 +173,3 @@ describe("slow, idle and abandoned HTTP connections", () => {
     await eventually(() => http.service.load.bodyBytes === 0 && http.service.load.requests === 0);
   });
 });
-
-/** Returns a check that is true once the count has stayed the same for 500 rounds of the event loop. */
-function steadiness(): (count: number) => boolean {
-  let [last, rounds] = [-1, 0];
-  return (count) => {
-    rounds = count === last ? rounds + 1 : 0;
-    last = count;
-    return rounds > 500;
-  };
-}
-const isSteady = steadiness();

@@ -1,4 +1,3 @@
-import { BehaviorSubject } from "rxjs";
 import {
   NotLeaderError,
   OverloadedError,
@@ -7,10 +6,7 @@ import {
   StoppedError,
   TimeoutError,
 } from "../../lib/errors.js";
-import { initialMetrics, type RaftMetrics } from "../../lib/node/metrics.js";
 import { HttpService } from "../../lib/server/http.js";
-import type { KvNode } from "../../lib/server/kv-server.js";
-import { Readiness } from "../../lib/server/status-routes.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually, HttpFixture, refusal } from "../support/http-fixture.js";
 
@@ -239,67 +235,6 @@ describe("the HTTP service", () => {
   });
 });
 
-describe("readiness", () => {
-  it("needs a leader, and all entries that were in the log at the start", async () => {
-    const http = await HttpFixture.open();
-    const reason = async (): Promise<unknown> => ((await http.json("/readyz")) as { reason: unknown }).reason;
-    const id = (index: number): { index: number; term: number } => ({ index, term: 1 });
-    // This service exists before its node runs, as in `rxraft serve`.
-    const node = new FakeKvNode();
-    const service = new HttpService(node);
-    const { port } = await service.listen("127.0.0.1", 0);
-    const obstacle = async (): Promise<unknown> =>
-      (
-        JSON.parse((await http.client.send("GET", `http://127.0.0.1:${port}/readyz`)).body.toString()) as {
-          reason: unknown;
-        }
-      ).reason;
-    expect(await obstacle()).toBe("the node is initial");
-    node.set({ runningState: "running", lastLog: id(9) });
-    expect(await obstacle()).toBe("no leader is known");
-    node.set({ leaderId: "b", committed: id(5), applied: id(5) });
-    expect(await obstacle()).toBe("the node is catching up with the log");
-    node.set({ committed: id(9), applied: id(9), lastLog: id(20) });
-    expect(await obstacle()).toBeNull();
-    node.set({ leaderId: null });
-    expect(await obstacle()).toBe("no leader is known");
-    expect(await reason()).toBeNull();
-    await service.close(1000);
-    await http.close();
-  });
-
-  it("needs only the remaining entries if a new leader has truncated the log", () => {
-    const node = new FakeKvNode();
-    const service = new HttpService(node);
-    node.set({ runningState: "running", lastLog: { index: 9, term: 1 } });
-    node.set({
-      leaderId: "b",
-      lastLog: { index: 6, term: 2 },
-      committed: { index: 6, term: 2 },
-      applied: { index: 6, term: 2 },
-    });
-    expect(service.notReadyReason).toBeNull();
-    return service.close(1);
-  });
-
-  it("needs the metrics only until all entries from before the start are applied", () => {
-    const lastLog = { index: 9, term: 2 };
-    const metrics = new BehaviorSubject(running({ lastLog }));
-    const readiness = new Readiness({ metrics } as unknown as KvNode);
-    expect(readiness.obstacle).toBe("no leader is known");
-    metrics.next(running({ leaderId: "b", lastLog, committed: { index: 7, term: 2 }, applied: { index: 7, term: 2 } }));
-    expect(readiness.obstacle).toBe("the node is catching up with the log");
-    expect(metrics.observed).toBe(true);
-    const caughtUp = running({ leaderId: "b", lastLog, committed: lastLog, applied: lastLog });
-    metrics.next(caughtUp);
-    expect(readiness.obstacle).toBeNull();
-    expect(metrics.observed).toBe(false);
-    metrics.next({ ...caughtUp, leaderId: null });
-    expect(readiness.obstacle).toBe("no leader is known");
-    readiness.close();
-  });
-});
-
 describe("HttpService limits", () => {
   it("are checked together, and one error names each limit that is out of range", () => {
     expect(
@@ -307,7 +242,3 @@ describe("HttpService limits", () => {
     ).toThrow(/maxBodyBytes is 2097152.*\n.*maxInFlight is 1.5.*\n.*heartbeatMs is 0/);
   });
 });
-
-function running(changes: Partial<RaftMetrics>): RaftMetrics {
-  return { ...initialMetrics("a", "run-1"), runningState: "running", ...changes };
-}

@@ -1,7 +1,6 @@
 import { connect, type Socket } from "node:net";
 import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/cluster-client.js";
-import type { HttpLimits } from "../../lib/server/limits.js";
-import { HttpService } from "../../lib/server/http.js";
+import { type HttpLimits, HttpService } from "../../lib/server/http.js";
 import { FakeKvNode } from "./fake-kv-node.js";
 
 /** The HTTP service with a fake node, on a free port, and clients for it. */
@@ -15,7 +14,11 @@ export class HttpFixture {
 
   private constructor(limits: Partial<HttpLimits>, id: string) {
     this.node = new FakeKvNode(id);
-    this.service = new HttpService(this.node, { limits, onError: (error) => this.errors.push(error) });
+    this.service = new HttpService(this.node, {
+      limits,
+      allowedHosts: ["x"],
+      onError: (error) => this.errors.push(error),
+    });
   }
 
   static async open(limits: Partial<HttpLimits> = {}, id = "a"): Promise<HttpFixture> {

@@ -4,26 +4,24 @@ import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
 import { MembershipChangeError, NotLeaderError, TransferError } from "../errors.js";
 import { encodeBackup } from "../recovery/backup.js";
-import { type Exchange, paramsOf, HttpProblem } from "./exchange.js";
-import type { Handler, HttpService, Routes } from "./http.js";
-import { READ_PARAMS, readOptionsOf } from "./kv-routes.js";
-import type { KvNode } from "./kv-server.js";
-import { configurationReport, leaderReport, membersReport } from "./member-report.js";
+import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
+import type { Handler, OpsNode, OpsService, Routes } from "./handler.js";
+import { configurationReport, httpOf, leaderReport, membersReport, urlOf } from "./member-report.js";
 
 /**
  * Requests that administer the cluster. Only the leader can change members, transfer leadership or step down. A
- * follower responds with 421 and the address of the leader.
+ * follower responds with 421 and the address of the leader; see `referToLeader` for the exception.
  */
 export const ADMIN_ROUTES: Routes = {
   "/members": {
-    help: 'GET: the members of the cluster; POST: changes the members, with add, promote, demote, remove and setAddress, such as {"add":{"d":{"address":"host:port"}}}, or with all voters and learners; with "expected", the change is refused unless the configuration has this index; with "force": true, it begins even if too few of the new voters are up. Only the leader accepts a change; other nodes answer 421 with the leader\'s address',
+    help: 'GET: the members of the cluster; POST: changes the members, with add, promote, demote, remove and setAddress, such as {"add":{"d":{"address":"host:port"}}}, or with all voters and learners; with "expected", the change is refused unless the configuration has this index; with "force": true, it begins even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
     GET: (exchange, { node }) => {
       paramsOf(exchange.query, []);
       exchange.json(membersReport(node.metrics.value));
     },
     POST: command(async (body, exchange, { node, limits }) => {
       const { expected, force = false, ...change } = membershipChangeOf(body);
-      requireLeader(node);
+      referToLeader(node);
       // If too few of the new voters are up, the leader waits for them until the timeout, and then refuses the change.
       // The timeout is halved, so that the refusal arrives while the client still waits.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone, force };
@@ -38,10 +36,10 @@ export const ADMIN_ROUTES: Routes = {
     help: 'POST: the leader transfers leadership; {"to":"b"} names the new leader; without a body, the most up-to-date voter takes over',
     POST: command(async (body, exchange, { node }) => {
       const { to = null } = checked(body, { to: nodeId }) as { to?: string };
-      requireLeader(node);
+      const from = referToLeader(node);
       const startedAt = performance.now();
       const leader = await node.transferLeadership(to, { signal: exchange.gone });
-      exchange.json({ from: node.id, to: leader, ms: Math.round(performance.now() - startedAt) });
+      exchange.json({ from, to: leader, ms: Math.round(performance.now() - startedAt) });
     }),
   },
   "/step-down": {
@@ -92,8 +90,7 @@ export const ADMIN_ROUTES: Routes = {
       service.backups.admit(0, async () => {
         const { node, limits } = service;
         const { outgoing } = exchange;
-        refuseForeignPage(exchange);
-        const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "linearizable", service);
+        const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "linearizable", limits.callTimeoutMs);
         if (options.consistency === "stale") requireApplied(node);
         outgoing.socket?.setTimeout(0); // as for /snapshot
         const snapshot = await node.exportSnapshot({ ...options, signal: exchange.gone });
@@ -103,7 +100,7 @@ export const ADMIN_ROUTES: Routes = {
   },
 };
 
-function requireApplied(node: KvNode): void {
+function requireApplied(node: OpsNode): void {
   if (node.metrics.value.applied.index > 0) return;
   throw new HttpProblem(
     409,
@@ -113,12 +110,11 @@ function requireApplied(node: KvNode): void {
 }
 
 /** Makes a handler that parses the JSON body of the request and passes it to `run`. */
-function command(run: (body: Fields, exchange: Exchange, service: HttpService) => Promise<void> | void): Handler {
+function command(run: (body: Fields, exchange: Exchange, service: OpsService) => Promise<void> | void): Handler {
   return (exchange, service) => {
     const { admission, limits, node } = service;
     return admission.admit(exchange.declaredLength(limits.maxAdminBodyBytes), async () => {
       paramsOf(exchange.query, []);
-      refuseForeignPage(exchange);
       const body = parseBody(await exchange.readBody(limits.maxAdminBodyBytes, limits.bodyTimeoutMs));
       try {
         await run(body, exchange, service);
@@ -130,29 +126,27 @@ function command(run: (body: Fields, exchange: Exchange, service: HttpService) =
 }
 
 /**
- * Refuses a request from a page of another website. Such a page could otherwise administer the node through the browser
- * of a user who can reach the node.
+ * Sends the client to the leader if the leader's HTTP address is known. Otherwise returns the leader's id, and the node
+ * forwards the call.
+ * @throws {HttpProblem} 421 or 503
  */
-function refuseForeignPage(exchange: Exchange): void {
-  const origin = exchange.header("origin");
-  if (origin === undefined || origin === `http://${exchange.header("host") ?? ""}`) return;
-  throw new HttpProblem(
-    403,
-    "cross_origin",
-    `a page of ${origin} may not administer this node; use the rxraft command`,
-  );
+function referToLeader(node: OpsNode): string {
+  const { leaderId, membership } = node.metrics.value;
+  if (leaderId !== null && httpOf(membership.effective.nodes[leaderId]) === null) return leaderId;
+  requireLeader(node);
+  return node.id;
 }
 
 /**
  * @throws {HttpProblem} when this node is not the leader. Without this check, the node would emit an event for each
  * change or transfer that it refuses, and would ignore a request to step down.
  */
-function requireLeader(node: KvNode): void {
+function requireLeader(node: OpsNode): void {
   const { role, leaderId } = node.metrics.value;
   if (role !== "leader") throw notLeader(node, leaderId);
 }
 
-function adminProblemOf(error: unknown, node: KvNode): unknown {
+function adminProblemOf(error: unknown, node: OpsNode): unknown {
   if (error instanceof NotLeaderError) return notLeader(node, error.leaderId);
   if (error instanceof TransferError) {
     const { outcome, reason } = error;
@@ -168,7 +162,7 @@ function adminProblemOf(error: unknown, node: KvNode): unknown {
   return error;
 }
 
-function notLeader(node: KvNode, leaderId: string | null): HttpProblem {
+function notLeader(node: OpsNode, leaderId: string | null): HttpProblem {
   if (leaderId === null || leaderId === node.id)
     return new HttpProblem(
       503,
@@ -178,7 +172,7 @@ function notLeader(node: KvNode, leaderId: string | null): HttpProblem {
       { leader: null },
     );
   const leader = leaderReport(leaderId, node.metrics.value.membership.effective);
-  const place = leader.http === null ? "" : ` at http://${leader.http}`;
+  const place = leader.http === null ? "" : ` at ${urlOf(leader.http)}`;
   return new HttpProblem(
     421,
     "not_leader",

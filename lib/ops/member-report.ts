@@ -3,7 +3,7 @@ import type { LogId, NodeId } from "../core/entry.js";
 import type { Role } from "../core/events.js";
 import type { PeerMetrics, RaftMetrics } from "../node/metrics.js";
 
-/** The name of the metadata field with the address (`host:port`) of a node's HTTP service. */
+/** The name of the metadata field with the address of a node's HTTP service: `host:port`, or a URL. */
 export const HTTP_LABEL = "http";
 
 /** The response to `GET /members`: the cluster as the answering node sees it. */
@@ -79,7 +79,12 @@ export function configurationReport(
   return { index, isJoint: isJoint(configuration), members };
 }
 
-/** `host:port` of a node's HTTP service; null when the configuration does not have it. */
+/** The address of a node's HTTP service; null when the configuration does not have it. */
 export function httpOf(info: NodeInfo | undefined): string | null {
   return info?.metadata?.[HTTP_LABEL] ?? null;
+}
+
+/** Turns `host:port` into a URL. Returns a URL as it is. */
+export function urlOf(address: string, scheme = "http"): string {
+  return address.includes("://") ? address : `${scheme}://${address}`;
 }

@@ -1,35 +1,55 @@
 import type { EventType } from "../core/events.js";
-import { bufferEvents, recent, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
+import { recent, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
 import { isEventType } from "../node/event-text.js";
 import { badParameter, choiceParam, type Exchange, paramsOf, HttpProblem } from "./exchange.js";
-import type { KvNode } from "./kv-server.js";
-import type { HttpLimits } from "./limits.js";
-import { once } from "node:events";
+import type { OpsService } from "./handler.js";
 import type { ServerResponse } from "node:http";
-import { filter, fromEvent, interval, merge, takeUntil, tap } from "rxjs";
+import type { Server, Socket } from "node:net";
+import {
+  catchError,
+  defer,
+  EMPTY,
+  exhaustMap,
+  filter,
+  fromEvent,
+  interval,
+  merge,
+  type Observable,
+  repeat,
+  skip,
+  type Subscription,
+  takeUntil,
+  takeWhile,
+  tap,
+} from "rxjs";
 
 /** How long a client should wait before it connects again after a lost connection. */
 const RETRY_MS = 500;
+/** How often a stream checks whether its server or its node has ended. A server has no event for `close()`. */
+const END_CHECK_MS = 500;
 
 type SentItem = Exclude<StreamItem, { type: "CurrentState" }>;
 
 /**
  * `GET /events`: the node's events as server-sent events.
  *
- * Each client reads at its own pace. Events wait for a slow client in a bounded queue. When the queue overflows, the
- * client gets an `EventsMissed` with the range of the lost events. A client that stops reading is disconnected.
+ * Each client reads the shared history at its own pace, so a slow client needs no queue. If the history has dropped the
+ * next events of a client, the client gets an `EventsMissed` with their range. A client that stops reading is
+ * disconnected.
  */
 export class EventStreams {
   readonly #history: RecentEvents;
+  /** Keeps the history recording while no client is connected. Closed once the events have ended. */
+  readonly #recording: Subscription;
   readonly #open = new Set<ServerResponse>();
   readonly #nodeId: string;
   readonly #runId: string;
+  #endsWithServer = true;
 
-  constructor(
-    private readonly node: KvNode,
-    private readonly limits: HttpLimits,
-  ) {
+  constructor(private readonly service: Pick<OpsService, "node" | "limits" | "access" | "onError">) {
+    const { node, limits } = service;
     this.#history = recent(node, limits.maxBufferedEvents);
+    this.#recording = this.#history.pipe(catchError(() => EMPTY)).subscribe();
     const { nodeId, runId } = node.metrics.value;
     this.#nodeId = nodeId;
     this.#runId = runId;
@@ -40,14 +60,21 @@ export class EventStreams {
     return this.#open.size;
   }
 
-  /** Ends every stream once the events in its queue are sent. */
+  /** Keeps the streams open while their server closes, so that clients see the node stop. */
+  outliveServer(): void {
+    this.#endsWithServer = false;
+  }
+
+  /** Ends every stream once its remaining events are sent. */
   end(): void {
     this.#history.close();
   }
 
   /** Starts a stream for a client. @throws {HttpProblem} when the request is wrong or too many streams are open. */
-  open({ incoming, outgoing, query }: Exchange): void {
-    const { maxEventStreams, maxBufferedEvents, heartbeatMs, streamStallMs } = this.limits;
+  open(exchange: Exchange): void {
+    const { incoming, outgoing, query } = exchange;
+    const { limits, access, onError } = this.service;
+    const { maxEventStreams, heartbeatMs, streamStallMs } = limits;
     const params = paramsOf(query, ["type", "since"]);
     const types = typesOf(params.get("type"));
     const since = choiceParam(params, "since", ["start", "now"], "now");
@@ -63,27 +90,50 @@ export class EventStreams {
     outgoing.socket?.setTimeout(heartbeatMs + streamStallMs); // disconnects a client that stops reading
     outgoing.writeHead(200, {
       "Content-Type": "text/event-stream",
-      "Cache-Control": "no-store",
+      "Cache-Control": "no-store, no-transform", // compression would hold events back
       "X-Accel-Buffering": "no",
     });
     outgoing.write(`retry: ${RETRY_MS}\n\n`);
 
-    const events = this.#history.since(position).pipe(
+    // Writes events until the socket is full, and continues from `position` once it has drained.
+    const events = defer(() => this.#history.since(position)).pipe(
+      catchError(() => EMPTY), // the node has failed, and its last events say why
       filter((item): item is SentItem => item.type !== "CurrentState"),
       tap((item) => (position = item.type === "EventsMissed" ? item.to : item.seq)),
       filter(({ type }) => types === null || type === "EventsMissed" || types.has(type)),
-      bufferEvents((batch) => this.#write(batch, outgoing), { capacity: maxBufferedEvents, onOverflow: "dropOldest" }),
+      tap((item) => outgoing.write(this.#frame(item))),
+      takeWhile(() => !outgoing.writableNeedDrain),
+      repeat({ delay: () => (outgoing.writableNeedDrain ? fromEvent(outgoing, "drain") : EMPTY) }),
+      tap({ complete: () => outgoing.end() }),
     );
     // The heartbeat also moves the client's Last-Event-ID past events that the `type` filter has removed.
-    const heartbeat = interval(heartbeatMs).pipe(
-      filter(() => !outgoing.writableNeedDrain),
+    const heartbeats = interval(heartbeatMs).pipe(
+      exhaustMap(() => access.require("read", exchange)),
+      filter(() => !outgoing.writableNeedDrain && !outgoing.writableEnded),
       tap(() => outgoing.write(`: heartbeat\nid: ${this.#idOf(position)}\n\n`)),
     );
-    const isClosed = fromEvent(outgoing, "close");
-    const end = (): void => void outgoing.end();
-    merge(events.pipe(tap({ complete: end, error: end })), heartbeat)
-      .pipe(takeUntil(isClosed))
-      .subscribe({ error: () => undefined });
+    merge(events, heartbeats)
+      .pipe(takeUntil(merge(fromEvent(outgoing, "close"), this.#shutdownOf(incoming.socket))))
+      .subscribe({
+        complete: () => endNow(outgoing),
+        error: (error: unknown) => {
+          endNow(outgoing);
+          if (!(error instanceof HttpProblem)) onError(error);
+        },
+      });
+  }
+
+  /**
+   * Emits shortly after the server has begun to close, or the events have ended. An open stream would keep
+   * `server.close()` waiting for ever. Skipping one check leaves the client time to read the last events.
+   */
+  #shutdownOf({ server }: Socket & { readonly server?: Server | null }): Observable<unknown> {
+    const isListening = (): boolean => server?.listening === true;
+    const wasListening = isListening(); // false for a server that gets its connections from another process
+    return interval(END_CHECK_MS).pipe(
+      filter(() => this.#recording.closed || (this.#endsWithServer && wasListening && !isListening())),
+      skip(1),
+    );
   }
 
   /**
@@ -91,7 +141,7 @@ export class EventStreams {
    * stream begins with the first event of this run.
    */
   #positionOf(lastEventId: string, since: "start" | "now"): number {
-    const { seq } = this.node.metrics.value;
+    const { seq } = this.service.node.metrics.value;
     if (lastEventId === "") return since === "start" ? 0 : seq;
     const match = /^([\x21-\x7e]{1,128}):(\d{1,15})$/.exec(lastEventId);
     if (match === null)
@@ -101,11 +151,6 @@ export class EventStreams {
         `Last-Event-ID is ${JSON.stringify(lastEventId)}; send the id of an event of this service`,
       );
     return match[1] === this.#runId ? Math.min(Number(match[2]), seq) : 0;
-  }
-
-  /** Sends a batch. Resolves when the socket can take more data. */
-  async #write(items: readonly SentItem[], outgoing: ServerResponse): Promise<void> {
-    for (const item of items) if (!outgoing.write(this.#frame(item))) await once(outgoing, "drain");
   }
 
   #frame(item: SentItem): string {
@@ -128,4 +173,10 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
   const unknown = types.find((name) => !isEventType(name));
   if (unknown !== undefined) throw badParameter(`${JSON.stringify(unknown)} in "?type=" is not a kind of event`);
   return new Set(types.filter(isEventType));
+}
+
+/** Ends a response without waiting for its client to read. */
+function endNow(outgoing: ServerResponse): void {
+  outgoing.end();
+  outgoing.destroy();
 }

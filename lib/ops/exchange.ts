@@ -7,15 +7,26 @@ import {
   StoppedError,
   TimeoutError,
 } from "../errors.js";
+import type { ReadOptions } from "../node/raft-node.js";
 import type { CallSignal } from "../ports.js";
 import type { IncomingMessage, ServerResponse } from "node:http";
 
 /** If the response is sent before the whole request has arrived, the server keeps reading for at most this long. */
 const DISCARD_MS = 500;
 
+/** The request of `node:http`, Express or Fastify. */
+export interface OpsRequest extends Pick<IncomingMessage, "headers" | "method" | "socket" | "url"> {
+  /** The body, if a framework has read it. */
+  readonly body?: unknown;
+}
+
+/** The response of `node:http` or Express, or the reply of Fastify. */
+export type OpsResponse = ServerResponse | { readonly raw: ServerResponse; hijack(): unknown };
+
 /** One HTTP request and its response. */
 export class Exchange {
-  /** The path of the request, still percent-encoded. */
+  readonly incoming: IncomingMessage;
+  /** The path of the request below the base path, still percent-encoded. */
   readonly path: string;
   /** The query of the request, still percent-encoded; empty if the URL has no query. */
   readonly query: string;
@@ -27,17 +38,26 @@ export class Exchange {
   readonly #headers: string[] = [];
 
   constructor(
-    readonly incoming: IncomingMessage,
+    /** The request as the framework gave it. */
+    readonly request: OpsRequest,
     readonly outgoing: ServerResponse,
     /** Aborts when the client closes the connection. */
     readonly gone: CallSignal,
+    basePath: string,
   ) {
-    const url = incoming.url ?? "/";
+    this.incoming = outgoing.req;
+    const url = request.url ?? "/";
     const mark = url.indexOf("?");
     const target = mark < 0 ? url : url.slice(0, mark);
     // The URL of a request through a proxy also has a scheme and a host.
-    this.path = target.startsWith("/") ? target : target.replace(/^https?:\/\/[^/]*/i, "") || "/";
+    const path = target.startsWith("/") ? target : target.replace(/^https?:\/\/[^/]*/i, "") || "/";
+    this.path = basePath !== "" && `${path}/`.startsWith(`${basePath}/`) ? path.slice(basePath.length) || "/" : path;
     this.query = mark < 0 ? "" : url.slice(mark + 1);
+  }
+
+  /** True if the request changes nothing. */
+  get isRead(): boolean {
+    return this.incoming.method === "GET" || this.incoming.method === "HEAD";
   }
 
   /** Returns a request header; undefined if the request does not have it. @param name in lower case. */
@@ -59,6 +79,11 @@ export class Exchange {
   /** Responds with bytes. */
   bytes(value: Uint8Array): void {
     this.#respond(200, "application/octet-stream", value);
+  }
+
+  /** Responds with a text of the given content type. */
+  text(type: string, value: string): void {
+    this.#respond(200, type, value);
   }
 
   /** Responds without a body. */
@@ -96,6 +121,7 @@ export class Exchange {
    */
   async readBody(maxBytes: number, timeoutMs: number): Promise<Uint8Array> {
     const { incoming } = this;
+    if (incoming.readableEnded) return this.#parsedBody(maxBytes);
     if (incoming.complete && !incoming.destroyed) {
       // Most bodies arrive together with their headers, and need neither listeners nor a timer.
       const body = (incoming.read() as Buffer | null) ?? Buffer.alloc(0);
@@ -136,6 +162,23 @@ export class Exchange {
       incoming.on("data", onData).on("end", onEnd).on("error", onGone).on("close", onGone);
       if (incoming.destroyed) onGone();
     });
+  }
+
+  /** Turns a body that a framework has already read back into bytes, so that all bodies pass the same checks. */
+  #parsedBody(maxBytes: number): Uint8Array {
+    if (!this.incoming.readableDidRead) return Buffer.alloc(0);
+    const { body } = this.request;
+    if (body === undefined)
+      throw new Error(
+        "the body was read before opsHandler got the request, but `request.body` is not set; set it, or with Fastify pass `request` instead of `request.raw`",
+      );
+    const isRaw = typeof body === "string" || body instanceof Uint8Array;
+    const type = this.header("content-type") ?? "unknown";
+    if (!isRaw && !/json/i.test(type))
+      throw new HttpProblem(415, "unsupported_type", `the Content-Type is ${type}; send application/json`);
+    const bytes = Buffer.from(isRaw ? body : JSON.stringify(body));
+    if (bytes.length > maxBytes) throw tooLarge(maxBytes);
+    return bytes;
   }
 }
 
@@ -197,6 +240,23 @@ export function countParam(params: ReadonlyMap<string, string>, name: string, fa
   return value;
 }
 
+/** The parameters of every read. */
+export const READ_PARAMS = ["consistency", "maxStalenessMs"] as const;
+const MAX_STALENESS_MS = 86_400_000;
+
+/** @throws {HttpProblem} 400 when the parameters are wrong or contradict each other. */
+export function readOptionsOf(
+  params: ReadonlyMap<string, string>,
+  fallback: "linearizable" | "stale",
+  timeoutMs: number,
+): ReadOptions {
+  const consistency = choiceParam(params, "consistency", ["linearizable", "lease", "stale"], fallback);
+  if (!params.has("maxStalenessMs")) return { consistency, timeoutMs };
+  if (consistency !== "stale")
+    throw badParameter(`maxStalenessMs needs consistency=stale; a ${consistency} read is never stale`);
+  return { consistency, timeoutMs, maxStalenessMs: countParam(params, "maxStalenessMs", 1, MAX_STALENESS_MS) };
+}
+
 export function badParameter(message: string): HttpProblem {
   return new HttpProblem(400, "bad_parameter", message);
 }
@@ -213,7 +273,7 @@ export function decodePercent(text: string, code: string, name: string): string 
 /** An error response. It has an HTTP status, a code for programs and a sentence for people. */
 export class HttpProblem extends Error {
   constructor(
-    readonly status: 400 | 403 | 404 | 405 | 408 | 409 | 412 | 413 | 414 | 415 | 421 | 431 | 500 | 503 | 504,
+    readonly status: 400 | 401 | 403 | 404 | 405 | 408 | 409 | 412 | 413 | 414 | 415 | 421 | 431 | 500 | 503 | 504,
     readonly code: string,
     message: string,
     readonly headers: Readonly<Record<string, string>> = {},
@@ -247,18 +307,4 @@ export function problemOf(error: unknown): HttpProblem {
   if (error instanceof TimeoutError) return new HttpProblem(504, "timeout", error.message, RETRY_SOON);
   if (error instanceof StoppedError) return new HttpProblem(503, "not_running", error.message, RETRY_SOON);
   return new HttpProblem(500, "internal", "the node failed to answer; its log has the reason");
-}
-
-/** The text of a whole response, for a socket from which Node.js could not read a complete request. */
-export function rawResponse(status: 400 | 408 | 431, code: string, message: string): string {
-  const { body } = new HttpProblem(status, code, message);
-  const reason = { 400: "Bad Request", 408: "Request Timeout", 431: "Request Header Fields Too Large" }[status];
-  return [
-    `HTTP/1.1 ${status} ${reason}`,
-    "Connection: close",
-    "Content-Type: application/json",
-    `Content-Length: ${Buffer.byteLength(body)}`,
-    "",
-    body,
-  ].join("\r\n");
 }

@@ -1,0 +1,156 @@
+import { createHash } from "node:crypto";
+import { isIP } from "node:net";
+import { ConfigError, type ConfigProblem, refuseUnknownOptions } from "../errors.js";
+import { type Exchange, HttpProblem, type OpsRequest } from "./exchange.js";
+import type { OpsNode } from "./handler.js";
+import { httpOf, urlOf } from "./member-report.js";
+
+/**
+ * Each role includes the roles before it.
+ * - `read`: status, members and events; with `rxraft serve`, also the keys.
+ * - `write`: changes the keys of `rxraft serve`.
+ * - `admin`: changes members and leadership, takes snapshots and backups.
+ */
+export type AccessRole = "read" | "write" | "admin";
+
+export const ROLES: readonly AccessRole[] = ["read", "write", "admin"];
+
+/**
+ * Returns the role of the client that sent a request. Null, undefined and false refuse the client with status 401. An
+ * exception refuses it with status 500. For an event stream, the function is called again at each heartbeat, so that a
+ * client loses its stream together with its role.
+ */
+export type Authorize<Request extends OpsRequest = OpsRequest> = (request: Request) => Verdict | Promise<Verdict>;
+
+type Verdict = AccessRole | null | undefined | false;
+
+/** The syntax of RFC 6750 §2.1, with a length that can't be guessed. */
+export const TOKEN_PATTERN = /^[\w.~+/-]{16,}=*$/;
+export const TOKEN_RULE = "at least 16 letters, digits or characters of -._~+/, such as from `openssl rand -hex 16`";
+
+/**
+ * Makes an `authorize` function that knows clients by the header `Authorization: Bearer <token>`.
+ * @param tokens a token or a list of tokens for each role. `undefined` gives the role to nobody.
+ * @throws {ConfigError} if a role is unknown, or a token is shorter than 16 characters or has two roles.
+ * @example
+ * opsHandler(node, { authorize: bearerTokens({ read: process.env.READ_TOKEN, admin: process.env.ADMIN_TOKEN }) });
+ */
+export function bearerTokens(
+  tokens: Readonly<Partial<Record<AccessRole, string | readonly string[] | undefined>>>,
+): (request: Pick<OpsRequest, "headers">) => AccessRole | null {
+  refuseUnknownOptions(tokens, ROLES, "tokens");
+  // The keys are hashes, so the duration of a lookup reveals nothing about the tokens.
+  const roles = new Map<string, AccessRole>();
+  const hashOf = (token: string): string => createHash("sha256").update(token).digest("base64");
+  const problems: ConfigProblem[] = [];
+  for (const role of ROLES) {
+    const refuse = (allowed: string): void =>
+      void problems.push({ option: `tokens.${role}`, value: "(hidden)", allowed });
+    for (const token of [tokens[role] ?? []].flat()) {
+      if (typeof token !== "string" || !TOKEN_PATTERN.test(token)) refuse(TOKEN_RULE);
+      else if ((roles.get(hashOf(token)) ?? role) !== role) refuse("a token that no other role has");
+      else roles.set(hashOf(token), role);
+    }
+  }
+  if (problems.length > 0) throw new ConfigError(problems);
+  return ({ headers }) => {
+    const token = /^Bearer +(\S+)$/i.exec(headers.authorization ?? "")?.[1];
+    return token === undefined ? null : (roles.get(hashOf(token)) ?? null);
+  };
+}
+
+/** True for a valid entry of `allowedHosts`. */
+export function isHostPattern(value: unknown): boolean {
+  return typeof value === "string" && /^(\*|(\*\.)?[\w-][\w.-]*)$/.test(value);
+}
+
+/**
+ * Decides whether a request may use a resource. `authorize` may trust a cookie or the client's address, and a browser
+ * lends both to every page that it shows. So this class also refuses the requests of foreign pages.
+ */
+export class Access {
+  readonly #allowedHosts: readonly string[];
+  /** The last Host header that was allowed. Most requests have the same header. */
+  #lastHost = "";
+
+  constructor(
+    private readonly node: OpsNode,
+    private readonly authorize: Authorize | undefined,
+    allowedHosts: readonly string[],
+  ) {
+    this.#allowedHosts = ["localhost", ...allowedHosts].map(normalized);
+  }
+
+  /** @throws {HttpProblem} 400, 401 or 403. Also rejects with the exception of `authorize`. */
+  async require(needed: AccessRole, exchange: Exchange): Promise<void> {
+    if (this.authorize === undefined)
+      throw forbidden("this node serves only /healthz, /readyz and /metrics; give opsHandler the option `authorize`");
+    this.#refuseForeignHost(exchange.header("host") ?? "");
+    if (!exchange.isRead) refuseForeignPage(exchange);
+    const role = (await this.authorize(exchange.request)) ?? false;
+    if (role === false) throw unauthorized(exchange);
+    if (!ROLES.includes(role))
+      throw new TypeError(
+        `authorize returned a ${typeof role} that is no role; return "read", "write", "admin" or null`,
+      );
+    if (ROLES.indexOf(role) < ROLES.indexOf(needed))
+      throw forbidden(`the role ${role} may not make this request; use credentials with the role ${needed}`);
+  }
+
+  /** Stops DNS rebinding: a page can point its own name at this node, but its Host header still has this name. */
+  #refuseForeignHost(host: string): void {
+    if (host === this.#lastHost || host === "") return; // browsers always send the header
+    const name = hostNameOf(host);
+    if (name === null) throw new HttpProblem(400, "bad_host", `the Host header is ${JSON.stringify(host)}, not a host`);
+    const matches = (pattern: string): boolean =>
+      pattern.startsWith("*") ? name.endsWith(pattern.slice(1)) : name === pattern;
+    if (isIP(name) === 0 && !this.#allowedHosts.some(matches) && !this.#memberHosts().includes(name))
+      throw new HttpProblem(
+        403,
+        "host_not_allowed",
+        `the host name ${name} is not allowed, because a foreign web page could use it; add it to allowedHosts (--allowed-hosts of rxraft serve), or use an IP address`,
+      );
+    this.#lastHost = host;
+  }
+
+  #memberHosts(): (string | null)[] {
+    return Object.values(this.node.metrics.value.membership.effective.nodes)
+      .flatMap((info) => [info.address, httpOf(info) ?? info.address])
+      .map((address) => hostNameOf(urlOf(address).split("/")[2] ?? ""));
+  }
+}
+
+/** Returns the name or the IP address in `host[:port]` (RFC 9112 §3.2); null if the text has another form. */
+function hostNameOf(host: string): string | null {
+  const match = /^(?:([\w.~!$&'()*+,;=%-]+)|\[([\w.:%~-]+)\])(?::\d*)?$/.exec(host);
+  return match === null ? null : normalized(match[1] ?? match[2] ?? "");
+}
+
+function normalized(hostName: string): string {
+  return hostName.toLowerCase().replace(/\.$/, "");
+}
+
+/**
+ * Stops cross-site request forgery. `Sec-Fetch-Site` is right even if a proxy has changed the Host header, but browsers
+ * send it only to HTTPS and localhost. A request with neither this header nor `Origin` does not come from a page.
+ */
+function refuseForeignPage(exchange: Exchange): void {
+  const site = exchange.header("sec-fetch-site");
+  const origin = exchange.header("origin");
+  if (site === "same-origin") return;
+  if (site === undefined && (origin === undefined || origin.split("://")[1] === exchange.header("host"))) return;
+  const message = `a page of ${origin ?? "another site"} may not change this node; use the rxraft command`;
+  throw new HttpProblem(403, "cross_origin", message);
+}
+
+function unauthorized(exchange: Exchange): HttpProblem {
+  const message =
+    exchange.header("authorization") === undefined
+      ? "the request has no accepted credentials; send a token as `Authorization: Bearer <token>`"
+      : "this node does not accept the Authorization header; check the token";
+  return new HttpProblem(401, "unauthorized", message, { "WWW-Authenticate": 'Bearer realm="rxraft"' });
+}
+
+export function forbidden(message: string): HttpProblem {
+  return new HttpProblem(403, "forbidden", message);
+}

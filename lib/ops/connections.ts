@@ -1,0 +1,174 @@
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Socket } from "node:net";
+import { Subject } from "rxjs";
+import { Interruption } from "../node/call.js";
+import type { CallSignal } from "../ports.js";
+import { discardRest } from "./exchange.js";
+
+/** The memory of a request and its response without headers and body, roughly. */
+const REQUEST_BYTES = 8 * 1024;
+/** Node.js stops reading from a connection once about this much of a body waits to be read. */
+const UNREAD_BODY_BYTES = 128 * 1024;
+
+interface Connection {
+  /** Aborts when the connection closes. */
+  readonly gone: Interruption;
+  /** The responses that are not sent completely, event streams included. */
+  readonly responses: Set<ServerResponse>;
+  /** The number of pipelined requests that have not started. */
+  waiting: number;
+  /** The value of `#ticks` when the connection opened, or last completed a response. */
+  activeAt: number;
+}
+
+/**
+ * The open connections with their requests. Bounds the memory that clients take up by not reading their responses:
+ * above `maxUnreadBytes`, the connection with the oldest unread response is closed.
+ */
+export class Connections {
+  /** Emits when a response is complete, or when its connection has closed. */
+  readonly answered = new Subject<void>();
+  readonly #open = new Map<Socket, Connection>();
+  /** The bytes of each unread response and each pipelined request, oldest first. */
+  readonly #unread = new Map<ServerResponse, number>();
+  #unreadBytes = 0;
+  #ticks = 0;
+
+  constructor(private readonly maxUnreadBytes: number) {}
+
+  get count(): number {
+    return this.#open.size;
+  }
+
+  get unreadBytes(): number {
+    return this.#unreadBytes;
+  }
+
+  /** The number of responses that are not sent completely. */
+  get unanswered(): number {
+    let count = 0;
+    for (const { responses } of this.#open.values()) count += responses.size;
+    return count;
+  }
+
+  get responses(): ServerResponse[] {
+    return [...this.#open.values()].flatMap(({ responses }) => [...responses]);
+  }
+
+  /** Tracks a connection until it closes. */
+  add(socket: Socket): Connection {
+    const connection: Connection = {
+      gone: new Interruption(),
+      responses: new Set(),
+      waiting: 0,
+      activeAt: this.#ticks++,
+    };
+    this.#open.set(socket, connection);
+    socket.once("close", () => this.forget(socket));
+    return connection;
+  }
+
+  /**
+   * Calls `start` when a request may be handled, unless its connection closes first. A pipelined request waits until
+   * the earlier responses are sent. Otherwise a few kilobytes of requests would produce gigabytes of responses. Only a
+   * series of PUTs and DELETEs starts at once, because their responses are small, and the node can batch the writes.
+   */
+  schedule(outgoing: ServerResponse, start: (gone: CallSignal) => void): void {
+    const incoming = outgoing.req;
+    const { socket, method } = incoming;
+    if (socket.destroyed) return;
+    const connection = this.#open.get(socket) ?? this.add(socket);
+    const { gone, responses } = connection;
+    responses.add(outgoing);
+    outgoing.once("close", () => {
+      connection.activeAt = this.#ticks++;
+      responses.delete(outgoing);
+      this.#release(outgoing);
+      if (this.answered.observed) queueMicrotask(() => this.answered.next()); // runs after the other `close` listeners
+      if (!incoming.complete && !incoming.destroyed && !gone.aborted) discardRest(incoming);
+    });
+    if (outgoing.socket !== null) return start(gone);
+
+    this.#hold(outgoing, requestBytes(incoming));
+    if (connection.waiting === 0 && (method === "PUT" || method === "DELETE")) return start(gone);
+    connection.waiting += 1;
+    outgoing.once("socket", () =>
+      // Lets the other connections have their turn first.
+      setImmediate(() => {
+        connection.waiting -= 1;
+        this.#release(outgoing);
+        if (!gone.aborted) start(gone);
+      }),
+    );
+  }
+
+  /** Counts the part of a finished response that the operating system has not taken yet. */
+  countUnread(outgoing: ServerResponse): void {
+    if (!outgoing.writableEnded || outgoing.writableLength === 0) return;
+    if (this.#open.get(outgoing.req.socket)?.responses.has(outgoing) === true)
+      this.#hold(outgoing, outgoing.writableLength);
+  }
+
+  /**
+   * Closes the connection that has waited longest for its client. If all connections wait for the node, closes the
+   * oldest of them, because the next connection may be a health check.
+   */
+  closeIdlest(): void {
+    const socket = this.#oldest(waitsForClient) ?? this.#oldest(() => true);
+    if (socket !== undefined) this.#close(socket);
+  }
+
+  closeAll(): void {
+    for (const socket of this.#open.keys()) socket.destroy();
+  }
+
+  /** Stops tracking a connection, and aborts its requests. */
+  forget(socket: Socket): void {
+    const connection = this.#open.get(socket);
+    if (connection === undefined) return;
+    this.#open.delete(socket);
+    connection.gone.abort(new Error("the connection has closed"));
+    for (const outgoing of connection.responses) this.#release(outgoing);
+    this.answered.next();
+  }
+
+  #close(socket: Socket): void {
+    socket.destroy();
+    this.forget(socket); // `close` comes later, but the limits need the room now
+  }
+
+  #oldest(isCandidate: (connection: Connection) => boolean): Socket | undefined {
+    let oldest: Socket | undefined;
+    let oldestAt = Infinity;
+    for (const [socket, connection] of this.#open)
+      if (connection.activeAt < oldestAt && isCandidate(connection)) [oldest, oldestAt] = [socket, connection.activeAt];
+    return oldest;
+  }
+
+  #hold(outgoing: ServerResponse, bytes: number): void {
+    this.#unread.set(outgoing, (this.#unread.get(outgoing) ?? 0) + bytes);
+    this.#unreadBytes += bytes;
+    if (this.#unreadBytes <= this.maxUnreadBytes) return;
+    for (const oldest of this.#unread.keys()) {
+      this.#close(oldest.req.socket);
+      if (this.#unreadBytes <= this.maxUnreadBytes) break;
+    }
+  }
+
+  #release(outgoing: ServerResponse): void {
+    this.#unreadBytes -= this.#unread.get(outgoing) ?? 0;
+    this.#unread.delete(outgoing);
+  }
+}
+
+/** True if the client has to send a request, complete its request, or read a response. */
+function waitsForClient({ responses: [current] }: Connection): boolean {
+  return current === undefined || !current.req.complete || current.writableEnded;
+}
+
+/** Estimates the memory of a request that waits. */
+function requestBytes({ url = "", rawHeaders, headers }: IncomingMessage): number {
+  const bodyBytes = headers["transfer-encoding"] === undefined ? Number(headers["content-length"] ?? 0) : Infinity;
+  const headerBytes = rawHeaders.reduce((sum, text) => sum + text.length + 32, url.length);
+  return REQUEST_BYTES + headerBytes + Math.min(bodyBytes, UNREAD_BODY_BYTES);
+}

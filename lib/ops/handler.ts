@@ -1,0 +1,234 @@
+import { ConfigError, unknownOptions } from "../errors.js";
+import type { RaftNode } from "../node/raft-node.js";
+import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
+import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
+import { ADMIN_ROUTES } from "./admin-routes.js";
+import { Connections } from "./connections.js";
+import { EventStreams } from "./event-streams.js";
+import { Exchange, HttpProblem, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
+import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "./limits.js";
+import { Readiness, STATUS_ROUTES } from "./status-routes.js";
+
+/** Any node, whatever its commands and queries are. */
+export type OpsNode = Omit<RaftNode<never, unknown, never, unknown>, "propose" | "proposeBatch" | "committed">;
+
+export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
+  /**
+   * Returns the role of the client. Not called for `/healthz`, `/readyz` and `/metrics`, which answer everybody.
+   * Default: the handler refuses all other requests, and keeps no events.
+   */
+  readonly authorize?: Authorize<Request>;
+  /**
+   * The names by which clients may call this node, such as `raft.example.com`, `*.svc.cluster.local`, or `*` for any
+   * name. IP addresses, `localhost` and the names in the members' addresses are always allowed. The list stops DNS
+   * rebinding, in which a web page points its own name at your node. Health and metrics answer under any name.
+   */
+  readonly allowedHosts?: readonly string[];
+  /** The path of the handler, such as `/raft`. Not needed if the framework removes it, as `app.use` of Express does. */
+  readonly basePath?: string;
+  /** `/metrics` serves this registry, such as a `Registry` of prom-client. Default: the metrics of this node. */
+  readonly registry?: MetricsRegistry;
+  readonly limits?: Partial<OpsLimits>;
+  /** Called with every unexpected error. The client gets status 500 without the reason. Default: a process warning. */
+  readonly onError?: (error: unknown) => void;
+}
+
+/** The source of the text of `/metrics`. */
+export interface MetricsRegistry {
+  readonly contentType: string;
+  metrics(): string | Promise<string>;
+}
+
+export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
+  /** Answers a request. Never throws: the client gets every error as a response. */
+  (request: Request, response: OpsResponse): void;
+  /**
+   * Makes `/readyz` fail, stops keeping events, and ends the event streams within a second. Other requests are still
+   * answered. Without this call, the streams end when the node stops or their server closes.
+   */
+  close(): void;
+}
+
+/**
+ * Creates an HTTP/1.1 handler for the health checks, metrics, events and administration of a node. The handler works
+ * with `node:http`, Express, Fastify and Nest, and the `rxraft` command works against it. It neither starts nor stops
+ * the node. `/events` has the events from this call on.
+ *
+ * @throws {ConfigError} if an option is wrong or unknown.
+ * @example
+ * const ops = opsHandler(node, { authorize: bearerTokens({ admin: process.env.RXRAFT_TOKEN }) });
+ * createServer(ops).listen(8101);
+ */
+export function opsHandler<Request extends OpsRequest = OpsRequest>(
+  node: OpsNode,
+  options: OpsOptions<Request> = {},
+): OpsHandler<Request> {
+  checkOptions(node, options);
+  // `authorize` only gets the requests that the returned handler gets.
+  const service = new OpsService(node, resolveLimits(DEFAULT_OPS_LIMITS, options.limits), options as OpsOptions);
+  return Object.assign((request: Request, response: OpsResponse) => service.serve(request, response), {
+    close: () => service.close(),
+  });
+}
+
+function checkOptions(node: Partial<OpsNode> | undefined, options: unknown): void {
+  const problems = unknownOptions(options, ["authorize", "allowedHosts", "basePath", "registry", "limits", "onError"]);
+  if (node?.metrics === undefined || node.takeSnapshot === undefined)
+    problems.push({ option: "node", value: node, allowed: "a Raft node; for a replicated store, pass `store.node`" });
+  const check = (option: keyof OpsOptions, allowed: string, isAllowed: (value: unknown) => boolean): void => {
+    const value = (options as OpsOptions | null)?.[option];
+    if (value !== undefined && !isAllowed(value)) problems.push({ option, value, allowed });
+  };
+  const isFunction = (value: unknown): boolean => typeof value === "function";
+  check("authorize", "a function", isFunction);
+  check("onError", "a function", isFunction);
+  check(
+    "allowedHosts",
+    "a list of host names without ports",
+    (list) => Array.isArray(list) && list.every(isHostPattern),
+  );
+  check("basePath", "a path such as /raft", (path) => typeof path === "string" && /^(\/[^?#*\s]*)?$/.test(path));
+  check("registry", "a Registry of prom-client", (value) => {
+    const registry = value as Partial<MetricsRegistry> | null;
+    return typeof registry?.metrics === "function" && typeof registry.contentType === "string";
+  });
+  if (problems.length > 0) throw new ConfigError(problems);
+}
+
+/** The resources by path. A path such as `/kv/<key>` stands for every longer path with the same first segment. */
+export type Routes = Readonly<Record<string, Resource>>;
+
+/** A resource has a handler for each method that it takes. The GET handler also answers HEAD, except for `/events`. */
+interface Resource extends Readonly<Partial<Record<(typeof METHODS)[number], Handler>>> {
+  /** The description in the response to `GET /`. */
+  readonly help: string;
+  /** True if the resource answers every client, under any host name. Otherwise GET needs the role `read`. */
+  readonly isPublic?: true;
+  /** The role that the methods besides GET need. Default `admin`. */
+  readonly changedBy?: AccessRole;
+}
+
+/** Responds to a request. If the handler throws or rejects, the client gets an error response. */
+export type Handler = (exchange: Exchange, service: OpsService) => Promise<void> | void;
+
+const METHODS = ["GET", "PUT", "POST", "DELETE"] as const;
+
+const ROUTES: Routes = {
+  "/events": {
+    help: "GET: the node's events as server-sent events; ?type=NewLeader,… selects kinds, ?since=start includes past events; the header Last-Event-ID resumes a stream",
+    GET: (exchange, { eventStreams }) => eventStreams?.open(exchange),
+  },
+  ...ADMIN_ROUTES,
+  ...STATUS_ROUTES,
+  "/": {
+    help: "GET: this list",
+    GET: (exchange, { node, routes }) => {
+      const resources = Object.fromEntries(Object.entries(routes).map(([path, { help }]) => [path, help]));
+      exchange.json({ node: node.id, resources });
+    },
+  },
+};
+
+/** The state behind an `opsHandler`. The key-value service adds its own routes. */
+export class OpsService {
+  readonly routes: Routes;
+  readonly access: Access;
+  readonly connections: Connections;
+  readonly admission: AdmissionControl;
+  /** Limits the number of concurrent backups, because each backup keeps a snapshot file on the disk. */
+  readonly backups = new AdmissionControl(2, 1);
+  /** Null without `authorize`, because no client may read the events then. */
+  readonly eventStreams: EventStreams | null;
+  readonly readiness: Readiness;
+  readonly registry: MetricsRegistry;
+  readonly onError: (error: unknown) => void;
+  readonly #basePath: string;
+  readonly #closed = new AbortController();
+
+  constructor(
+    readonly node: OpsNode,
+    readonly limits: OpsLimits,
+    { authorize, allowedHosts = [], basePath = "", registry, onError = warn }: Omit<OpsOptions, "limits">,
+    moreRoutes: Routes = {},
+  ) {
+    this.routes = { ...moreRoutes, ...ROUTES };
+    this.access = new Access(node, authorize, allowedHosts);
+    this.connections = new Connections(limits.maxUnreadBytes);
+    this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
+    this.readiness = new Readiness(node, limits.readyTimeoutMs);
+    this.registry = registry ?? this.#ownRegistry(authorize !== undefined);
+    this.onError = onError;
+    this.eventStreams = authorize === undefined ? null : new EventStreams(this);
+    this.#basePath = basePath.replace(/\/$/, "");
+  }
+
+  serve(request: OpsRequest, response: OpsResponse): void {
+    if ("hijack" in response) response.hijack(); // tells Fastify not to respond itself
+    const outgoing = "hijack" in response ? response.raw : response;
+    this.connections.schedule(outgoing, (gone) => {
+      this.#answer(new Exchange(request, outgoing, gone, this.#basePath)).catch(warn);
+    });
+  }
+
+  close(): void {
+    this.readiness.shutDown();
+    this.eventStreams?.end();
+    this.#closed.abort();
+  }
+
+  /** The histograms need the node's events. Unless the events are kept anyway, they begin with the first request. */
+  #ownRegistry(keepsEvents: boolean): MetricsRegistry {
+    const start = (): (() => string) => metricsText(this.node, this.#closed.signal);
+    let write = keepsEvents ? start() : null;
+    return { contentType: METRICS_CONTENT_TYPE, metrics: () => (write ??= start())() };
+  }
+
+  /** Rejects only if `onError` throws. */
+  async #answer(exchange: Exchange): Promise<void> {
+    const { incoming, outgoing, isRead } = exchange;
+    try {
+      if ((incoming.url ?? "").length > this.limits.maxUrlBytes)
+        throw new HttpProblem(414, "uri_too_long", `path and query are longer than ${this.limits.maxUrlBytes} bytes`);
+      const resource = this.#resourceAt(exchange.path);
+      const handler = handlerOf(resource, exchange);
+      if (resource.isPublic !== true)
+        await this.access.require(isRead ? "read" : (resource.changedBy ?? "admin"), exchange);
+      if (!exchange.gone.aborted) await handler(exchange, this);
+    } catch (error) {
+      const problem = problemOf(error);
+      exchange.refuse(problem);
+      // After the client has closed the connection, errors are expected.
+      if (problem.status === 500 && !exchange.gone.aborted) this.onError(error);
+    } finally {
+      this.connections.countUnread(outgoing);
+    }
+  }
+
+  /** @throws {HttpProblem} 404 */
+  #resourceAt(path: string): Resource {
+    const slash = path.indexOf("/", 1);
+    const route = slash > 0 && slash < path.length - 1 ? `${path.slice(0, slash)}/<key>` : path;
+    const resource = Object.hasOwn(this.routes, route) ? this.routes[route] : undefined;
+    if (resource !== undefined) return resource;
+    const lastSlash = path.lastIndexOf("/");
+    const advice =
+      lastSlash < path.length - 1 && Object.hasOwn(this.routes, path.slice(lastSlash))
+        ? `if the handler is mounted at ${path.slice(0, lastSlash)}, give this path to opsHandler as basePath`
+        : `GET ${this.#basePath}/ lists the resources`;
+    throw new HttpProblem(404, "no_such_resource", `there is no resource ${path}; ${advice}`);
+  }
+}
+
+/** @throws {HttpProblem} 405 */
+function handlerOf(resource: Resource, { path, incoming: { method = "" } }: Exchange): Handler {
+  const hasHead = path !== "/events"; // the event stream never ends, so HEAD makes no sense
+  const handler = resource[(method === "HEAD" && hasHead ? "GET" : method) as (typeof METHODS)[number]];
+  if (handler !== undefined) return handler;
+  const methods = METHODS.filter((name) => name in resource);
+  const allowed = methods.join(", ").replace("GET", hasHead ? "GET, HEAD" : "GET");
+  throw new HttpProblem(405, "method_not_allowed", `${path} takes ${allowed}, not ${method}`, { Allow: allowed });
+}
+
+function warn(error: unknown): void {
+  process.emitWarning(error instanceof Error ? error : String(error));
+}

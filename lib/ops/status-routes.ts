@@ -1,0 +1,77 @@
+import { TimeoutError } from "../errors.js";
+import { NO_QUERY } from "../node/reads.js";
+import type { OpsNode, Routes } from "./handler.js";
+
+/** The requests for the state of the answering node. */
+export const STATUS_ROUTES: Routes = {
+  "/metrics.json": {
+    help: "GET: the node's metrics: role, term, leader, log, members and counters",
+    GET: (exchange, { node }) => exchange.json(node.metrics.value),
+  },
+  "/metrics": {
+    help: "GET: the metrics for Prometheus",
+    isPublic: true,
+    GET: async (exchange, { registry }) => exchange.text(registry.contentType, await registry.metrics()),
+  },
+  "/healthz": {
+    help: "GET: 200 while the node works; 503 once it has failed or stopped",
+    isPublic: true,
+    GET: (exchange, { node }) => {
+      const { runningState, fatalError } = node.metrics.value;
+      const isHealthy = runningState === "initial" || runningState === "running";
+      exchange.json({ status: isHealthy ? "ok" : "failing", runningState, fatalError }, isHealthy ? 200 : 503);
+    },
+  },
+  "/readyz": {
+    help: "GET: 200 if the node has applied the log up to the leader's commit index; otherwise 503 with the reason",
+    isPublic: true,
+    GET: async (exchange, { node, readiness }) => {
+      const reason = await readiness.obstacle();
+      const { role, term, leaderId } = node.metrics.value;
+      const status = reason === null ? "ready" : "not ready";
+      exchange.json({ status, reason, role, term, leaderId }, reason === null ? 200 : 503);
+    },
+  },
+};
+
+/**
+ * Decides whether a node has caught up. The node's own commit index can't tell, because it never passes the end of the
+ * node's own log. So each check is a linearizable read without a query (thesis §6.4): the node asks the leader for its
+ * commit index, and waits until this index is applied.
+ */
+export class Readiness {
+  #isShuttingDown = false;
+  /** The read in progress. Concurrent checks share it, so that they can't crowd out the application's reads. */
+  #reading: Promise<string | null> | null = null;
+
+  constructor(
+    private readonly node: OpsNode,
+    private readonly timeoutMs: number,
+  ) {}
+
+  /** Resolves with the reason why the node is not ready; with null if it is ready. */
+  async obstacle(): Promise<string | null> {
+    const { runningState, leaderId } = this.node.metrics.value;
+    if (this.#isShuttingDown) return "the node is shutting down";
+    if (runningState !== "running") return `the node is ${runningState}`;
+    if (leaderId === null) return "no leader is known";
+    this.#reading ??= this.#read().finally(() => (this.#reading = null));
+    return this.#reading;
+  }
+
+  shutDown(): void {
+    this.#isShuttingDown = true;
+  }
+
+  async #read(): Promise<string | null> {
+    const { node, timeoutMs } = this;
+    try {
+      await node.read(NO_QUERY as never, { timeoutMs });
+      return null;
+    } catch (error) {
+      if (!(error instanceof TimeoutError)) return error instanceof Error ? error.message : String(error);
+      const { index } = node.metrics.value.applied;
+      return `the node did not reach the leader's commit index within ${timeoutMs} ms; it has applied entry ${index}`;
+    }
+  }
+}
