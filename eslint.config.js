@@ -16,7 +16,7 @@ const LAYERS = [
   ["replicated-store", "telemetry"],
   ["jobs"],
   ["isolate", "recovery"],
-  ["open"],
+  ["open", "not-in-browsers"],
   ["index"],
   ["testing"],
   ["ops"],
@@ -76,7 +76,7 @@ function importRules(part, row) {
 }
 
 export default defineConfig(
-  globalIgnores(["dist/", "coverage/", "node_modules/", ".rxraft/", ".build/", "site/"]),
+  globalIgnores(["dist/", "coverage/", "node_modules/", ".rxraft/", ".build/", "site/", ".ci/user-project/"]),
   { linterOptions: { reportUnusedDisableDirectives: "error" } },
   js.configs.recommended,
   {

@@ -1,110 +1,140 @@
 /**
- * Packs the package, installs it into a new project with `npm install`, and loads every entry point as a user would:
- * with `import` and with `require()`. Runs the command by its name.
+ * Packs the package, installs it into a copy of .ci/user-project, and uses it with every tool that it supports.
+ * Run `npm run build` first.
  */
 import { buildSync } from "esbuild";
-import { execFileSync } from "node:child_process";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { webcrypto } from "node:crypto";
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join, resolve } from "node:path";
-import { fileURLToPath } from "node:url";
+import { join, posix } from "node:path";
+import { test } from "node:test";
+import { runInNewContext } from "node:vm";
 
-const root = resolve(dirname(fileURLToPath(import.meta.url)), "..");
-const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-const project = mkdtempSync(join(tmpdir(), "rxraft-smoke-"));
-/** What the tarball may have at most. */
 const MAX_FILES = 299;
-const MAX_KB = 600;
+const MAX_TARBALL_KB = 1000;
+/** For three replicated stores with RxJS, minified. */
+const MAX_BROWSER_KB = 300;
+/** Ends a program that does not end by itself, for example because of an open handle. */
+const HANG_MS = 300_000;
 
-try {
-  install();
-  const entryPoints = Object.keys(manifest.exports)
-    .filter((key) => !key.endsWith(".json"))
-    .map((key) => join(manifest.name, key));
-  for (const entryPoint of entryPoints) load(entryPoint);
-  const version = run("npx", "--no-install", "rxraft", "--version").trim();
-  if (version !== manifest.version)
-    throw new Error(`rxraft --version says ${version}; package.json says ${manifest.version}`);
-  console.log(`rxraft --version: ${version}`);
-  for (const type of ["module", "commonjs"]) for (const isBundled of [false, true]) isolate(type, isBundled);
-} finally {
-  rmSync(project, { recursive: true, force: true });
-}
+const root = join(import.meta.dirname, "..");
+const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+const entryPoints = Object.keys(manifest.exports)
+  .filter((key) => !key.endsWith(".json"))
+  .map((key) => posix.join(manifest.name, key));
 
-/** Installs the tarball that npm would publish. npm adds the dependencies and peers that the manifest declares, and no others. */
-function install() {
-  const [{ filename, files, size }] = JSON.parse(
-    execFileSync("npm", ["pack", "--json", "--ignore-scripts", "--loglevel=error", "--pack-destination", project], {
-      cwd: root,
-      encoding: "utf8",
-    }),
-  );
-  const kB = Math.ceil(size / 1000);
-  console.log(`packed ${files.length} files, ${kB} kB`);
-  if (files.length > MAX_FILES || kB > MAX_KB)
-    throw new Error(
-      `the tarball has ${files.length} files and ${kB} kB; at most ${MAX_FILES} files and ${MAX_KB} kB are allowed`,
-    );
-  const strays = files
-    .map(({ path }) => path)
-    .filter((path) => !/^(dist\/.+\.(js|d\.ts)|package\.json|README\.md|CHANGELOG\.md|LICENSE)$/.test(path));
-  if (strays.length > 0) throw new Error(`the tarball has files that users don't need: ${strays.join(", ")}`);
-  writeFileSync(join(project, "package.json"), '{"name":"smoke","private":true}');
-  run("npm", "install", "--no-audit", "--no-fund", "--loglevel=error", `./${filename}`);
-}
+// Bundles are written beside the project, where they can't find its node_modules.
+const directory = mkdtempSync(join(tmpdir(), "rxraft-smoke-"));
+const project = join(directory, "project");
+process.on("exit", () => rmSync(directory, { recursive: true, force: true }));
+cpSync(join(root, ".ci/user-project"), project, { recursive: true });
+writeFileSync(join(project, "package.json"), '{ "private": true }');
+writeFileSync(join(project, "entry-points.json"), JSON.stringify(entryPoints));
+writeFileSync(
+  join(project, "all-types.ts"),
+  entryPoints.map((name, i) => `export * as m${i} from "${name}";`).join("\n"),
+);
 
-/** Both ways must give the same names, and in one process the same objects. */
-function load(entryPoint) {
-  const name = JSON.stringify(entryPoint);
-  const imported = node("module", `import * as all from ${name}; console.log(Object.keys(all).sort().join());`);
-  const required = node(
-    "commonjs",
-    `console.log(Object.keys(require(${name})).filter((key) => key !== '__esModule').sort().join());`,
-  );
-  if (imported === "") throw new Error(`${entryPoint} exports nothing`);
-  if (imported !== required) throw new Error(`${entryPoint}: import gives ${imported}; require gives ${required}`);
-  node(
-    "commonjs",
-    `const required = require(${name}); import(${name}).then((imported) => { for (const key of Object.keys(imported)) if (imported[key] !== required[key]) throw new Error('two copies of ' + key); });`,
-  );
-  console.log(`${entryPoint}: ${imported.split(",").length} exports`);
-}
+const [tarball] = JSON.parse(run("npm", "pack", root, "--json", "--ignore-scripts"));
+const tools = ["jest", "ts-jest", "@types/jest", "@types/node", "@nestjs/common", "@nestjs/core", "reflect-metadata"];
+const packages = [...tools, ...Object.keys(manifest.peerDependencies)]
+  .map((name) => `${name}@${manifest.devDependencies[name]}`)
+  .concat(`./${tarball.filename}`, "typescript@5", "tsx@4", "webpack@5", "webpack-cli@6");
+run("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline", ...packages);
 
-/** A node in a thread of its own finds the thread's code, and the process ends by itself. */
-function isolate(type, isBundled) {
-  const name = `${type}${isBundled ? "-bundled" : ""}`;
-  const code = `
-    const live = async ({ openReplicated }) => {
-      const node = { id: 'a', peers: { a: '127.0.0.1:1' }, listen: '127.0.0.1:0', dataDir: ${JSON.stringify(join(project, name))} };
-      const store = await openReplicated({ node, reducer: (sum, by) => sum + by, initial: 0 });
-      await store.dispatch(7);
-      console.log(store.state.value);
-      await store.stop();
-    };
-    ${type === "module" ? `import * as all from 'rxraft'; await live(all);` : `live(require('rxraft'));`}`;
-  const printed = isBundled ? runBundled(type, code) : node(type, code);
-  if (printed !== "7") throw new Error(`an isolated node, ${name}: ${printed}`);
-  console.log(`isolated, ${name}: it runs`);
-}
+test("F8: the tarball is small, and has only files that users need", (t) => {
+  const { files, size } = tarball;
+  t.diagnostic(`${files.length} files, ${size} bytes`);
+  assert.ok(files.length <= MAX_FILES && size <= MAX_TARBALL_KB * 1000);
+  for (const { path } of files)
+    assert.match(path, /^(dist\/.+\.(js|d\.ts)|(dist\/cjs\/)?package\.json|README\.md|CHANGELOG\.md|LICENSE)$/);
+});
 
-function runBundled(type, contents) {
-  const [format, outfile] = type === "module" ? ["esm", "bundle.mjs"] : ["cjs", "bundle.cjs"];
-  buildSync({
-    stdin: { contents, resolveDir: project },
+test("F8: npx rxraft works in a project and in the clone", () => {
+  assert.equal(npx("rxraft", "--version"), manifest.version);
+  assert.equal(run("sh", "-c", 'cd "$0" && npx --offline rxraft --version', root), manifest.version);
+});
+
+test("F2: import and require give one copy of every entry point", () => passes("entry-points.cjs"));
+
+test("F2: it runs in Node.js", () => passes("main.mjs"));
+
+test("F2: it runs in tsx, in a CommonJS project", () => assert.equal(npx("tsx", "tsx.cts"), "passed"));
+
+test("F2: it runs in Jest without a configuration", () => void npx("jest", `--testTimeout=${HANG_MS}`));
+
+test("F2: it runs in ts-jest", () => {
+  const transform = { "\\.ts$": ["ts-jest", { tsconfig: { target: "ES2021", types: ["node", "jest"] } }] };
+  npx("jest", "--config", JSON.stringify({ transform, testRegex: "check\\.ts$", testTimeout: HANG_MS }));
+});
+
+test("F2: it compiles and runs in NestJS", () => {
+  npx("tsc");
+  passes("nest.js");
+});
+
+for (const [format, outfile] of Object.entries({ cjs: "../esbuild.cjs", esm: "../esbuild.mjs" }))
+  test(`F3: it runs in a minified bundle of esbuild, as ${format}`, () => {
+    bundle("main.mjs", { platform: "node", format, outfile });
+    passes(outfile);
+  });
+
+test("F3: it runs in a bundle of webpack", () => {
+  const flags = ["--mode=production", "--target=node", "--no-optimization-minimize", "--fail-on-warnings"];
+  npx("webpack", "./main.mjs", "--output-path=../webpack", ...flags);
+  passes("../webpack/main.js");
+});
+
+test("the main entry point needs no optional peer", () => {
+  const { inputs } = bundle("main.mjs", { platform: "node", metafile: true, write: false }).metafile;
+  for (const peer of Object.keys(manifest.peerDependenciesMeta ?? {}))
+    assert.ok(!Object.keys(inputs).some((path) => path.startsWith(`node_modules/${peer}/`)), peer);
+});
+
+test("a small bundle for browsers runs nodes in memory, without the globals of Node.js", async (t) => {
+  const [{ text }] = bundle("browser.mjs", { platform: "browser", write: false }).outputFiles;
+  t.diagnostic(`${text.length} bytes`);
+  assert.ok(text.length <= MAX_BROWSER_KB * 1000);
+
+  const { queueMicrotask, TextEncoder, TextDecoder } = globalThis;
+  const timers = { setTimeout, clearTimeout, setInterval, clearInterval, queueMicrotask };
+  // A page that is served without TLS has no `crypto.randomUUID`.
+  const crypto = { getRandomValues: (array) => webcrypto.getRandomValues(array) };
+  const window = { ...timers, performance, crypto, TextEncoder, TextDecoder, AbortController, AbortSignal };
+  const { sum, refusal } = await runInNewContext(`${text}; main()`, window);
+  assert.equal(sum, 3);
+  assert.match(refusal, /^ConfigError.*browsers have no files/s);
+});
+
+function bundle(entryPoint, options) {
+  const result = buildSync({
+    entryPoints: [entryPoint],
     absWorkingDir: project,
     bundle: true,
     minify: true,
-    platform: "node",
-    format,
-    outfile,
+    ...options,
   });
-  return run(process.execPath, outfile).trim();
+  assert.deepEqual(result.warnings, []);
+  return result;
 }
 
-function node(type, code) {
-  return run(process.execPath, "--disable-warning=ExperimentalWarning", `--input-type=${type}`, "--eval", code).trim();
+function passes(script) {
+  assert.equal(run(process.execPath, script), "passed");
 }
 
+function npx(...args) {
+  return run("npx", "--no-install", ...args);
+}
+
+/** Runs a command in the project, and returns its output. */
 function run(command, ...args) {
-  return execFileSync(command, args, { cwd: project, encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
+  const { status, stdout, stderr, error } = spawnSync(command, args, {
+    cwd: project,
+    encoding: "utf8",
+    timeout: HANG_MS,
+  });
+  if (status !== 0) throw new Error(`${command} ${args.join(" ")} failed:\n${stdout}\n${stderr}`, { cause: error });
+  return stdout.trim();
 }

@@ -31,8 +31,17 @@ export const systemClock: Clock = Object.freeze({
     const timer = setTimeout(callback, Math.min(Math.max(0, Math.ceil(delayMs)), 0x7fffffff));
     return () => clearTimeout(timer);
   },
-  yield: (callback: () => void) => void setImmediate(callback),
+  // Browsers have no `setImmediate`.
+  yield: (callback: () => void) => void (typeof setImmediate === "function" ? setImmediate : setTimeout)(callback),
 });
+
+/**
+ * True if an adapter or a state machine has returned a promise. `instanceof` would miss the promises of Node.js's own
+ * modules in Jest, which has its own copy of the class.
+ */
+export function isPromise(value: unknown): value is Promise<unknown> {
+  return (value as Partial<Promise<unknown>> | null | undefined)?.[Symbol.toStringTag] === "Promise";
+}
 
 /** Turns values into bytes and back. `decode(encode(x))` must be equivalent to `x`. */
 export interface Codec<T> {

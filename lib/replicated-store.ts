@@ -141,6 +141,11 @@ export class ReplicatedStore<S, A> {
     }
     await this.node.stop();
   }
+
+  /** Calls `stop()` at the end of the block of an `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
 }
 
 /** The longest time that `stop` waits for the session to close. */

@@ -11,7 +11,7 @@ import { limitError } from "../node/proposals.js";
 import { NO_QUERY } from "../node/reads.js";
 import { SlotMap } from "../node/slot-map.js";
 import { MACHINE_PACE_BYTES, paced } from "../node/snapshot-bytes.js";
-import { type CallSignal, type Codec, type Committed, type StateMachine, systemClock } from "../ports.js";
+import { type CallSignal, type Codec, type Committed, isPromise, type StateMachine, systemClock } from "../ports.js";
 import type { ApplyRun, ByteStreams, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
 
 /**
@@ -144,7 +144,7 @@ export class Answers<C, R, Q, A> {
         case "readable": {
           if (call.content === NO_QUERY) return call.resolve(undefined);
           const given = this.host.query(call.content as Q);
-          return given instanceof Promise ? this.calls.answerLater(call, given) : call.resolve(given);
+          return isPromise(given) ? this.calls.answerLater(call, given) : call.resolve(given);
         }
         case "answered":
           return call.resolve(answer.value);
@@ -211,7 +211,7 @@ export class MachineHost<C, R, Q, A> {
         this.options.post({ type: "applied", count: values.length, blockedMs });
         if (values.length === entries.length) this.answer(runs, values); // otherwise the node fails
       };
-      if (results instanceof Promise) results.then(finish).catch((error: unknown) => this.failed(0, error));
+      if (isPromise(results)) results.then(finish).catch((error: unknown) => this.failed(0, error));
       else finish(results);
     } catch (error) {
       this.failed(0, error);

@@ -159,6 +159,10 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     return this.stopping;
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     const { signal } = options;
     try {

@@ -1,3 +1,4 @@
+import { types } from "node:util";
 import { serialize } from "node:v8";
 import type { Entry, LogIndex, Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
@@ -192,7 +193,8 @@ export class ErrorCodec {
 
   encode(thrown: unknown, depth = 0): EncodedError {
     const originalId = thrown === ABORTED ? ABORTED_ID : this.#idOf(thrown);
-    if (!(thrown instanceof Error))
+    // In Jest, the errors of Node.js's own modules are not instances of the global `Error`.
+    if (!(thrown instanceof Error || types.isNativeError(thrown)))
       return { name: "Error", message: String(thrown), stack: "", fields: {}, cause: null, originalId };
     const { name, message, stack = "", cause } = thrown;
     const isCaused = cause !== undefined && depth < MAX_CAUSES;

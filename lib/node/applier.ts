@@ -1,7 +1,7 @@
 import type { Entry } from "../core/entry.js";
 import type { ApplyEffect } from "../core/turn.js";
 import { OutdatedError } from "../errors.js";
-import type { Committed, StateMachine } from "../ports.js";
+import { type Committed, isPromise, type StateMachine } from "../ports.js";
 import type { NodeContext } from "./engine.js";
 import type { AppliedRange } from "./proposals.js";
 import { MAX_BUSY_MS } from "./turn-loop.js";
@@ -114,7 +114,7 @@ export class Applier {
       if (batch.length > 0) this.slices.measure(batch.length, (stateMachine as RemoteMachine)[BLOCKED_MS] ?? blockedMs);
       this.onApplied({ entries, results: alignResults(entries, batch.length, values) }, applyMs);
     };
-    if (results instanceof Promise) return results.then((values) => finish(values, clock.now() - startedAt));
+    if (isPromise(results)) return results.then((values) => finish(values, clock.now() - startedAt));
     finish(results, blockedMs);
     return undefined;
   }

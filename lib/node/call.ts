@@ -191,7 +191,7 @@ export class Interruption implements CallSignal {
       try {
         listener();
       } catch (error) {
-        process.nextTick(() => {
+        queueMicrotask(() => {
           throw error;
         });
       }

@@ -110,6 +110,10 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     return this.stopping;
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     try {
       const { commandCodec, stateMachine } = this.options;

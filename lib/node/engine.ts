@@ -387,7 +387,8 @@ export class Engine {
     this.hasEnded = true;
     this.loop.close();
     this.applier.close();
-    queueMicrotask(() => this.options.onFault(operation, error));
+    // Fake timers in tests would hold back a callback of `queueMicrotask`.
+    void Promise.resolve().then(() => this.options.onFault(operation, error));
   }
 }
 

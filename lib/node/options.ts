@@ -208,8 +208,14 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     limits: numbers,
     snapshotPolicy: options.snapshotPolicy === null ? null : policyOf(options.snapshotPolicy ?? {}),
     clusterId: options.clusterId ?? "rxraft",
-    runId: options.runId ?? crypto.randomUUID(),
+    runId: options.runId ?? randomUuid(),
   };
+}
+
+/** Returns a UUID of version 4. Browsers have `crypto.randomUUID` only on pages that are served with TLS. */
+function randomUuid(): string {
+  const digits = Array.from(crypto.getRandomValues(new Uint8Array(30)), (byte) => (byte & 15).toString(16));
+  return digits.join("").replace(/(.{8})(.{4})(.{3})(.{3})/, "$1-$2-4$3-8$4-");
 }
 
 /** Fills in the defaults. An option that is `undefined` counts as missing. */

@@ -120,6 +120,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * returns the same promise.
    */
   stop(): Promise<void>;
+  /** Calls `stop()` at the end of the block of an `await using`. */
+  [Symbol.asyncDispose](): Promise<void>;
 
   /**
    * Replicates a command (paper §5.3). Resolves once the command is committed and this node has applied it. A follower

@@ -1,6 +1,7 @@
 import type { LogIndex } from "../core/entry.js";
 import type { ReadOutcome } from "../core/turn.js";
 import { OverloadedError } from "../errors.js";
+import { isPromise } from "../ports.js";
 import { ClientCall } from "./call.js";
 import type { NodeContext } from "./engine.js";
 import type { ReadOptions } from "./raft-node.js";
@@ -131,7 +132,7 @@ export class ReadTable {
       if (stateMachine.query === undefined)
         throw new TypeError("the state machine answers no queries; give it a `query` method");
       const answer = stateMachine.query(read.query);
-      if (!(answer instanceof Promise)) return read.resolve(answer);
+      if (!isPromise(answer)) return read.resolve(answer);
       answer.then(
         (value) => read.resolve(value),
         (error: unknown) => read.reject(error),

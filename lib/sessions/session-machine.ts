@@ -1,7 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import type { LogIndex, Term } from "../core/entry.js";
 import { ConfigError, type ConfigProblem, OutdatedError } from "../errors.js";
-import type { Codec, Committed, MachineNotice, StateMachine } from "../ports.js";
+import { type Codec, type Committed, isPromise, type MachineNotice, type StateMachine } from "../ports.js";
 import { applyToSchedules, isScheduleName, type ScheduleCommand, type ScheduleProgress } from "./schedule-table.js";
 import {
   ByteReader,
@@ -138,7 +138,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const verdicts = batch.map((entry) => this.judge(entry, inner));
     if (inner.length === 0) return this.conclude(verdicts, inner, []);
     const results = this.machine.apply(inner);
-    if (results instanceof Promise) return results.then((late) => this.conclude(verdicts, inner, late));
+    if (isPromise(results)) return results.then((late) => this.conclude(verdicts, inner, late));
     return this.conclude(verdicts, inner, results);
   }
 

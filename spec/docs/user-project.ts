@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { Child } from "../support/child.js";
@@ -36,18 +36,8 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
   const installed = join(project, "node_modules/rxraft");
   mkdirSync(installed, { recursive: true });
   writeFileSync(join(installed, "package.json"), readFileSync(join(ROOT, "package.json")));
-  // `npm run typecheck` checks the library's own types.
-  await run(process.execPath, [
-    tsc,
-    "-p",
-    join(ROOT, "tsconfig.build.json"),
-    "--outDir",
-    join(installed, "dist"),
-    "--noCheck",
-  ]);
-  await run(process.execPath, [".ci/embed-worker.mjs", join(installed, "dist")], { cwd: ROOT });
+  await run(process.execPath, [".ci/build.mjs", join(installed, "dist")], { cwd: ROOT });
   const rxraft = join(installed, "dist/cli/main.js");
-  chmodSync(rxraft, 0o755);
 
   mkdirSync(join(project, "src"));
   for (const program of programs)

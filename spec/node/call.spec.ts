@@ -135,7 +135,7 @@ describe("an interruption", () => {
 
   test("calls the other listeners if one throws, and the exception is uncaught", () => {
     const interruption = new Interruption();
-    const later = jest.spyOn(process, "nextTick").mockReturnValue(undefined);
+    const later = jest.spyOn(globalThis, "queueMicrotask").mockReturnValue(undefined);
     const mistake = new Error("a mistake of a listener");
     const heard: string[] = [];
     interruption.addEventListener("abort", () => {

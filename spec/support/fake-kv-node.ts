@@ -66,6 +66,10 @@ export class FakeKvNode implements KvNode {
     });
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
   async stop(): Promise<void> {
     this.#events.complete();
   }

@@ -2,7 +2,7 @@ import type { Observable } from "rxjs";
 import { msgpackCodec } from "../../codec.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { NodeOptions } from "../../node/options.js";
-import type { Codec, Committed, MachineNotice, StateMachine } from "../../ports.js";
+import { type Codec, type Committed, isPromise, type MachineNotice, type StateMachine } from "../../ports.js";
 import { sessionCodec, type SessionCommand, withSessions } from "../../sessions/session-machine.js";
 import type { Model } from "../linearizability.js";
 import type { Dice } from "./plan.js";
@@ -131,7 +131,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
   #apply(batch: readonly SessionEntry[]): readonly unknown[] | Promise<readonly unknown[]> {
     this.#inner.applied.clear();
     const results = this.#sessions.apply(batch);
-    return results instanceof Promise
+    return isPromise(results)
       ? results.then((late: readonly unknown[]) => this.#observed(batch, late))
       : this.#observed(batch, results);
   }

@@ -1,0 +1,3 @@
+const { checkService } = require("./service.cjs");
+
+import("rxraft").then(checkService).then(console.log);

@@ -1,0 +1,11 @@
+import { ConfigError } from "./errors.js";
+
+// In a bundle for browsers, this file replaces the files that need Node.js. See "browser" in package.json.
+
+function refuse(): never {
+  const allowed =
+    "Node.js, because browsers have no files and no TCP; in a browser, pass a MemoryStorage and the transport of a MemoryNetwork instead of dataDir";
+  throw new ConfigError([{ option: "the platform", value: "browser", allowed }]);
+}
+
+export { refuse as FileStorage, refuse as IsolatedNode, refuse as TcpTransport };
