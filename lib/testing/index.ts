@@ -1,6 +1,6 @@
 /**
- * Tools to test your state machine or adapter: compliance suites, a virtual clock, clusters that are simulated from a
- * seed, and a linearizability checker.
+ * Tools to test your service, state machine or adapter: a cluster in memory, compliance suites, a virtual clock,
+ * clusters that are simulated from a seed, and a linearizability checker.
  */
 export { type DiskImage, Invariants, InvariantViolation, type ObservedRun } from "./invariants.js";
 export {
@@ -42,5 +42,12 @@ export { addCounts, countsText, emptyCounts, type SimulationCounts } from "./sim
 export { type StateMachineFixture, stateMachineSuite } from "./state-machine-suite.js";
 export type { ComplianceCase, StorageFixture } from "./storage-fixture.js";
 export { storageSuite } from "./storage-suite.js";
+export {
+  openTestNodes,
+  openTestStores,
+  type TestCluster,
+  type TestNodesOptions,
+  type TestStoresOptions,
+} from "./test-cluster.js";
 export { type TransportFixture, transportSuite } from "./transport-suite.js";
 export { settled, VirtualClock, type VirtualClockOptions } from "./virtual-clock.js";

@@ -1,0 +1,271 @@
+import { isMember, voteResult } from "../core/configuration.js";
+import type { NodeId } from "../core/entry.js";
+import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
+import { ConfigError, NotLeaderError, StoppedError, TimeoutError, unknownOptions } from "../errors.js";
+import type { RaftMetrics } from "../node/metrics.js";
+import type { RaftNode } from "../node/raft-node.js";
+import { createRaftNode, openReplicated, type OpenReplicatedOptions, type RaftNodeOptions } from "../open.js";
+import type { Clock, StateMachine } from "../ports.js";
+import type { ReplicatedStore } from "../replicated-store.js";
+import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
+import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
+import { TestClock } from "./test-clock.js";
+
+/** The options that the cluster gives to each node. */
+type Wiring = Required<Pick<RaftNodeOptions<never, never>, "id" | "peers" | "storage" | "transport" | "clock">>;
+
+interface CommonOptions<C> {
+  /** The ids of the nodes. Default: a, b and c. */
+  readonly ids?: readonly NodeId[];
+  /** Options for every node, such as `snapshotPolicy`. The defaults are the same as in production. */
+  readonly node?: Omit<RaftNodeOptions<C, never>, keyof Wiring | "stateMachine" | "seed" | "runId">;
+}
+
+export interface TestNodesOptions<C, R, Q = never, A = never> extends CommonOptions<C> {
+  /** Creates a new state machine. Called at each start of a node. */
+  readonly stateMachine: (id: NodeId) => StateMachine<C, R, Q, A>;
+}
+
+export interface TestStoresOptions<S, A> extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A>, "node"> {}
+
+/**
+ * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. The methods that wait skip
+ * idle time on `clock`, so an election takes a few real milliseconds. A method that gets an unknown id fails with
+ * `ConfigError`.
+ */
+export interface TestCluster<M> extends AsyncDisposable {
+  /** The members that the cluster has not stopped, in the order of `ids`. */
+  readonly members: readonly M[];
+  /** The network between the members. It can also lose and delay messages. */
+  readonly network: MemoryNetwork;
+  /** The clock of all members. It ignores fake timers, and stands still while the process is stalled. */
+  readonly clock: Clock;
+  /** Returns the member with this id. @throws {StoppedError} if the cluster has stopped the member. */
+  member(id: NodeId): M;
+  /**
+   * Waits until a leader is connected to a majority, and all members that are connected to the leader follow it.
+   * @throws {NotLeaderError} after 30 election timeouts on `clock`.
+   */
+  leader(): Promise<M>;
+  /**
+   * Waits for a leader, then until all members that are connected to it have applied the entries committed so far.
+   * @throws {NotLeaderError | TimeoutError} after 30 election timeouts on `clock`.
+   */
+  caughtUp(): Promise<void>;
+  /** Lets `ms` milliseconds pass on `clock`, as fast as the members can work. */
+  advance(ms: number): Promise<void>;
+  /** Cuts all links between these members and the others. */
+  partition(...ids: readonly NodeId[]): void;
+  /** Restores all links. */
+  heal(): void;
+  /** Disconnects a member without warning, and stops it. Its data stays. */
+  stop(id: NodeId): Promise<void>;
+  /** Stops a member if it runs. Then starts and returns a new member with the same data. */
+  restart(id: NodeId): Promise<M>;
+  /** Stops all members and the clock. `await using` calls this method. A second call returns the same promise. */
+  close(): Promise<void>;
+}
+
+/**
+ * Starts three nodes in memory. Resolves once they have a leader.
+ * @throws {ConfigError} if an option is wrong.
+ * @example
+ * await using cluster = await openTestNodes({ stateMachine: () => new Account() });
+ * const leader = await cluster.leader();
+ * await leader.propose(50);
+ */
+export async function openTestNodes<C, R, Q = never, A = never>(
+  options: TestNodesOptions<C, R, Q, A>,
+): Promise<TestCluster<RaftNode<C, R, Q, A>>> {
+  const { stateMachine } = options;
+  const problems = unknownOptions(options, ["ids", "node", "stateMachine"]);
+  if (typeof stateMachine !== "function")
+    problems.push({ option: "stateMachine", value: stateMachine, allowed: "a function that creates a state machine" });
+  if (problems.length > 0) throw new ConfigError(problems);
+  return MemoryCluster.open(options, async (wiring) => {
+    const node = createRaftNode({ ...options.node, ...wiring, stateMachine: stateMachine(wiring.id) });
+    await node.start();
+    return node;
+  });
+}
+
+/**
+ * Starts three replicated stores in memory. Resolves once they have a leader.
+ * @throws {ConfigError} if an option is wrong.
+ * @example
+ * await using cluster = await openTestStores({ reducer: (sum, by: number) => sum + by, initial: 0 });
+ * await cluster.member('b').dispatch(1);
+ */
+export async function openTestStores<S, A>(
+  options: TestStoresOptions<S, A>,
+): Promise<TestCluster<ReplicatedStore<S, A>>> {
+  const { ids: _ids, node, ...store } = options;
+  return MemoryCluster.open(options, (wiring) => openReplicated<S, A>({ ...store, node: { ...node, ...wiring } }));
+}
+
+type HasMetrics = Pick<RaftNode<never, never>, "metrics">;
+type Member = (HasMetrics | { readonly node: HasMetrics }) & { stop(): Promise<void> };
+
+/** A wait fails after this many election timeouts. */
+const MAX_TIMEOUTS = 30;
+
+class MemoryCluster<M extends Member> implements TestCluster<M> {
+  readonly clock = new TestClock();
+  readonly network = new MemoryNetwork({ clock: this.clock });
+  readonly #disks: ReadonlyMap<NodeId, MemoryDisk>;
+  readonly #runs = new Map<NodeId, { readonly member: M; readonly transport: MemoryTransport }>();
+  #closing: Promise<void> | null = null;
+
+  static async open<C, M extends Member>(
+    { ids = ["a", "b", "c"], node }: CommonOptions<C>,
+    openMember: (wiring: Wiring) => Promise<M>,
+  ): Promise<TestCluster<M>> {
+    if (typeof ids !== "object" || !(ids.length > 0) || new Set(ids).size < ids.length)
+      throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
+    const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
+    const cluster = new MemoryCluster(ids, maxWaitMs, openMember);
+    try {
+      for (const id of ids) await cluster.restart(id);
+      await cluster.leader();
+      return cluster;
+    } catch (error) {
+      await cluster.close();
+      throw error;
+    }
+  }
+
+  private constructor(
+    private readonly ids: readonly NodeId[],
+    private readonly maxWaitMs: number,
+    private readonly openMember: (wiring: Wiring) => Promise<M>,
+  ) {
+    this.#disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
+  }
+
+  get members(): readonly M[] {
+    return this.ids.filter((id) => this.#runs.has(id)).map((id) => this.member(id));
+  }
+
+  member(id: NodeId): M {
+    this.#checkId(id);
+    const run = this.#runs.get(id);
+    if (run === undefined) throw new StoppedError("stopped", `${id} is stopped; call restart("${id}") first`);
+    return run.member;
+  }
+
+  async leader(): Promise<M> {
+    await this.#skipUntil(() => this.#findLeader() !== undefined);
+    const leader = this.#findLeader();
+    if (leader !== undefined) return this.member(leader.nodeId);
+    const roles = this.ids.map(
+      (id) => `${id}: ${this.#running().find(({ nodeId }) => nodeId === id)?.role ?? "stopped"}`,
+    );
+    const advice = "a majority must run and be connected, so call restart() or heal()";
+    throw new NotLeaderError(null, null, `no leader after ${this.maxWaitMs} ms (${roles.join(", ")}); ${advice}`);
+  }
+
+  async caughtUp(): Promise<void> {
+    const leader = metricsOf(await this.leader());
+    const { index } = leader.committed;
+    const behind = (): NodeId[] =>
+      this.#connectedTo(leader).flatMap(({ nodeId, applied }) => (applied.index < index ? [nodeId] : []));
+    await this.#skipUntil(() => behind().length === 0);
+    if (behind().length > 0)
+      throw new TimeoutError(`applying entry ${index} on ${behind().join(", ")}`, this.maxWaitMs);
+  }
+
+  async advance(ms: number): Promise<void> {
+    if (!(Number.isFinite(ms) && ms >= 0))
+      throw new ConfigError([{ option: "ms", value: ms, allowed: "a finite number from 0" }]);
+    await this.#skipUntil(() => false, ms);
+  }
+
+  partition(...ids: readonly NodeId[]): void {
+    for (const id of ids) this.#checkId(id);
+    const others = this.ids.filter((id) => !ids.includes(id));
+    this.network.partition(ids, others);
+  }
+
+  heal(): void {
+    this.network.heal();
+  }
+
+  async stop(id: NodeId): Promise<void> {
+    this.#checkId(id);
+    const run = this.#runs.get(id);
+    if (run === undefined) return;
+    this.#runs.delete(id);
+    this.network.detach(id);
+    let hasStopped = false;
+    await Promise.all([run.member.stop().finally(() => (hasStopped = true)), this.#skipUntil(() => hasStopped)]);
+  }
+
+  async restart(id: NodeId): Promise<M> {
+    await this.stop(id);
+    if (this.#closing !== null) throw new StoppedError("stopped", "the cluster is closed; open a new cluster");
+    const peers = Object.fromEntries(this.ids.map((peer) => [peer, peer]));
+    const storage = new MemoryStorage(this.#disks.get(id));
+    const transport = this.network.transport();
+    const member = await this.openMember({ id, peers, storage, transport, clock: this.clock });
+    this.#runs.set(id, { member, transport });
+    return member;
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= Promise.all(this.ids.map((id) => this.stop(id)))
+      .then(() => undefined)
+      .finally(() => this.clock.close());
+    return this.#closing;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** Lets time pass until `isDone` returns true, but for `limitMs` at most. */
+  async #skipUntil(isDone: () => boolean, limitMs = this.maxWaitMs): Promise<void> {
+    const deadline = this.clock.now() + limitMs;
+    for (;;) {
+      await this.clock.nextRound();
+      if (isDone() || this.clock.now() >= deadline) return;
+      // An asynchronous state machine needs real time. If the clock jumped meanwhile, calls would time out.
+      const isApplying = this.#running().some(({ applied, committed }) => applied.index < committed.index);
+      if (!isApplying) this.clock.skip(deadline);
+    }
+  }
+
+  /** The role alone is not enough: after a partition, the old leader keeps its role for an election timeout. */
+  #findLeader(): RaftMetrics | undefined {
+    return this.#running().find((node) => {
+      if (node.leadership?.established !== true) return false;
+      const connected = this.#connectedTo(node);
+      return (
+        connected.every(({ leaderId, term }) => leaderId === node.nodeId && term === node.term) &&
+        voteResult(node.membership.effective, (id) => connected.some(({ nodeId }) => nodeId === id)) === "won"
+      );
+    });
+  }
+
+  /** Returns the leader and those members of its configuration whose links to the leader work in both directions. */
+  #connectedTo({ nodeId: leaderId, membership }: RaftMetrics): RaftMetrics[] {
+    const isUp = (from: NodeId, to: NodeId): boolean => {
+      const transport = this.#runs.get(from)?.transport;
+      return from === to || (transport?.routes.get(to) ?? transport?.guests.get(to))?.up === true;
+    };
+    return this.#running().filter(
+      ({ nodeId }) => isMember(membership.effective, nodeId) && isUp(leaderId, nodeId) && isUp(nodeId, leaderId),
+    );
+  }
+
+  #running(): RaftMetrics[] {
+    return this.members.map(metricsOf).filter(({ runningState }) => runningState === "running");
+  }
+
+  #checkId(id: NodeId): void {
+    if (!this.ids.includes(id)) throw new ConfigError([{ option: "id", value: id, allowed: this.ids.join(", ") }]);
+  }
+}
+
+function metricsOf(member: Member): RaftMetrics {
+  return ("node" in member ? member.node : member).metrics.value;
+}
