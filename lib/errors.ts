@@ -223,6 +223,22 @@ export class StorageError extends RaftError {
 }
 
 /**
+ * A disk is full, or its quota is used up. The call had no effect. A running node keeps running, and takes commands
+ * again as soon as there is space.
+ */
+export class StorageFullError extends RaftError {
+  override readonly name = "StorageFullError";
+  readonly code = "RAFT_STORAGE_FULL";
+
+  constructor(
+    readonly reason: string,
+    options?: ErrorOptions,
+  ) {
+    super(`out of disk space: ${reason}; free space or enlarge the volume, then retry`, options);
+  }
+}
+
+/**
  * Data that was acknowledged can't be read back. The storage neither skips nor repairs damaged data. The message says
  * how the node gets its data back from the leader.
  */

@@ -39,6 +39,7 @@ export {
   SessionExpiredError,
   StoppedError,
   StorageError,
+  StorageFullError,
   TimeoutError,
   TransferError,
 } from "./errors.js";

@@ -159,13 +159,19 @@ export interface RecoveredState {
  *   durable and resolve in the order of the calls; the store may group them.
  * - A write is atomic: after a crash, the store has either the whole write or nothing of it. A write survives only if
  *   all earlier writes survive.
- * - After an `append` has failed, every later call except `close` rejects with `StorageError`, too. The store does not
- *   retry a write.
+ * - After an `append` has failed, every later call except `close` rejects with `StorageError`, too.
  * - The store verifies a checksum for every record that it reads. If the checksum does not match, the call rejects with
  *   `CorruptLogError`. The store never skips a damaged record.
  * - No call blocks the thread for longer than a few milliseconds.
  */
 export interface Storage {
+  /**
+   * Emits the system's error message when the store runs out of space, and null when it has space again. In between,
+   * the node refuses commands, and the store delays appends that don't fit instead of rejecting them. A new subscriber
+   * gets the current value. Never errors. Without `full`, a full disk is a failed write, which stops the node.
+   */
+  readonly full?: Observable<string | null>;
+
   /**
    * Opens or creates the store and recovers its state.
    * @throws {StorageError} if another process uses the store, if it belongs to another node or cluster, or if its
@@ -251,7 +257,7 @@ export type ForwardOutcome =
   | { readonly ok: false; readonly code: ForwardErrorCode; readonly message: string; readonly leaderId: NodeId | null };
 
 export type ForwardErrorCode =
-  "notLeader" | "indeterminate" | "rejected" | "overloaded" | "timeout" | "stopped" | "tooLarge";
+  "notLeader" | "indeterminate" | "rejected" | "overloaded" | "timeout" | "stopped" | "tooLarge" | "storageFull";
 
 /** Every message between two nodes. */
 export type PeerMessage = RaftMessage | ForwardRequest | ForwardReply;

@@ -98,6 +98,7 @@ export class ReplicatedStore<S, A> {
    * @throws {OutdatedError} if this node has an older `version` than the cluster needs: the action has no effect.
    * @throws {ProposalIndeterminateError} if the call ends early and the action may take effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.
+   * @throws {StorageFullError} this node, or too many voters, have a full disk. The call has no effect.
    * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason: the action has no effect.
    */
   async dispatch(action: A, options: CallOptions = {}): Promise<Omit<Applied<void>, "value">> {
@@ -149,7 +150,7 @@ export class ReplicatedStore<S, A> {
 }
 
 /** The longest time that `stop` waits for the session to close. */
-const CLOSE_TIMEOUT_MS = 1_000;
+const CLOSE_TIMEOUT_MS = 500;
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
 export type Reducer<S, A> = (state: S, action: A) => S;

@@ -267,7 +267,7 @@ export interface EventBodies {
    */
   ProposalRejected: {
     readonly count: number;
-    readonly reason: "notLeader" | "overloaded" | "transferring" | "stopping";
+    readonly reason: "notLeader" | "overloaded" | "transferring" | "stopping" | "storageFull";
     readonly leaderHint: NodeId | null;
   };
   /**
@@ -305,6 +305,10 @@ export interface EventBodies {
 
   // — Storage, network and reporter —
   StorageStalled: { readonly ms: number };
+  /** The disk has no space for the log to grow. The node refuses commands until `StorageFreed`. */
+  StorageFull: { readonly error: string };
+  /** The disk has space again after `StorageFull`. */
+  StorageFreed: object;
   /**
    * The entry at `index` needs a newer version of the reducer or state machine; `index` is null if a snapshot needs the
    * newer version. Until its restart, the node applies nothing and refuses calls, but it still votes and stores

@@ -199,12 +199,13 @@ export function replyToLeader(raft: RaftState): void {
   const { term, acceptsLeadership: willing } = raft;
   const { round } = following;
   const promiseMs = promiseOf(raft.options);
+  const space = raft.isStorageFull ? ({ full: true } as const) : null;
   if (following.isReplyOwed && isNews) {
-    raft.send(leaderId, { type: "appendReply", term, round, matched, willing, promiseMs });
+    raft.send(leaderId, { type: "appendReply", term, round, matched, willing, promiseMs, ...space });
     following.acknowledged = matched;
     following.isReplyOwed = matched < following.matched;
   } else if (round > following.echoedRound) {
-    raft.send(leaderId, { type: "heartbeatReply", term, round, willing, promiseMs });
+    raft.send(leaderId, { type: "heartbeatReply", term, round, willing, promiseMs, ...space });
   }
   following.echoedRound = round;
 }

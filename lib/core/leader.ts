@@ -3,6 +3,7 @@ import { incarnationOf, membersOf } from "./configuration.js";
 import { campaignAfterFailedTransfer } from "./election.js";
 import { EMPTY_PAYLOAD, entriesChecksum, type Entry, ENTRY_OVERHEAD_BYTES, entryBytes, type NodeId } from "./entry.js";
 import type { EventBodies } from "./events.js";
+import { fullStorageRefusal, transferFromFullStorage } from "./full-storage.js";
 import { beginRound, checkQuorumDeadline, confirmReads, updateLease } from "./lease.js";
 import { PeerProgress } from "./progress.js";
 import { advanceMembership, changeDeadline, stepDownWhenRemoved } from "./reconfiguration.js";
@@ -85,6 +86,11 @@ export function appendOwnEntries(
  */
 export function handlePropose(raft: RaftState, { payloads, hasRemoteCaller = false }: ProposeInput): void {
   const { leadership, term } = raft;
+  const refusal = fullStorageRefusal(raft);
+  if (refusal !== null) {
+    refuseProposals(raft, payloads.length, 0, refusal);
+    return;
+  }
   if (leadership === null) {
     refuseProposals(raft, payloads.length, 0, raft.halted ? "stopping" : "notLeader");
     return;
@@ -130,6 +136,7 @@ export function finishLeaderTurn(raft: RaftState, leadership: LeaderState): void
   confirmReads(raft, leadership);
   if (raft.now >= leadership.heartbeatDeadline) beginRound(raft, leadership); // reads may have begun a round just now
   replicateToAll(raft, leadership);
+  transferFromFullStorage(raft, leadership);
   advanceTransfer(raft, leadership);
   if (!leadership.established && leadership.rounds.quorum > 0 && raft.commitIndex >= leadership.noopIndex) {
     leadership.established = true;

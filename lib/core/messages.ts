@@ -112,6 +112,8 @@ export interface AppendReply {
   readonly willing: boolean;
   /** The follower gives no vote for this time after it has heard of `round`, even if it restarts. */
   readonly promiseMs: number;
+  /** Present while the follower's disk is full. Then `willing` is false. */
+  readonly full?: true;
 }
 
 /**
@@ -151,6 +153,8 @@ export interface HeartbeatReply {
   readonly willing: boolean;
   /** How long the follower gives no vote, as in `AppendReply`. */
   readonly promiseMs: number;
+  /** Present while the follower's disk is full. Then `willing` is false. */
+  readonly full?: true;
 }
 
 /** Describes a snapshot. */

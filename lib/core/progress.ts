@@ -25,6 +25,8 @@ export class PeerProgress {
   rttMs: number | null = null;
   /** True if the peer accepts leadership, according to its last reply. True before the first reply. */
   acceptsLeadership = true;
+  /** True if the peer's disk is full, according to its last reply. */
+  isStorageFull = false;
   /** A learner's current round of catching up (thesis §4.2.1); null before the first round. */
   catchUp: { readonly target: LogIndex; readonly startedAt: number; readonly rounds: number } | null = null;
   /** The last reported reason why this learner is not promoted; null before the first report. */

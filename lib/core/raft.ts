@@ -17,6 +17,7 @@ import {
 import type { Entry, LogId, NodeId, Term } from "./entry.js";
 import { handleAppend, handleHeartbeat, replyToLeader } from "./follower.js";
 import { continueFounding, handleFound } from "./founding.js";
+import { handleStorageSpace } from "./full-storage.js";
 import {
   address,
   type Addressable,
@@ -183,6 +184,10 @@ export class RaftCore {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);
   }
 
+  get isStorageFull(): boolean {
+    return this.#raft.isStorageFull;
+  }
+
   /** True once this server has learned that the cluster removed it. */
   get isRemoved(): boolean {
     return this.#raft.isRemoved;
@@ -228,6 +233,8 @@ function step(raft: RaftState, input: Input): void {
       return handleRead(raft, input);
     case "persisted":
       return handlePersisted(raft, input);
+    case "storageSpace":
+      return handleStorageSpace(raft, input);
     case "applied":
       return handleApplied(raft, input);
     case "entriesRead":

@@ -197,6 +197,7 @@ export function handleAppendReply(raft: RaftState, from: NodeId, reply: AppendRe
   const sender = acceptReply(raft, from, reply);
   if (sender === null) return;
   sender.peer.acceptsLeadership = reply.willing;
+  sender.peer.isStorageFull = reply.full === true;
   recordPromise(raft, sender.leadership, sender.peer, reply);
   acknowledge(raft, sender.leadership, sender.peer, reply.matched);
 }
@@ -231,6 +232,7 @@ export function handleHeartbeatReply(raft: RaftState, from: NodeId, reply: Heart
   const sender = acceptReply(raft, from, reply);
   if (sender === null) return;
   sender.peer.acceptsLeadership = reply.willing;
+  sender.peer.isStorageFull = reply.full === true;
   recordPromise(raft, sender.leadership, sender.peer, reply);
 }
 

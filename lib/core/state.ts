@@ -86,6 +86,8 @@ export class RaftState {
   isFirstToCampaign = false;
   /** True during maintenance: this server leaves elections to the other voters. */
   electionsPaused = false;
+  /** True while the disk has no space for the log to grow. */
+  isStorageFull = false;
   /** How many election timeouts have passed while elections were paused, since this server last heard a leader. */
   pausedTimeouts = 0;
   /** How many terms this server has entered since it last knew a leader. */
@@ -143,10 +145,10 @@ export class RaftState {
 
   /**
    * False if this server refuses a transfer of leadership (thesis §3.10), because its elections are paused or it has
-   * recently stepped down on request.
+   * recently stepped down on request. Also false while its disk is full.
    */
   get acceptsLeadership(): boolean {
-    return !this.electionsPaused && this.now >= this.noLeadershipBefore;
+    return !this.electionsPaused && !this.isStorageFull && this.now >= this.noLeadershipBefore;
   }
 
   /** The last durable entry. Elections compare this entry, not the last one in memory (§5.4.1). */

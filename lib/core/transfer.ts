@@ -32,6 +32,8 @@ export function handleTransfer(raft: RaftState, { id, to, timeoutMs }: TransferI
   if (target === null) return refuseTransfer(raft, id, to, "no other reachable voter accepts leadership");
   if (target === raft.id) return refuseTransfer(raft, id, to, "this node leads already");
   if (!raft.configuration.voters.includes(target)) return refuseTransfer(raft, id, to, `${target} is not a voter`);
+  if (leadership.peers.get(target)?.isStorageFull === true)
+    return refuseTransfer(raft, id, to, `the disk of ${target} is full`);
   if (leadership.peers.get(target)?.acceptsLeadership === false)
     return refuseTransfer(raft, id, to, unwillingReason(target));
   raft.transfer = { id, to: target, deadline: raft.now + timeoutMs, isSent: false };

@@ -13,6 +13,7 @@ export type Input =
   | ProposeInput
   | ReadInput
   | PersistedInput
+  | StorageSpaceInput
   | AppliedInput
   | EntriesReadInput
   | ConnectionInput
@@ -67,6 +68,13 @@ export interface PersistedInput {
   readonly writeId: number;
   /** How long the storage took for this write. */
   readonly ioMs: number;
+}
+
+/** The storage has run out of space, or has space again. */
+export interface StorageSpaceInput {
+  readonly type: "storageSpace";
+  /** The system's error message; null if there is space. */
+  readonly error: string | null;
 }
 
 /** The state machine has applied every entry through `through`. */
@@ -295,7 +303,7 @@ export interface ProposalOutcome {
   readonly firstIndex: LogIndex;
   readonly accepted: number;
   /** Null if no command was refused. */
-  readonly refusal: "notLeader" | "overloaded" | "transferring" | "stopping" | null;
+  readonly refusal: "notLeader" | "overloaded" | "transferring" | "stopping" | "storageFull" | null;
 }
 
 /**

@@ -3,7 +3,14 @@ import { isMember } from "../core/configuration.js";
 import { EMPTY_PAYLOAD, entriesBytes, type LogIndex, type NodeId, type Term } from "../core/entry.js";
 import { Queue } from "../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../core/turn.js";
-import { NotLeaderError, type OutdatedError, OverloadedError, ProposalRejectedError, StoppedError } from "../errors.js";
+import {
+  NotLeaderError,
+  type OutdatedError,
+  OverloadedError,
+  ProposalRejectedError,
+  StoppedError,
+  StorageFullError,
+} from "../errors.js";
 import type { CallSignal, ForwardOutcome, ForwardReply, ForwardRequest } from "../ports.js";
 import { AdminCalls } from "./admin-calls.js";
 import { type ClientCall, Deadlines, type InterruptReason } from "./call.js";
@@ -184,6 +191,18 @@ export class ClientCalls {
     if (isInstalling) this.reads.rejectConfirmed(() => this.installingError());
   }
 
+  /** Rejects the reads that need entries which this follower can't receive, because its disk is full. */
+  refuseBlockedReads(): void {
+    const { appliedIndex, commitIndex } = this.node.core;
+    if (appliedIndex < commitIndex) return;
+    this.reads.rejectConfirmed(
+      () =>
+        new StorageFullError(
+          `${this.options.core.id} has a full disk and is behind, so only other nodes can answer this read`,
+        ),
+    );
+  }
+
   handleForwarded(from: NodeId, message: ForwardRequest | ForwardReply): void {
     if (this.node.core.isForeign(message)) return;
     if (message.type === "forwardReply") this.forwarder.handleReply(from, message);
@@ -215,6 +234,7 @@ export class ClientCalls {
   private handleRefused(proposal: Proposal, refusal: ProposalOutcome["refusal"]): void {
     if (refusal === "overloaded")
       return proposal.reject(new OverloadedError("maxUncommittedBytes", this.options.core.maxUncommittedBytes));
+    if (refusal === "storageFull") return proposal.reject(this.storageFullError(proposal));
     if (refusal === "stopping") return proposal.reject(new StoppedError("stopping"));
     if (refusal === "transferring")
       return proposal.reject(new ProposalRejectedError("leadership is being transferred"));
@@ -244,6 +264,15 @@ export class ClientCalls {
     this.knownHistory = history;
     if (hasLeftCluster) this.reads.rejectConfirmed(() => notLeaderError(this.node.core));
     if (hasLeftCluster || this.outdated !== null) this.proposals.abandonThrough(Infinity, "stopped");
+  }
+
+  private storageFullError({ isRemote }: Proposal): Error {
+    const { core } = this.node;
+    const { id } = this.options.core;
+    if (isRemote && !core.isLeader) return notLeaderError(core); // the new leader may have space
+    return new StorageFullError(
+      core.isStorageFull ? `the disk of ${id} is full` : `the leader ${id} reaches too few voters with free space`,
+    );
   }
 
   private installingError(): NotLeaderError {

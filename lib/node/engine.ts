@@ -123,12 +123,12 @@ export class Engine {
   }
 
   /**
-   * Subscribes to the streams of the transport and of the state machine. Then runs the first turn, which publishes
+   * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
    * @param outdated the error if the stored snapshot needs a newer version of the state machine; otherwise null.
    */
   begin(outdated: OutdatedError | null): void {
-    const { core, founders, transport, stateMachine } = this.options;
+    const { core, founders, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
     this.subscriptions.add(
@@ -147,6 +147,7 @@ export class Engine {
         report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
       ),
     );
+    this.subscriptions.add(storage.full?.subscribe((error) => this.enqueue({ type: "storageSpace", error })));
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
     if (founders !== null) {
@@ -232,6 +233,7 @@ export class Engine {
       if (this.progressed.observed) this.progressed.next();
     }
     this.reportStalls(now);
+    if (core.isStorageFull && (this.writes.isStalled || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
     if (core.isLeader && (this.isOutdated || this.isDiskInTheWay(output))) this.handOver(now);
   }
 

@@ -211,6 +211,11 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
 
   // — Storage, network and reporter —
   StorageStalled: ["warn", (e, node) => `${node} has been waiting ${ms(e.ms)} for a write to its disk`],
+  StorageFull: [
+    "error",
+    (e, node) => `${node} refuses commands, because its disk is full (${e.error}); free space or enlarge the volume`,
+  ],
+  StorageFreed: ["info", (_, node) => `${node} has disk space again`],
   ApplyingStopped: [
     "error",
     (e, node) =>
@@ -310,6 +315,7 @@ const REASONS = {
   transfer: "the leadership is being handed over",
   transferFailed: "the handover of the leadership failed",
   transferred: "the leadership was handed over",
+  storageFull: "a disk is full",
   transferring: "the leadership is being handed over",
   votedForOther: "it has voted for another node",
 };

@@ -10,6 +10,7 @@ import {
   ProposalRejectedError,
   StoppedError,
   TimeoutError,
+  StorageFullError,
 } from "../errors.js";
 import type { ForwardErrorCode, ForwardOutcome, ForwardReply } from "../ports.js";
 import { ClientCall, type InterruptReason } from "./call.js";
@@ -237,6 +238,8 @@ export class Forwarder {
         return new ProposalIndeterminateError(message === "timeout" ? message : "leadershipLost");
       case "tooLarge":
         return new CommandTooLargeError(call instanceof Proposal ? call.payload.length : 0, Number(message));
+      case "storageFull":
+        return new StorageFullError(message);
       case "rejected":
         return new ProposalRejectedError(message);
       default:
@@ -268,6 +271,7 @@ export function refusalOf(error: unknown): ForwardOutcome & { ok: false } {
  */
 function messageOf(error: unknown): string {
   if (error instanceof CommandTooLargeError) return String(error.maxCommandBytes);
+  if (error instanceof StorageFullError) return error.reason;
   if (error instanceof ProposalRejectedError || error instanceof ProposalIndeterminateError) return error.reason;
   return error instanceof Error ? error.message : String(error);
 }
@@ -275,6 +279,7 @@ function messageOf(error: unknown): string {
 function codeOf(error: unknown): ForwardErrorCode {
   if (error instanceof NotLeaderError) return "notLeader";
   if (error instanceof CommandTooLargeError) return "tooLarge";
+  if (error instanceof StorageFullError) return "storageFull";
   if (error instanceof OverloadedError) return "overloaded";
   if (error instanceof TimeoutError) return "timeout";
   if (error instanceof StoppedError) return "stopped";

@@ -105,6 +105,7 @@ function seal(draft: MetricsDraft, previous: RaftMetrics): RaftMetrics {
     leaderId: draft.leaderId,
     electionsPaused: draft.electionsPaused,
     isOutdated: draft.isOutdated,
+    isStorageFull: draft.isStorageFull,
     leadership: draft.leadership,
     lastLog: sealLogId(draft.lastLog, previous.lastLog),
     persisted: sealLogId(draft.persisted, previous.persisted),

@@ -59,6 +59,12 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   ApplyingStopped(draft) {
     draft.isOutdated = true;
   },
+  StorageFull(draft) {
+    draft.isStorageFull = true;
+  },
+  StorageFreed(draft) {
+    draft.isStorageFull = false;
+  },
   StorageStalled(draft) {
     draft.counters.storageStalls += 1;
   },

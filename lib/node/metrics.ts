@@ -42,6 +42,8 @@ export interface RaftMetrics {
    * The state machine then stays out of date, even if a snapshot from the leader advances `applied`.
    */
   readonly isOutdated: boolean;
+  /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile. */
+  readonly isStorageFull: boolean;
   /** This node's leadership; null if this node is not the leader. */
   readonly leadership: Leadership | null;
   readonly lastLog: LogId;
@@ -171,6 +173,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     leaderId: null,
     electionsPaused: false,
     isOutdated: false,
+    isStorageFull: false,
     leadership: null,
     lastLog: ORIGIN,
     persisted: ORIGIN,

@@ -129,6 +129,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * take effect in the order in which they are made.
    * @throws {ProposalIndeterminateError} the command may or may not take effect. Retry it only if it is idempotent, or
    * use a session.
+   * @throws {StorageFullError} this node, or too many voters, have a full disk. The call has no effect.
    * @throws {ProposalRejectedError | NotLeaderError | OverloadedError | TimeoutError | StoppedError} the command has no
    * effect.
    * @throws the error of `commandCodec`, or the signal's reason if the signal aborts while the command is still queued.

@@ -2,6 +2,7 @@ import type { LogId, NodeId, Term } from "../core/entry.js";
 import type { InstallSnapshot, SnapshotMeta } from "../core/messages.js";
 import type { RaftCore } from "../core/raft.js";
 import type { SnapshotChunk } from "../core/turn.js";
+import { StorageFullError } from "../errors.js";
 import type { StateMachine, Storage, Transport } from "../ports.js";
 import { type Applier, restoreMachine } from "./applier.js";
 import type { NodeContext } from "./engine.js";
@@ -10,6 +11,9 @@ import type { SnapshotKeeper } from "./snapshot-keeper.js";
 
 /** If more bytes than this wait for the disk, no further bytes are acknowledged. Then the leader stops sending. */
 const MAX_WAITING_BYTES = 1 << 20;
+
+/** After a snapshot did not fit on the disk, chunks are ignored for this time. The leader then sends them again. */
+const FULL_DISK_PAUSE_MS = 2_000;
 
 /** Cancels the reception of a snapshot, because ordinary replication has delivered the snapshot's entries. */
 const CAUGHT_UP = new Error("the log has caught up");
@@ -59,6 +63,7 @@ interface ReceiverContext extends Pick<NodeContext, "clock" | "fail" | "loop"> {
 export class SnapshotReceiver {
   private current: Reception | null = null;
   private isClosed = false;
+  private pausedUntil = -Infinity;
 
   constructor(
     private readonly node: ReceiverContext,
@@ -71,7 +76,13 @@ export class SnapshotReceiver {
     return this.current?.startedAt ?? Infinity;
   }
 
+  /** True shortly after a snapshot did not fit on the disk. */
+  get isOutOfSpace(): boolean {
+    return this.node.clock.now() < this.pausedUntil;
+  }
+
   handleChunk({ from, chunk }: SnapshotChunk): void {
+    if (this.isOutOfSpace) return;
     const reception = this.receptionOf(from, chunk.snapshot);
     if (reception === null) {
       this.reply(from, chunk.snapshot.last, chunk.attempt, 0, false);
@@ -209,6 +220,7 @@ export class SnapshotReceiver {
     this.current = null;
     this.node.loop.enqueue({ type: "snapshotAbandoned" });
     if (error === CAUGHT_UP) return;
+    if (error instanceof StorageFullError) this.pausedUntil = this.node.clock.now() + FULL_DISK_PAUSE_MS;
     this.node.loop.report({
       type: "SnapshotFailed",
       term: this.node.core.term,

@@ -6,6 +6,7 @@ import {
   ProposalRejectedError,
   StoppedError,
   TimeoutError,
+  StorageFullError,
 } from "../errors.js";
 import type { ReadOptions } from "../node/raft-node.js";
 import type { CallSignal } from "../ports.js";
@@ -273,7 +274,8 @@ export function decodePercent(text: string, code: string, name: string): string 
 /** An error response. It has an HTTP status, a code for programs and a sentence for people. */
 export class HttpProblem extends Error {
   constructor(
-    readonly status: 400 | 401 | 403 | 404 | 405 | 408 | 409 | 412 | 413 | 414 | 415 | 421 | 431 | 500 | 503 | 504,
+    readonly status:
+      400 | 401 | 403 | 404 | 405 | 408 | 409 | 412 | 413 | 414 | 415 | 421 | 431 | 500 | 503 | 504 | 507,
     readonly code: string,
     message: string,
     readonly headers: Readonly<Record<string, string>> = {},
@@ -303,6 +305,7 @@ export function problemOf(error: unknown): HttpProblem {
   if (error instanceof ProposalRejectedError) return new HttpProblem(503, "rejected", error.message, RETRY_SOON);
   if (error instanceof CommandTooLargeError) return new HttpProblem(413, "too_large", error.message);
   if (error instanceof OverloadedError) return new HttpProblem(503, "overloaded", error.message, RETRY_SOON);
+  if (error instanceof StorageFullError) return new HttpProblem(507, "storage_full", error.message);
   if (error instanceof NotLeaderError) return new HttpProblem(503, "no_leader", error.message, RETRY_SOON);
   if (error instanceof TimeoutError) return new HttpProblem(504, "timeout", error.message, RETRY_SOON);
   if (error instanceof StoppedError) return new HttpProblem(503, "not_running", error.message, RETRY_SOON);

@@ -171,6 +171,7 @@ export class ClientSession<C, R> {
    * @throws {SessionExpiredError} the command has no effect. Open a new session.
    * @throws {ProposalIndeterminateError} the outcome is unknown. The command takes effect once or not at all.
    * @throws {CommandTooLargeError} the command has no effect, and a retry would fail again.
+   * @throws {StorageFullError} this node, or too many voters, have a full disk. The call has no effect.
    * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason: the command has no effect.
    */
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {

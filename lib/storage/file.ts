@@ -1,19 +1,21 @@
 import { resolve } from "node:path";
+import type { Observable } from "rxjs";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
-import { RaftError, StorageError } from "../errors.js";
+import { RaftError, StorageError, StorageFullError } from "../errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { DirectoryLock, doAll, makeDirectory } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
 import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
+import { isOutOfSpace } from "./file/shortages.js";
 import { openSnapshot, type PreparedSnapshot, prepareSnapshot, type SnapshotReader } from "./file/snapshots.js";
 
 export interface FileStorageOptions {
   /**
    * The directory for the files of this node. It must be on a local file system, and no other node may use it. It is
-   * created if it is missing. Required.
+   * created if it is missing. Only the owner has access to new files and directories. Required.
    */
   readonly path: string;
   /**
@@ -23,7 +25,8 @@ export interface FileStorageOptions {
   readonly aroundWrite?: AroundWrite;
 }
 
-const CLOSE_TIMEOUT_MS = 20_000;
+/** Together with the default `drainTimeoutMs`, this lets a node stop within 5 s. */
+const CLOSE_TIMEOUT_MS = 2_000;
 
 type State =
   | { readonly type: "new" }
@@ -46,18 +49,21 @@ type State =
  * Appends that arrive during a write are collected and then written together (file/log-writer.ts). The storage makes
  * its file calls in threads of its own (file/disk.ts).
  *
- * **When the disk hangs,** `close` rejects after 20 seconds. A write may still reach the disk, so the directory stays
+ * **When the disk hangs,** `close` rejects after 2 seconds. A write may still reach the disk, so the directory stays
  * locked until the disk has answered. Until then only a signal can end the process: Node waits for all its threads,
  * even in `process.exit()`.
  *
- * **When a write to the log fails,** the storage writes nothing more, and the node stops with a fatal error:
+ * **When the disk is full,** `full` says so, and an append that does not fit waits until there is space. Calls also
+ * wait while the process has no free file descriptor (file/shortages.ts). `close` rejects the waiting calls.
+ *
+ * **When a write to the log fails** for another reason, the storage writes nothing more, and the node stops:
  *
  * ```
  * append(1) ─── record is written ──► resolves
- * append(2) ─── ENOSPC ─────────────► rejects with a StorageError that names the cause
+ * append(2) ─── EIO ────────────────► rejects with a StorageError that names the cause
  * append(3) ─── is not written ─────► rejects with the same error, like all later calls
  *
- * free disk space and start again ──► open() finds append(1), and append(2) as a whole or not at all
+ * repair the disk and start again ──► open() finds append(1), and append(2) as a whole or not at all
  * ```
  *
  * **When the data of a snapshot can't be written,** `saveSnapshot` rejects, and the previous snapshot is kept. The
@@ -77,6 +83,7 @@ export class FileStorage implements Storage {
   readonly #directory: string;
   readonly #aroundWrite: AroundWrite;
   readonly #disk = new Disk();
+  readonly full: Observable<string | null> = this.#disk.shortages.full;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
   /** Settles when the latest call of `#publish` has ended. The next call waits for this. */
@@ -106,14 +113,17 @@ export class FileStorage implements Storage {
 
   async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
     const { segments, writer, reader } = this.#store("read");
-    if (writer.isChanging(to)) await writer.submit({ type: "barrier" });
+    // On a full disk, pending writes may wait for long. The durable entries before them must stay readable.
+    const durable = writer.state.last.index;
+    const end = from <= durable && this.#disk.shortages.isFull ? Math.min(to, durable) : to;
+    if (writer.isChanging(end)) await writer.submit({ type: "barrier" });
     if (writer.failure !== null) throw writer.failure;
     const { compacted, last } = writer.state;
     if (from <= compacted.index || from > last.index) {
       const range = `${compacted.index + 1} to ${last.index}`;
       throw new StorageError("read", `entry ${from} is not in the log (${range})`);
     }
-    return await segments.keepDuring(reader.read(from, Math.min(to, last.index), maxBytes)).catch((error: unknown) => {
+    return await segments.keepDuring(reader.read(from, Math.min(end, last.index), maxBytes)).catch((error: unknown) => {
       throw toRaftError("read", error);
     });
   }
@@ -147,10 +157,19 @@ export class FileStorage implements Storage {
     options: { readonly replaceLog: boolean },
   ): Promise<SnapshotMeta> {
     this.#store("saveSnapshot");
-    const prepared = await prepareSnapshot(this.#directory, meta, chunks, this.#disk.thread("background"));
-    const published = this.#publishing.then(() => this.#publish(prepared, options.replaceLog));
-    this.#publishing = published.catch(() => undefined);
-    return await published;
+    const { shortages } = this.#disk;
+    try {
+      const prepared = await prepareSnapshot(this.#directory, meta, chunks, this.#disk.thread("background"));
+      const published = this.#publishing.then(() => this.#publish(prepared, options.replaceLog));
+      this.#publishing = published.catch(() => undefined);
+      const saved = await published;
+      if (options.replaceLog) shortages.noteSpace("snapshot");
+      return saved;
+    } catch (error) {
+      if (options.replaceLog && error instanceof StorageFullError)
+        shortages.noteNoSpace("snapshot", error.cause as Error);
+      throw error;
+    }
   }
 
   async readSnapshot(
@@ -187,16 +206,20 @@ export class FileStorage implements Storage {
       lock = await DirectoryLock.acquire(this.#directory, this.#disk.thread("log"));
       const { store, state } = await recover(this.#directory, identity, this.#aroundWrite, this.#disk);
       this.#state = { type: "open", store, lock };
+      this.#disk.shortages.open();
       return state;
     } catch (error) {
       this.#state = { type: "closed" };
       await lock?.release().catch(() => undefined); // the caller gets the first error
       this.#disk.close();
+      if (isOutOfSpace(error))
+        throw new StorageFullError(`${this.#directory} can't be opened (${error.message})`, { cause: error });
       throw toRaftError("open", error);
     }
   }
 
   async #close(): Promise<void> {
+    this.#disk.shortages.close();
     if (this.#state.type === "opening") await this.#state.settled;
     const state = this.#state;
     this.#state = { type: "closed" };
@@ -228,6 +251,7 @@ export class FileStorage implements Storage {
     try {
       await prepared.publish();
     } catch (error) {
+      if (error instanceof StorageFullError) throw error;
       // A restart may find either the old or the new snapshot. The log must work with both, so all writing stops.
       throw store.writer.fail(toRaftError("saveSnapshot", error));
     }

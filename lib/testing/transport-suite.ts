@@ -419,7 +419,7 @@ export function sampleMessages(): readonly PeerMessage[] {
     { type: "appendReply", term: 9, round: 2, matched: large, willing: true, promiseMs: 100 },
     { type: "appendRejected", term: 9, round: 3, rejected: 128, hint: { index: 65_536, term: 4 } },
     { type: "heartbeat", term: 9, round: 4, commit: 256 },
-    { type: "heartbeatReply", term: 9, round: 5, willing: false, promiseMs: 100 },
+    { type: "heartbeatReply", term: 9, round: 5, willing: false, promiseMs: 100, full: true },
     {
       type: "installSnapshot",
       term: 9,

@@ -58,10 +58,11 @@ type FieldTypes<T> = { readonly [Name in keyof T]: FieldType<T[Name]> };
 
 /**
  * The fields of each fixed message, in the order in which they are sent. A log id is sent as its index and its term.
+ * The replies of a follower with a full disk end with one more element, `true`.
  */
 const FIXED_FIELDS: {
   readonly [Type in FixedMessage["type"]]: FieldTypes<
-    Omit<Extract<FixedMessage, { type: Type }>, "type" | keyof MessageHeader>
+    Omit<Extract<FixedMessage, { type: Type }>, "type" | "full" | keyof MessageHeader>
   >;
 } = {
   preVoteRequest: { term: "uint", lastLog: "logId" },
@@ -99,6 +100,7 @@ const FORWARD_ERROR_CODES: readonly ForwardErrorCode[] = Object.freeze([
   "timeout",
   "stopped",
   "tooLarge",
+  "storageFull",
 ]);
 
 /** Limits for one message. */
@@ -232,6 +234,7 @@ function fixedElements(message: FixedMessage): unknown[] {
     if (typeof value === "object") elements.push(value.index, value.term);
     else elements.push(value);
   }
+  if ("full" in message) elements.push(true);
   return elements;
 }
 
@@ -350,6 +353,7 @@ function readMessage(type: PeerMessage["type"], fields: FieldReader): PeerMessag
     default: {
       const message: Record<string, unknown> = { type };
       for (const [name, fieldType] of FIXED_FIELD_LISTS.get(type) ?? []) message[name] = fields[fieldType](name);
+      if ((type === "appendReply" || type === "heartbeatReply") && fields.flag()) message["full"] = true;
       return message as unknown as PeerMessage; // it has the fields that `FIXED_FIELDS` lists for its type
     }
   }
@@ -431,6 +435,11 @@ class FieldReader {
     const value = this.#next();
     if (typeof value !== "boolean") throw this.#bad(field, "true or false");
     return value;
+  }
+
+  /** Reads an optional `true`. */
+  flag(): boolean {
+    return this.values[this.#at] === true && this.#next() === true;
   }
 
   bytes(field: string): Uint8Array {

@@ -323,12 +323,12 @@ async function ask(
   }
 }
 
-/** The status 503 guarantees that the request had no effect. So does the status 504 with the code `timeout`. */
+/** The statuses 503 and 507 guarantee that the request had no effect. So does 504 with the code `timeout`. */
 export function answerOf(reply: HttpReply): Answer {
   if (ANSWERS.has(reply.status)) return { type: "answered", reply };
   const code = codeOf(reply);
   const why = `${reply.status} ${code}`;
-  const isRefusal = reply.status === 503 || (reply.status === 504 && code === "timeout");
+  const isRefusal = reply.status === 503 || reply.status === 507 || (reply.status === 504 && code === "timeout");
   return { type: isRefusal ? "refused" : "unknown", why };
 }
 

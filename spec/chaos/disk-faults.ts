@@ -118,15 +118,15 @@ export const replace: Fault = async (context) => {
 /** The unit of `ulimit -f`, according to POSIX. */
 const LIMIT_BLOCK_BYTES = 512;
 /** The log's latest file has reserved its space, so a node notices a full disk only when it needs the next file. */
-const STOPS_WITHIN_MS = 30_000;
+const FILLS_WITHIN_MS = 30_000;
 const STOP_TIMEOUT_MS = 20_000;
 /** The free space that is left on the full disk. */
 const FREE_BYTES = [0, 64 << 10] as const;
 
 /**
- * Fills the disk of a running node. The node must stop instead of acknowledging entries that it can't write. With free
- * space it must start again with every acknowledged entry. The disk is a small tmpfs; if this process can't mount one,
- * a limit on the size of files replaces it.
+ * Fills the disk of a running node. The node must keep running, and recover by itself once there is space. The disk is
+ * a small tmpfs. If this process can't mount one, a limit on the size of files replaces it; the node must then stop,
+ * and start again without the limit.
  */
 export const diskFull: Fault = async (context) => {
   const { cluster } = context;
@@ -140,24 +140,31 @@ export const diskFull: Fault = async (context) => {
 };
 
 async function fill(context: FaultContext, victim: Victim, disk: SmallDisk): Promise<FaultReport> {
-  const { cluster, dice } = context;
+  const { cluster, dice, events } = context;
   const { member } = victim;
-  let failed: string | null;
+  const reports = (type: "StorageFull" | "StorageFreed"): Promise<boolean> => {
+    const before = events.count(type);
+    return context.until(() => events.count(type) > before, FILLS_WITHIN_MS);
+  };
+  let wasFull: boolean;
   try {
     await cluster.run(member);
     await context.hold([100, 1500]);
-    cluster.allowExit(member);
-    await disk.leave(dice.whole(...FREE_BYTES));
-    failed = await failsWithin(context, STOPS_WITHIN_MS, member);
-    if (failed === null) await cluster.stop(member, STOP_TIMEOUT_MS);
+    [wasFull] = await Promise.all([reports("StorageFull"), disk.leave(dice.whole(...FREE_BYTES))]);
+    if (wasFull) {
+      const freed = reports("StorageFreed"); // a compaction may free space early
+      await context.hold([500, 3000]);
+      await disk.leave(ROOMY_BYTES);
+      if (!(await freed) && !context.signal.aborted) context.problem(`${member.id} did not notice its free space`);
+    }
   } finally {
     await cluster.kill(member);
     await disk.end();
   }
   await cluster.run(member);
-  if (failed === null) return skipped(`${member.id} wrote too little to notice its full disk`);
+  if (!wasFull) return skipped(`${member.id} wrote too little to notice its full disk`);
   return done(
-    `${nameOf(victim)} stopped because its disk, a tmpfs, was full; it works again with free space`,
+    `${nameOf(victim)} kept running while its disk, a tmpfs, was full, and recovered with free space`,
     "a small tmpfs",
   );
 }
@@ -171,7 +178,7 @@ async function limitFiles(context: FaultContext, victim: Victim): Promise<FaultR
     Math.floor(statSync(logFilesOf(member.dataDir).at(-1) ?? "").size / 2 / LIMIT_BLOCK_BYTES),
   );
   const refusal = await cluster.tryRun({ ...member, launcher: ["sh", "-c", `ulimit -f ${blocks} && exec "$0" "$@"`] });
-  const failed = refusal === null ? await failsWithin(context, STOPS_WITHIN_MS, member) : null;
+  const failed = refusal === null ? await failsWithin(context, FILLS_WITHIN_MS, member) : null;
   if (refusal === null && failed === null) await cluster.stop(member, STOP_TIMEOUT_MS);
   await cluster.run(member);
   if (refusal === null && failed === null) return skipped(`${member.id} wrote too little to reach the limit`);

@@ -82,6 +82,8 @@ export function inputText(input: Input): string {
       return "the node is about to stop";
     case "suspended":
       return "the machine was suspended";
+    case "storageSpace":
+      return input.error ?? "the disk has space";
     case "pauseElections":
       return `${input.paused ? "pause" : "resume"} elections`;
     case "found":

@@ -52,6 +52,8 @@ const REACHED_BY: Readonly<Record<EventType, EventScenario>> = {
   ElectionTimeoutExtended: "a process is suspended",
   QuorumCheckExtended: "a process is suspended",
   ApplyingStopped: "a command needs a newer state machine",
+  StorageFull: "a disk fills up, and gets space again",
+  StorageFreed: "a disk fills up, and gets space again",
   StorageStalled: "a disk hangs, and then fails",
   FatalErrorRaised: "a disk hangs, and then fails",
   CorruptionDetected: "a bit flips in the log of a stopped node",

@@ -136,7 +136,7 @@ it.each(["at once", "later"])("S107 the storage keeps working when the start of 
   expect(start).toHaveBeenCalledTimes(3);
 });
 
-it("S107 stop() rejects while the disk hangs, and the directory stays locked until the disk answers", async () => {
+it("S107 E11: stop() rejects while the disk hangs, and the directory stays locked until the disk answers", async () => {
   const node = await openRaftNode({
     id: "a",
     peers: { a: "127.0.0.1:1" },
@@ -150,8 +150,8 @@ it("S107 stop() rejects while the disk hangs, and the directory stays locked unt
   try {
     await node.propose("x".repeat(150_000), { timeoutMs: 600_000 }); // the storage begins to create the next segment
     const realTimeout = setTimeout;
-    jest.spyOn(globalThis, "setTimeout").mockImplementation((run, ms) => realTimeout(run, ms === 20_000 ? 0 : ms));
-    await expect(node.stop()).rejects.toThrow("has not finished its work after 20000 ms");
+    jest.spyOn(globalThis, "setTimeout").mockImplementation((run, ms) => realTimeout(run, ms === 2_000 ? 0 : ms));
+    await expect(node.stop()).rejects.toThrow("has not finished its work after 2000 ms");
     jest.restoreAllMocks();
     await expect(store.open()).rejects.toThrow("is in use by process");
   } finally {

@@ -194,7 +194,7 @@ describe("full disks", () => {
     await expectFilled(await filling.ended, path);
   });
 
-  it("S65 an append on a full file system fails without ending the process, and a restart with more space has lost nothing", async () => {
+  it("S65 an append on a full file system waits until the storage is closed, and a restart with more space has lost nothing", async () => {
     const path = directory();
     try {
       execFileSync("mount", ["-t", "tmpfs", "-o", "size=2m", "tmpfs", path], { stdio: "pipe" });
@@ -207,14 +207,17 @@ describe("full disks", () => {
     try {
       const ended = await Child.node(scripts.file(FILL_DISK), path).ended;
       execFileSync("mount", ["-o", "remount,size=32m", path]);
-      await expectFilled(ended, path);
+      await expectFilled(ended, path, /^StorageError: \w+: the storage is closed/);
     } finally {
       execFileSync("umount", [path]);
     }
   });
 });
 
-async function expectFilled(ended: Awaited<Child["ended"]>, path: string): Promise<void> {
+const WRITE_FAILED = /^StorageError: append: the write failed \((ENOSPC|EIO|EFBIG): /;
+
+/** @param later the error of the last two calls, which follow the failed appends. */
+async function expectFilled(ended: Awaited<Child["ended"]>, path: string, later = WRITE_FAILED): Promise<void> {
   expect({ code: ended.code, signal: ended.signal, stderr: ended.code === 0 ? "" : ended.stderr }).toEqual({
     code: 0,
     signal: null,
@@ -223,8 +226,8 @@ async function expectFilled(ended: Awaited<Child["ended"]>, path: string): Promi
   const { acknowledged, failures } = JSON.parse(ended.lines[0] ?? "") as { acknowledged: number; failures: string[] };
   expect(acknowledged).toBeGreaterThan(0);
   expect(failures.length).toBeGreaterThanOrEqual(3);
-  for (const failure of failures)
-    expect(failure).toMatch(/^StorageError: append: the write failed \((ENOSPC|EIO|EFBIG): /);
+  for (const failure of failures.slice(0, -2)) expect(failure).toMatch(WRITE_FAILED);
+  for (const failure of failures.slice(-2)) expect(failure).toMatch(later);
   const storage = new FileStorage({ path });
   const { lastLog } = await storage.open({ clusterId: "full", nodeId: "a" });
   expect(lastLog.index).toBeGreaterThanOrEqual(acknowledged);

@@ -4,6 +4,7 @@ import {
   ProposalIndeterminateError,
   ProposalRejectedError,
   StoppedError,
+  StorageFullError,
   TimeoutError,
 } from "../../lib/errors.js";
 import { HttpService } from "../../lib/server/http.js";
@@ -154,6 +155,7 @@ describe("the HTTP service", () => {
   it.each<[string, Error, number, string, boolean]>([
     ["ProposalIndeterminateError", new ProposalIndeterminateError("leadershipLost"), 504, "indeterminate", false],
     ["ProposalRejectedError", new ProposalRejectedError("superseded"), 503, "rejected", true],
+    ["StorageFullError", new StorageFullError("the disk of a is full"), 507, "storage_full", false],
     ["OverloadedError", new OverloadedError("uncommitted bytes", 1), 503, "overloaded", true],
     ["NotLeaderError", new NotLeaderError(null, null), 503, "no_leader", true],
     ["TimeoutError", new TimeoutError("propose", 5), 504, "timeout", true],

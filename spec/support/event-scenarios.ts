@@ -88,6 +88,16 @@ export const EVENT_SCENARIOS = {
     return stopAndCollect(cluster);
   },
 
+  "a disk fills up, and gets space again": async () => {
+    const cluster = await MemoryCluster.started({ ids: ["a"] });
+    const { full } = await cluster.leader();
+    full.next("ENOSPC");
+    await cluster.settle();
+    full.next(null);
+    await cluster.settle();
+    return stopAndCollect(cluster);
+  },
+
   "a disk hangs, and then fails": async () => {
     const cluster = await MemoryCluster.started({ settings: { storageStallMs: 200 } });
     const leader = await cluster.leader();

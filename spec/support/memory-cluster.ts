@@ -1,4 +1,4 @@
-import type { Subscription } from "rxjs";
+import { BehaviorSubject, type Subscription } from "rxjs";
 import { msgpackCodec } from "../../lib/codec.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { Entry, LogIndex, NodeId } from "../../lib/core/entry.js";
@@ -33,6 +33,8 @@ export interface NodeRun {
   readonly machine: ListMachine;
   readonly clock: ProcessClock;
   readonly options: ListNodeOptions;
+  /** The storage's `full`. It only reports; `disk.holdSync()` makes the writes wait. */
+  readonly full: BehaviorSubject<string | null>;
   /** Every event of this run. */
   readonly events: RaftEvent[];
   /** The error or the completion that ended `events`; null while the stream runs. */
@@ -75,6 +77,7 @@ export class MemoryCluster {
     const { settings } = this.options;
     const count = this.runs.filter((run) => run.id === id).length;
     const machine = new ListMachine();
+    const full = new BehaviorSubject<string | null>(null);
     const isFounder = this.ids.includes(id);
     const options: ListNodeOptions = {
       id,
@@ -83,13 +86,24 @@ export class MemoryCluster {
       seed: (isFounder ? 1 + this.ids.indexOf(id) : id.charCodeAt(0)) + 100 * count,
       ...(typeof settings === "function" ? settings(id) : settings),
       ...overrides,
-      storage: new MemoryStorage(this.disk(id)),
+      storage: Object.assign(new MemoryStorage(this.disk(id)), { full }),
       transport: this.network.transport(),
       clock,
       runId: `${id}-${count + 1}`,
     };
     const node = createRaftNode(options);
-    const run: NodeRun = { id, node, machine, clock, options, events: [], ended: null, isAlive: true, diedAt: null };
+    const run: NodeRun = {
+      id,
+      node,
+      machine,
+      clock,
+      options,
+      full,
+      events: [],
+      ended: null,
+      isAlive: true,
+      diedAt: null,
+    };
     this.runs.push(run);
     const subscription = node.events.subscribe({
       next: (event) => run.events.push(event),

@@ -396,7 +396,7 @@ describe("the wire format with damaged or hostile bytes", () => {
       [K.forwardReply, 1, false, 0, "x".repeat(1025), null],
       "message is not a text of at most 1024",
     ],
-    ["an unknown error code", [K.forwardReply, 1, false, 7, "", null], "code is not below 7"],
+    ["an unknown error code", [K.forwardReply, 1, false, 8, "", null], "code is not below 8"],
     ["a map", { __proto__x: 1 }, "map"],
   ];
   it.each(bad)("refuses %s", (_name, value, reason) => {

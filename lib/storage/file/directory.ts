@@ -8,7 +8,8 @@ import type { Move } from "../../core/move.js";
 import { StorageError } from "../../errors.js";
 import type { StorageIdentity } from "../../ports.js";
 import { damage } from "./damage.js";
-import { type Files, POOL } from "./disk.js";
+import { DIRECTORY_MODE, FILE_MODE, type Files, POOL } from "./disk.js";
+import { hasCode } from "./shortages.js";
 
 const HELD = "lock-";
 const STARTING = "starting-";
@@ -45,8 +46,9 @@ export class DirectoryLock {
     private readonly files: Files,
   ) {}
 
-  /** @throws {StorageError} when the directory is in use, or when no socket can be created in it. */
+  /** @throws {StorageError} when the directory is in use, is on a network file system, or can't hold a socket. */
   static async acquire(directory: string, files: Files): Promise<DirectoryLock> {
+    if (process.platform === "linux") await refuseNetworkFileSystem(directory, files);
     if (process.platform !== "win32") return await DirectoryLock.#acquireSocket(directory, files);
     const path = (await files.realpath(directory)).toLowerCase();
     const name = createHash("sha256").update(path).digest("hex").slice(0, 32);
@@ -85,6 +87,41 @@ export class DirectoryLock {
     } finally {
       await short.dispose();
     }
+  }
+}
+
+const NETWORK_FILE_SYSTEMS =
+  /^(nfs4?|cifs|smb3|ceph|afs|lustre|gfs2|ocfs2|gpfs|beegfs|fuse\.(sshfs|glusterfs|ceph(-fuse)?|juicefs|s3fs|gcsfuse|rclone))$/;
+
+/** A socket can't be reached from another machine, so that machine would take a held lock for a dead one. */
+async function refuseNetworkFileSystem(directory: string, files: Files): Promise<void> {
+  const mounts = await fromProc(files.readFile("/proc/self/mounts", "utf8"));
+  const type = fileSystemOf(await files.realpath(directory), mounts ?? "");
+  if (!NETWORK_FILE_SYSTEMS.test(type)) return;
+  throw new StorageError(
+    "open",
+    `${directory} is on a network file system (${type}), where two machines could open it at once and destroy the log; use a local disk or a block volume`,
+  );
+}
+
+/** Returns the type of the innermost mount that contains `path`. Each line of `mounts` is "device place type …". */
+function fileSystemOf(path: string, mounts: string): string {
+  let found = { place: "", type: "" };
+  for (const line of mounts.split("\n")) {
+    const [, escaped = "", type = ""] = line.split(" ");
+    const place = escaped.replace(/\\(\d{3})/g, (_, octal: string) => String.fromCharCode(parseInt(octal, 8)));
+    if (place.length >= found.place.length && `${path}/`.startsWith(join(place, "/"))) found = { place, type };
+  }
+  return found.type;
+}
+
+/** Returns null if the system has no `/proc`, or if a sandbox hides it. */
+async function fromProc<T>(call: Promise<T>): Promise<T | null> {
+  try {
+    return await call;
+  } catch (error) {
+    if (hasCode(error, "ENOENT", "EACCES", "EPERM", "ERR_ACCESS_DENIED")) return null;
+    throw error;
   }
 }
 
@@ -128,7 +165,8 @@ function isListening(path: string): Promise<boolean> {
 async function listen(path: string, directory: string): Promise<Server> {
   const server = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve, reject) => {
-    server.once("error", (error: NodeJS.ErrnoException) => {
+    // The listener stays, because the server also emits an error if it has no descriptor for a connection.
+    server.on("error", (error: NodeJS.ErrnoException) => {
       const problem =
         error.code === "EADDRINUSE"
           ? "is in use by another process; stop it, or give this node a directory of its own"
@@ -141,7 +179,10 @@ async function listen(path: string, directory: string): Promise<Server> {
   return server;
 }
 
-/** Returns a path that is short enough for a socket: `directory` itself, or a temporary symbolic link to it. */
+/**
+ * Returns a path to `directory` that is short enough for a socket. On Linux, each open descriptor has a short path.
+ * Other systems need a symbolic link in the temporary directory.
+ */
 async function shortPath(
   directory: string,
   name: string,
@@ -149,6 +190,10 @@ async function shortPath(
 ): Promise<{ readonly path: string; dispose(): Promise<void> }> {
   if (Buffer.byteLength(join(directory, name)) <= MAX_SOCKET_PATH_BYTES)
     return { path: directory, dispose: async () => undefined };
+  if ((await fromProc(files.realpath("/proc/self/fd"))) !== null) {
+    const handle = await files.open(directory, "r");
+    return { path: `/proc/self/fd/${handle.fd}`, dispose: () => handle.close() };
+  }
   const parent = await files.mkdtemp(join(tmpdir(), "rxraft-"));
   const path = join(parent, "d");
   await files.symlink(await files.realpath(directory), path);
@@ -271,7 +316,7 @@ async function readText(file: string, files: Files): Promise<string | null> {
 
 /** Creates a directory and its parents, durably, if they are missing. */
 export async function makeDirectory(directory: string, files: Files): Promise<void> {
-  const made = await files.mkdir(directory, { recursive: true });
+  const made = await files.mkdir(directory, { recursive: true, mode: DIRECTORY_MODE });
   if (made === undefined) return;
   for (let name = directory; name.length >= made.length; name = dirname(name))
     await syncDirectory(dirname(name), files);
@@ -293,7 +338,7 @@ export async function syncDirectory(directory: string, files = POOL): Promise<vo
 export async function replaceFile(file: string, content: string, files: Files): Promise<void> {
   const temporary = `${file}.tmp`;
   try {
-    const handle = await files.open(temporary, "w");
+    const handle = await files.open(temporary, "w", FILE_MODE);
     try {
       await handle.writeFile(content);
       await handle.sync();

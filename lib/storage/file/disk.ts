@@ -1,12 +1,17 @@
 import * as promises from "node:fs/promises";
 import { Worker } from "node:worker_threads";
+import { Shortages } from "./shortages.js";
+
+/** The modes of new files and directories: only their owner has access. */
+export const FILE_MODE = 0o600;
+export const DIRECTORY_MODE = 0o700;
 
 /** The part of `node:fs/promises` that the storage uses. */
 export interface Files {
-  open(path: string, flags: string | number): Promise<OpenFile>;
+  open(path: string, flags: string | number, mode?: number): Promise<OpenFile>;
   readFile(path: string, encoding: "utf8"): Promise<string>;
   readdir(path: string): Promise<string[]>;
-  mkdir(path: string, options: { recursive: true }): Promise<string | undefined>;
+  mkdir(path: string, options: { recursive: true; mode: number }): Promise<string | undefined>;
   mkdtemp(prefix: string): Promise<string>;
   realpath(path: string): Promise<string>;
   symlink(target: string, path: string): Promise<void>;
@@ -16,6 +21,7 @@ export interface Files {
 
 /** The part of `FileHandle` that the storage uses. */
 export interface OpenFile {
+  readonly fd: number;
   read(bytes: Uint8Array, offset: number, length: number, position: number): Promise<{ bytesRead: number }>;
   write(bytes: Uint8Array, offset: number, length: number, position: number): Promise<{ bytesWritten: number }>;
   writeFile(content: Uint8Array | string): Promise<void>;
@@ -38,13 +44,14 @@ const RESTART_MS = 60_000;
  * calls of `crypto.scrypt` delay an append from 0.24 ms to 123 ms. Each thread starts with its first call.
  */
 export class Disk {
+  readonly shortages = new Shortages();
   readonly #threads = {
     /** Opens the storage and writes the log. */
-    log: new DiskThread(),
+    log: new DiskThread(this.shortages),
     /** Creates the next segment. Appends will need that segment, so it must not wait behind a read, either. */
-    nextSegment: new DiskThread(),
+    nextSegment: new DiskThread(this.shortages),
     /** Reads old entries, reads and writes snapshots, and removes segments. */
-    background: new DiskThread(),
+    background: new DiskThread(this.shortages),
   };
 
   thread(name: "log" | "nextSegment" | "background"): Files {
@@ -72,10 +79,12 @@ class DiskThread implements Files {
   readonly rename = this.#method<undefined>("rename");
   readonly rm = this.#method<undefined>("rm");
 
-  async open(path: string, flags: string | number): Promise<OpenFile> {
+  constructor(private readonly shortages: Shortages) {}
+
+  async open(path: string, flags: string | number, mode?: number): Promise<OpenFile> {
     return await this.#run(
-      (worker) => worker.open(path, flags),
-      () => POOL.open(path, flags),
+      (worker) => worker.open(path, flags, mode),
+      () => POOL.open(path, flags, mode),
     );
   }
 
@@ -92,8 +101,12 @@ class DiskThread implements Files {
       );
   }
 
+  #run<T>(inWorker: (worker: DiskWorker) => Promise<T>, inPool: () => Promise<T>): Promise<T> {
+    return this.shortages.withDescriptor(() => this.#attempt(inWorker, inPool));
+  }
+
   /** A worker can't start if the process has too many threads or open files. Node's pool then makes the call. */
-  async #run<T>(inWorker: (worker: DiskWorker) => Promise<T>, inPool: () => Promise<T>): Promise<T> {
+  async #attempt<T>(inWorker: (worker: DiskWorker) => Promise<T>, inPool: () => Promise<T>): Promise<T> {
     if (performance.now() < this.#usesPoolUntil) return await inPool();
     let worker: DiskWorker | undefined;
     try {
@@ -202,10 +215,11 @@ class DiskWorker {
    * Node closes a worker's files when the worker ends, and the system reuses their descriptors. So only this worker may
    * use the descriptor, and only until the file is closed.
    */
-  async open(path: string, flags: string | number): Promise<OpenFile> {
-    let fd = await this.call<number>("openSync", [path, flags]);
+  async open(path: string, flags: string | number, mode?: number): Promise<OpenFile> {
+    let fd = await this.call<number>("openSync", [path, flags, mode]);
     this.#openFiles++;
     return {
+      fd,
       read: async (bytes, offset, length, position) => {
         const found = await this.call<Uint8Array>("read", [fd, length, position]);
         bytes.set(found, offset);

@@ -38,7 +38,7 @@ interface PendingChange {
  * resolve           a           b c d    e
  * ```
  *
- * After a write has failed, nothing more is written (see `fail`).
+ * After a write has failed, nothing more is written (see `fail`). A write that lacks space waits (shortages.ts).
  */
 export class LogWriter {
   #state: LogState;
@@ -155,7 +155,7 @@ export class LogWriter {
   }
 
   async #write(changes: readonly Change[]): Promise<void> {
-    if (changes.every(({ type }) => type === "barrier")) return;
+    if (changes.every(isEmpty)) return;
     const builder = new RecordBuilder(this.reader, this.#state);
     for (const change of changes) builder.add(change);
     const record = await builder.build();
@@ -163,6 +163,12 @@ export class LogWriter {
     await this.aroundWrite(() => this.segments.append(record));
     this.#state = record.state;
   }
+}
+
+function isEmpty(change: Change): boolean {
+  if (change.type !== "append") return change.type === "barrier";
+  const { hardState, truncateAfter, entries } = change.write;
+  return hardState === null && truncateAfter === null && entries.length === 0;
 }
 
 function firstChanged(change: Change): LogIndex {
@@ -183,7 +189,7 @@ function writeError(error: unknown): StorageError {
   const message = error instanceof Error ? error.message : String(error);
   return new StorageError(
     "append",
-    `the write failed (${message}); nothing more is written: fix the cause (for example, free disk space) and start the node again with all its files`,
+    `the write failed (${message}); nothing more is written: fix the cause and start the node again with all its files`,
     { cause: error },
   );
 }

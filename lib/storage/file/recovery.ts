@@ -117,7 +117,7 @@ async function verifyLog(
   await syncDirectory(directory, files);
   const snapshot = await snapshotMeta(directory, files);
   const reader = new LogReader(segments, files);
-  const writer = new LogWriter(segments, reader, found, aroundWrite);
+  const writer = new LogWriter(segments, reader, found, (write) => disk.shortages.withSpace(() => aroundWrite(write)));
   segments.extents.compact(found.compacted.index);
   const covered = snapshot?.last.index ?? 0;
   if (found.compacted.index > covered)
@@ -196,7 +196,7 @@ async function openLog(
     const { header, bytes } = await readSegment(directory, number, files);
     await log.add(bytes, header, join(directory, segmentName(number)));
   }
-  const { end, extents, state, latest, lastWrite } = log;
+  const { end, extents, state, latest, lastWrite, ahead } = log;
   if (end === null) throw segmentIsMissing(directory, oldest + numbers.length);
   if (lastWrite !== null) await rewrite(directory, lastWrite, files);
   if (end.tornBytes > 0)
@@ -208,7 +208,11 @@ async function openLog(
   const active = await Segment.open(directory, end.segment, files);
   const sequence = log.sequence ?? 0;
   return {
-    segments: new Segments(directory, { oldest, active, latest, position: end.position, sequence, extents }, disk),
+    segments: new Segments(
+      directory,
+      { oldest, active, ahead, latest, position: end.position, sequence, extents },
+      disk,
+    ),
     state,
   };
 }
@@ -243,6 +247,8 @@ class LogScan {
   sequence: number | null = null;
   /** The end of the log; null until `add` has reached the segment in which the log ends. */
   end: LogEnd | null = null;
+  /** The empty segment after the end of the log. */
+  ahead: SegmentHeader | null = null;
   /**
    * The last record, or the end mark that closes a full segment, whichever was written later. If the process was killed
    * or the disk failed during this write, the data may be only in the memory of the operating system. All earlier
@@ -254,6 +260,7 @@ class LogScan {
   async add(bytes: Uint8Array, segment: SegmentHeader, file: string): Promise<void> {
     if (this.end !== null) {
       // A segment after the end of the log was created in advance and has no records yet.
+      this.ahead ??= segment;
       if (isZero(bytes.subarray(SECTOR_BYTES))) return;
       throw damagedRecord(file, SECTOR_BYTES, "the previous segment has no end mark, so this segment must be empty");
     }

@@ -5,7 +5,7 @@ import { crc32 } from "node:zlib";
 import { CorruptLogError } from "../../errors.js";
 import { damage } from "./damage.js";
 import { syncDirectory } from "./directory.js";
-import type { Files, OpenFile } from "./disk.js";
+import { FILE_MODE, type Files, type OpenFile } from "./disk.js";
 import { SECTOR_BYTES } from "./log-record.js";
 
 const MAGIC = 0x73627872;
@@ -84,7 +84,8 @@ export class Segment implements SegmentHeader {
     try {
       // The zeros are written in pieces. On Linux, `O_DSYNC` syncs each piece separately. So an append to another
       // segment waits for one piece, not for the whole file. This makes a series of 16 kB appends 20 % faster.
-      const handle = await files.open(temporary, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC);
+      const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC;
+      const handle = await files.open(temporary, flags, FILE_MODE);
       try {
         const piece = new Uint8Array(ZEROS_BYTES);
         piece.set(encodeHeader(header));

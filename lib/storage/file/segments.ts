@@ -11,7 +11,8 @@ import {
   placeRecord,
   SECTOR_BYTES,
 } from "./log-record.js";
-import { readPart, Segment, segmentName } from "./segment.js";
+import { readPart, Segment, type SegmentHeader, segmentName } from "./segment.js";
+import { isOutOfSpace, SPACE_RETRY_MS } from "./shortages.js";
 
 /**
  * Each segment is twice as long as the previous segment, within these bounds. If a record would not fit, the segment is
@@ -20,11 +21,16 @@ import { readPart, Segment, segmentName } from "./segment.js";
 const MIN_SEGMENT_BYTES = 256 * 1024;
 const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
 
+/** Commands leave this much of each segment free. On a full disk, the votes and no-ops of about 20 elections fit. */
+const RESERVE_BYTES = 32 * 1024;
+
 /** The state of the log when it is opened, with the place for the next record. */
 interface LogEnd {
   /** Number of the oldest segment. */
   readonly oldest: number;
   readonly active: Segment;
+  /** The next segment, if an earlier run has created it. */
+  readonly ahead?: SegmentHeader | null;
   /** Number of the segment that holds the last record; null when there is no record. */
   readonly latest: number | null;
   /** Offset of the next record in the active segment. */
@@ -39,6 +45,9 @@ interface LogEnd {
  * active segment is half full, the next segment is created in the background. So appends rarely wait for a new file,
  * which halves the 99.8th percentile of the latency of 16 kB appends. The oldest segment is removed once all its
  * entries are compacted.
+ *
+ * The storage is full as soon as the next segment can't be created. The node then refuses commands, while the rest of
+ * the active segment takes the commands that are already on their way.
  *
  * ```
  * log-0000000007   ├ record ┼ record ┼ record ┼ end ┤
@@ -55,10 +64,11 @@ export class Segments {
   #position: number;
   #sequence: number;
   /**
-   * The segment after the active segment; null if its creation has not begun. Resolves to null if the disk was full or
-   * too many files were open.
+   * The segment after the active segment; null if its creation has not begun. Resolves to null if the disk was full.
    */
   #next: Promise<Segment | null> | null = null;
+  /** Starts the next attempt to create `#next` on a full disk. */
+  #retryTimer: NodeJS.Timeout | undefined;
   /** Settles when all removals and reads that have begun have ended. The next removal waits for this. */
   #inUse: Promise<unknown> = Promise.resolve();
   /** The error of a failed removal. The next append throws it. */
@@ -66,7 +76,7 @@ export class Segments {
 
   constructor(
     private readonly directory: string,
-    { oldest, active, latest, position, sequence, extents }: LogEnd,
+    { oldest, active, ahead = null, latest, position, sequence, extents }: LogEnd,
     private readonly disk: Disk,
   ) {
     this.#oldest = oldest;
@@ -75,6 +85,8 @@ export class Segments {
     this.#position = position;
     this.#sequence = sequence;
     this.extents = extents;
+    if (ahead !== null) this.#next = Segment.open(directory, ahead, disk.thread("log"));
+    this.#next?.catch(() => undefined); // the append that needs the segment gets the error
   }
 
   /** Creates a log without records. */
@@ -87,18 +99,22 @@ export class Segments {
   /**
    * Appends a record and resolves when the record is durable. The caller must wait for this before it calls `append`
    * again.
-   * @throws when the write failed; the record may be on the disk or not
+   * @throws when the write failed; the record may be on the disk or not. If space was lacking, another call with
+   * the same record writes all its bytes again, to the same place.
    */
   async append(record: LogRecord): Promise<void> {
     if (this.#removalError !== null) throw this.#removalError;
     const { bytes, blocks } = encodeRecord(record);
+    const hasCommands = record.entries.some(({ kind }) => kind === "command");
+    const needed = bytes.length + (hasCommands ? RESERVE_BYTES : 0);
     // Keep one sector free for the end mark.
-    if (this.#position + bytes.length + SECTOR_BYTES > this.#active.length) await this.#beginNext(bytes.length);
+    if (this.#position + needed + SECTOR_BYTES > this.#active.length) await this.#beginNext(needed);
     const { number, salt, length } = this.#active;
     const offset = this.#position;
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
     await this.#active.write(bytes, offset);
 
+    if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot"); // the log continues without it
     const isFirstOfSegment = this.#latest !== number;
     this.#latest = number;
     this.#position += bytes.length;
@@ -159,6 +175,7 @@ export class Segments {
   async close(): Promise<void> {
     await this.#inUse;
     const next = await this.#next?.catch(() => null); // an error is irrelevant: the segment is not needed any more
+    clearTimeout(this.#retryTimer);
     await doAll([async () => next?.close(), () => this.#active.close()]);
   }
 
@@ -184,7 +201,7 @@ export class Segments {
   async #beginNext(bytes: number): Promise<void> {
     const ended = this.#active;
     const next = this.#nextOf(2 * SECTOR_BYTES + bytes, this.#next);
-    this.#next = next; // if the end mark can't be written, `close` closes the next segment
+    this.#next = next.catch(() => null); // if the end mark can't be written, `close` closes the next segment
     const segment = await next;
     const mark = encodeEndOfSegment();
     placeRecord(mark, { salt: ended.salt, offset: this.#position, sequence: this.#sequence + 1 });
@@ -201,31 +218,30 @@ export class Segments {
    */
   async #nextOf(minBytes: number, createdAhead: Promise<Segment | null> | null): Promise<Segment> {
     const ready = await createdAhead;
+    clearTimeout(this.#retryTimer);
     if (ready !== null && ready.length >= minBytes) return ready;
     await ready?.close();
-    return await Segment.create(
-      this.directory,
-      this.#active.number + 1,
-      Math.max(this.#nextLength(), minBytes),
-      this.disk.thread("log"),
-    );
+    return await this.#createNext(Math.max(this.#nextLength(), minBytes), this.disk.thread("log"));
   }
 
   #createAhead(): Promise<Segment | null> {
-    const created = Segment.create(
-      this.directory,
-      this.#active.number + 1,
-      this.#nextLength(),
-      this.disk.thread("nextSegment"),
-      this.disk.thread("log"),
-    );
-    const next = created.catch((error: unknown) => {
-      // After these errors, `#nextOf` tries again when the segment is needed. Any other error makes `#nextOf` throw.
-      if (/^(ENOSPC|EDQUOT|EMFILE|ENFILE)$/.test((error as NodeJS.ErrnoException).code ?? "")) return null;
-      throw error;
+    const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
+      if (!isOutOfSpace(error)) throw error;
+      this.disk.shortages.noteNoSpace("nextSegment", error);
+      this.#retryTimer = setTimeout(() => {
+        this.#next = this.#createAhead();
+      }, SPACE_RETRY_MS).unref();
+      return null;
     });
-    next.catch(() => undefined);
+    next.catch(() => undefined); // the append that needs the segment gets the error
     return next;
+  }
+
+  async #createNext(length: number, files: Files): Promise<Segment> {
+    const { directory, disk } = this;
+    const segment = await Segment.create(directory, this.#active.number + 1, length, files, disk.thread("log"));
+    disk.shortages.noteSpace("nextSegment");
+    return segment;
   }
 
   #nextLength(): number {

@@ -2,10 +2,11 @@ import { randomUUID } from "node:crypto";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import type { SnapshotMeta } from "../../core/messages.js";
-import { type CorruptLogError, StorageError } from "../../errors.js";
+import { type CorruptLogError, StorageError, StorageFullError } from "../../errors.js";
 import { damage } from "./damage.js";
 import { syncDirectory } from "./directory.js";
-import { type Files, type OpenFile, POOL } from "./disk.js";
+import { FILE_MODE, type Files, type OpenFile, POOL } from "./disk.js";
+import { isOutOfSpace } from "./shortages.js";
 
 /**
  * A snapshot is one file. A new snapshot is written to a temporary file and synced, then renamed over the old one.
@@ -33,7 +34,7 @@ const FOOTER_BYTES = 16;
 /** A snapshot that is durable in a temporary file, but has not replaced the latest snapshot yet. */
 export interface PreparedSnapshot {
   readonly meta: SnapshotMeta;
-  /** Replaces the latest snapshot with this snapshot. */
+  /** Replaces the latest snapshot with this snapshot. After a `StorageFullError`, nothing has changed. */
   publish(): Promise<void>;
   /** Removes the temporary file. */
   discard(): Promise<void>;
@@ -47,7 +48,7 @@ export async function removeTemporaries(directory: string, files: Files): Promis
 
 /**
  * Writes a snapshot to a temporary file. If this fails, removes the file.
- * @throws {StorageError} when the disk fails; errors of `chunks` are thrown unchanged
+ * @throws {StorageError | StorageFullError} when the disk fails; errors of `chunks` are thrown unchanged
  */
 export async function prepareSnapshot(
   directory: string,
@@ -58,7 +59,7 @@ export async function prepareSnapshot(
   const temporary = join(directory, `${TEMPORARY}${randomUUID()}`);
   const discard = (): Promise<void> => onDisk(files.rm(temporary, { force: true }));
   try {
-    const handle = await onDisk(files.open(temporary, "wx"));
+    const handle = await onDisk(files.open(temporary, "wx", FILE_MODE));
     try {
       const bytes = await writeChunks(handle, chunks);
       const complete: SnapshotMeta = {
@@ -135,21 +136,34 @@ export class SnapshotReader {
 }
 
 async function publish(directory: string, temporary: string, files: Files): Promise<void> {
-  await files.rename(temporary, join(directory, NAME));
+  try {
+    await files.rename(temporary, join(directory, NAME));
+  } catch (error) {
+    if (!isOutOfSpace(error)) throw error;
+    await files.rm(temporary, { force: true });
+    throw doesNotFit(error);
+  }
   await syncDirectory(directory, files);
 }
 
-/** Wraps a file-system error in a `StorageError`. */
+/** Wraps a file-system error in a `StorageError` or a `StorageFullError`. */
 async function onDisk<T>(io: Promise<T>): Promise<T> {
   try {
     return await io;
   } catch (error) {
+    if (isOutOfSpace(error)) throw doesNotFit(error);
     throw new StorageError(
       "saveSnapshot",
       `${error instanceof Error ? error.message : String(error)}; the previous snapshot is kept`,
       { cause: error },
     );
   }
+}
+
+function doesNotFit(cause: Error): StorageFullError {
+  return new StorageFullError(`the snapshot does not fit (${cause.message}), so the previous snapshot is kept`, {
+    cause,
+  });
 }
 
 async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>): Promise<number> {

@@ -62,6 +62,8 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   ReadServed: { "counters.readsServed": 3 },
   SessionOpened: { "counters.sessionsOpened": 1 },
   SessionExpired: { "counters.sessionsExpired": 1 },
+  StorageFull: { isStorageFull: true },
+  StorageFreed: { isStorageFull: false },
   ApplyingStopped: { isOutdated: true },
   StorageStalled: { "counters.storageStalls": 1 },
   MessageRejected: { "counters.messagesRejected": 1 },

@@ -5,7 +5,15 @@ import { FileStorage } from "../../../lib/storage/file.js";
 // full disk.
 process.on("SIGXFSZ", () => undefined);
 
-const storage = new FileStorage({ path: process.argv[2] ?? "" });
+const storage: FileStorage = new FileStorage({
+  path: process.argv[2] ?? "",
+  aroundWrite: (write) =>
+    write().catch((error: unknown) => {
+      // A write that lacks space waits until the storage is closed.
+      if ((error as NodeJS.ErrnoException).code === "ENOSPC") void storage.close();
+      throw error;
+    }),
+});
 await storage.open({ clusterId: "full", nodeId: "a" });
 const payload = new Uint8Array(20_000).fill(1);
 let acknowledged = 0;

@@ -1,0 +1,55 @@
+/**
+ * A server with a full disk still votes, replicates and confirms reads. Its storage delays the writes that don't fit,
+ * so safety needs no rule here. These rules keep callers from waiting for such writes.
+ */
+import { quorumReached } from "./configuration.js";
+import type { PeerProgress } from "./progress.js";
+import type { LeaderState, RaftState } from "./state.js";
+import { bestSuccessor, handleTransfer } from "./transfer.js";
+import type { StorageSpaceInput } from "./turn.js";
+
+export function handleStorageSpace(raft: RaftState, { error }: StorageSpaceInput): void {
+  if (raft.isStorageFull === (error !== null)) return;
+  raft.isStorageFull = error !== null;
+  const { term } = raft;
+  raft.emit(error === null ? { type: "StorageFreed", term } : { type: "StorageFull", term, error });
+}
+
+/**
+ * Returns why full disks keep this server from taking proposals; null if they don't. A full follower does not forward
+ * proposals, because it may be unable to apply them and answer its caller.
+ */
+export function fullStorageRefusal(raft: RaftState): "storageFull" | "transferring" | null {
+  const { leadership, isStorageFull } = raft;
+  if (leadership === null) return isStorageFull && !raft.halted ? "storageFull" : null;
+  if (!isStorageFull && !hasFullPeer(leadership)) return null;
+  if (!hasQuorumWithSpace(raft, leadership, 0)) return "storageFull";
+  if (!isStorageFull) return null;
+  return bestSuccessor(raft, leadership) === null ? "storageFull" : "transferring";
+}
+
+/**
+ * Transfers leadership away from a leader with a full disk. First waits until a quorum has stored the whole log and
+ * still has space. Equal disks fill up together, and a vote that waits for space would leave the cluster without a
+ * leader, and so without reads.
+ */
+export function transferFromFullStorage(raft: RaftState, leadership: LeaderState): void {
+  if (!raft.isStorageFull || raft.transfer !== null || leadership.isLeaseVoid) return;
+  if (!hasQuorumWithSpace(raft, leadership, raft.log.last.index) || bestSuccessor(raft, leadership) === null) return;
+  handleTransfer(raft, { type: "transfer", id: 0, to: null, timeoutMs: raft.options.electionTimeoutMaxMs });
+}
+
+function hasFullPeer({ peers }: LeaderState): boolean {
+  for (const peer of peers.values()) if (peer.isStorageFull) return true;
+  return false;
+}
+
+/** Counts only peers that have answered recently and have stored the log through `through`. */
+function hasQuorumWithSpace(raft: RaftState, { peers, sinceAt }: LeaderState, through: number): boolean {
+  const since = raft.now - raft.options.electionTimeoutMinMs;
+  const counts = (peer: PeerProgress | undefined): boolean =>
+    peer !== undefined && !peer.isStorageFull && peer.match >= through && (peer.lastContactAt ?? sinceAt) >= since;
+  return (
+    quorumReached(raft.configuration, (id) => Number(id === raft.id ? !raft.isStorageFull : counts(peers.get(id)))) > 0
+  );
+}
