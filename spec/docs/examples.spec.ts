@@ -1,6 +1,7 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
+import { EXAMPLE_CLIENTS } from "./example-clients.js";
 import { ROOT, patternOf, programsOf, readDocuments, type Program } from "./markdown.js";
 import { Terminal } from "./terminal.js";
 import { openUserProject, type UserProject } from "./user-project.js";
@@ -28,9 +29,7 @@ describe("the examples of the documentation", () => {
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {
     project = await openUserProject(programs);
-    outputs = startAll(programs, (program) =>
-      project.execute(program, program.name.includes("booking-service") ? bookSeats : undefined),
-    );
+    outputs = startAll(programs, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
   });
   afterAll(() => project.dispose());
 
@@ -86,15 +85,6 @@ function readExamples(): Program[] {
           .join("\n"),
       };
     });
-}
-
-/** Asks the three nodes of the booking service for 120 seats at once. The service has 100 seats, so it books 100. */
-async function bookSeats(outputs: readonly string[]): Promise<void> {
-  const urls = outputs.map((output) => /http:\S+/.exec(output)?.[0] ?? "");
-  const replies = await Promise.all(
-    [...urls, ...urls, ...urls, ...urls].map((url) => fetch(`${url}?seats=10`, { method: "POST" })),
-  );
-  expect(replies.map(({ status }) => status).toSorted()).toEqual([...Array<number>(10).fill(200), 409, 409]);
 }
 
 /** Runs all programs in order, a few at a time. Returns a promise of each program's output. */

@@ -101,6 +101,7 @@ function userConfiguration(): object {
     strict: true,
     noUncheckedIndexedAccess: true,
     exactOptionalPropertyTypes: true,
+    experimentalDecorators: true, // for NestJS
     skipLibCheck: true,
     rootDir: "src",
     outDir: "out",

@@ -1,0 +1,88 @@
+/**
+ * A NestJS module that provides a replicated store, runs a nightly job, serves health and metrics under /raft, and stops
+ * with the application. A service lists three peers; this program has one.
+ *
+ *   npx tsx --tsconfig examples/tsconfig.nest.json examples/nest-module.ts
+ *   curl -X POST http://127.0.0.1:8501/visits
+ *   curl http://127.0.0.1:8501/raft/metrics
+ *
+ * Prints:
+ *   counting visits at http://…
+ */
+import "reflect-metadata";
+import {
+  Controller,
+  Get,
+  Inject,
+  Logger,
+  type MiddlewareConsumer,
+  Module,
+  type NestModule,
+  type OnApplicationBootstrap,
+  type OnApplicationShutdown,
+  Post,
+} from "@nestjs/common";
+import { NestFactory } from "@nestjs/core";
+import { type Job, onSchedule, openReplicated, ReplicatedStore } from "rxraft";
+import { opsHandler } from "rxraft/ops";
+
+type VisitStore = ReplicatedStore<number, "visit" | "reset">;
+
+function openStore(): Promise<VisitStore> {
+  return openReplicated({
+    node: { id: "a", peers: { a: "127.0.0.1:7501" }, clusterId: "visits", dataDir: "./data/visits" },
+    reducer: (visits: number, action: "visit" | "reset") => (action === "visit" ? visits + 1 : 0),
+    initial: 0,
+  });
+}
+
+@Controller("visits")
+class VisitsController {
+  constructor(@Inject(ReplicatedStore) private readonly store: VisitStore) {}
+
+  @Get()
+  count(): Promise<number> {
+    return this.store.node.read();
+  }
+
+  @Post()
+  async add(): Promise<number> {
+    await this.store.dispatch("visit");
+    return this.store.state.value;
+  }
+}
+
+@Module({
+  providers: [{ provide: ReplicatedStore, useFactory: openStore }],
+  controllers: [VisitsController],
+  exports: [ReplicatedStore],
+})
+class VisitsModule implements NestModule, OnApplicationBootstrap, OnApplicationShutdown {
+  private readonly logger = new Logger("Visits");
+  private nightlyReset?: Job;
+
+  constructor(@Inject(ReplicatedStore) private readonly store: VisitStore) {}
+
+  configure(consumer: MiddlewareConsumer): void {
+    consumer.apply(opsHandler(this.store.node)).forRoutes("raft"); // add `authorize` for the `rxraft` command
+  }
+
+  onApplicationBootstrap(): void {
+    this.nightlyReset = onSchedule(this.store, "0 3 * * *", ({ signal }) => this.store.dispatch("reset", { signal }), {
+      name: "reset",
+      onError: (error) => this.logger.error(error),
+    });
+  }
+
+  /** Nest calls this hook after the HTTP server has closed, so no request needs the store any more. */
+  async onApplicationShutdown(): Promise<void> {
+    await this.nightlyReset?.stop();
+    await this.store.stop();
+  }
+}
+
+const app = await NestFactory.create(VisitsModule, { logger: ["error", "warn"] });
+process.once("SIGTERM", () => void app.close());
+const { hostname, port } = new URL("http://127.0.0.1:8501");
+await app.listen(port, hostname);
+console.log(`counting visits at ${await app.getUrl()}`);
