@@ -238,6 +238,13 @@ export interface ForwardRequest extends MessageHeader {
   readonly payload: Uint8Array;
   /** How long the follower waits for the reply. */
   readonly timeoutMs: number;
+  /** The span of a traced proposal, in the format of W3C Trace Context. */
+  readonly traceparent?: string;
+}
+
+/** True for a `traceparent` of W3C Trace Context, version 00. It always has 55 characters. */
+export function isTraceparent(value: unknown): value is string {
+  return typeof value === "string" && /^00-[\da-f]{32}-[\da-f]{16}-[\da-f]{2}$/.test(value);
 }
 
 /** The leader's answer to a `ForwardRequest`. */

@@ -262,9 +262,27 @@ export interface EventBodies {
   /** ⊞ Commands that were proposed on this node have entered the leader's log. */
   ProposalsAccepted: { readonly count: number; readonly first: LogIndex };
   /**
-   * ⊞ This node did not append proposals to its log. If the reason is `notLeader` and the leader is known, the node
-   * forwards its callers' proposals to the leader.
+   * This node has sent a proposal to the leader `to`, and waited `ms` for the answer. `accepted`: the command is in the
+   * leader's log. `unanswered`: the call ended first, for example because the connection broke.
    */
+  ProposalForwarded: {
+    readonly to: NodeId;
+    readonly outcome: "accepted" | "refused" | "unanswered";
+    readonly ms: number;
+  };
+  /**
+   * This node has answered a proposal that `from` forwarded as part of a trace, `ms` after its arrival. Either the
+   * command is in the log at `index`, or `refusal` says why not.
+   */
+  TracedProposalAnswered: {
+    readonly from: NodeId;
+    /** The sender's span, in the format of W3C Trace Context. */
+    readonly traceparent: string;
+    readonly index: LogIndex | null;
+    readonly refusal: string | null;
+    readonly ms: number;
+  };
+  /** ⊞ This node has neither appended these proposals to its log nor forwarded them to the leader. */
   ProposalRejected: {
     readonly count: number;
     readonly reason: "notLeader" | "overloaded" | "transferring" | "stopping" | "storageFull";
@@ -320,7 +338,12 @@ export interface EventBodies {
    * The transport lost its connection to a member, or could not make one. Not reported again before `PeerRecovered`,
    * unless the member is removed and added again.
    */
-  PeerUnreachable: { readonly peer: NodeId; readonly error: string };
+  PeerUnreachable: {
+    readonly peer: NodeId;
+    readonly error: string;
+    /** True if this node has known no leader since its start. The peer may still be starting, too. */
+    readonly atStart: boolean;
+  };
   PeerRecovered: { readonly peer: NodeId };
   MessageRejected: { readonly from: NodeId | null; readonly reason: string };
   /** ⊞ A queue was full, so messages were dropped. */

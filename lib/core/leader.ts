@@ -84,7 +84,8 @@ export function appendOwnEntries(
  * Appends commands in order until `maxUncommittedBytes` is reached, and refuses the rest. If nothing is uncommitted,
  * the first command may have any size.
  */
-export function handlePropose(raft: RaftState, { payloads, hasRemoteCaller = false }: ProposeInput): void {
+export function handlePropose(raft: RaftState, input: ProposeInput): void {
+  const { payloads, hasRemoteCaller = false, canForward = false } = input;
   const { leadership, term } = raft;
   const refusal = fullStorageRefusal(raft);
   if (refusal !== null) {
@@ -92,7 +93,9 @@ export function handlePropose(raft: RaftState, { payloads, hasRemoteCaller = fal
     return;
   }
   if (leadership === null) {
-    refuseProposals(raft, payloads.length, 0, raft.halted ? "stopping" : "notLeader");
+    const refusal = raft.halted ? "stopping" : "notLeader";
+    if (raft.halted || !canForward) refuseProposals(raft, payloads.length, 0, refusal);
+    else raft.outbox.proposals.push({ term, firstIndex: raft.log.last.index + 1, accepted: 0, refusal });
     return;
   }
   if (raft.transfer !== null) {

@@ -48,6 +48,7 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
   raft.leaderId = leaderId;
   if (leaderId !== null) {
     raft.termsWithoutLeader = 0;
+    raft.hasKnownLeader = true;
     raft.emit({ type: "NewLeader", term: raft.term, leaderId, previousLeaderId });
     concludeTransfer(raft, leaderId);
   } else if (previousLeaderId !== null) {

@@ -104,6 +104,8 @@ export class RaftState {
    * wait before the next attempt grows with this number.
    */
   successorAttempts = 0;
+  /** True once this server has known a leader since its start. */
+  hasKnownLeader = false;
   /** Members that the transport can't reach, each with the error that `PeerUnreachable` reported. */
   readonly unreachable = new Map<NodeId, string>();
   /** The founding of a new cluster by this server and others; null if there is none. */

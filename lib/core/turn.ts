@@ -50,6 +50,11 @@ export interface ProposeInput {
    * commit at once.
    */
   readonly hasRemoteCaller?: boolean;
+  /**
+   * True if the caller forwards the commands when this server does not lead. Then the refusal `notLeader` is not final,
+   * so the core emits no `ProposalRejected` for it.
+   */
+  readonly canForward?: boolean;
 }
 
 /**

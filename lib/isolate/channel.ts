@@ -236,11 +236,17 @@ const KIND = {
   readable: 6,
   apply: 7,
   entries: 8,
+  /** A traceparent, followed by the proposal to which it belongs. */
+  traced: 9,
 } as const;
 
 export function pack(writer: BatchWriter, message: Message): void {
   switch (message.type) {
     case "propose":
+      if (typeof message.traceparent === "string") {
+        writer.byte(KIND.traced);
+        writer.text(message.traceparent);
+      }
       begin(writer, KIND.propose, message.id, message.timeoutMs);
       writer.byte(message.isAbortable ? 1 : 0);
       return writer.data(message.payload);
@@ -290,6 +296,8 @@ export function unpack(reader: BatchReader): Message {
         isAbortable: reader.byte() === 1,
         payload: reader.data(),
       };
+    case KIND.traced:
+      return Object.assign({ traceparent: reader.text() }, unpack(reader));
     case KIND.read:
       return {
         type: "read",

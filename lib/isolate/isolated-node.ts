@@ -164,7 +164,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   }
 
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
-    const { signal } = options;
+    const { signal, traceparent } = options;
     try {
       this.assertRunning();
       signal?.throwIfAborted();
@@ -177,7 +177,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       // An abort does not reject the call in this thread. Instead, the node is asked to reject the call, because only
       // the node knows if the command may still take effect.
       if (signal !== undefined) call.watch(signal, () => this.post({ type: "abort", id: call.id }));
-      this.post({ type: "propose", id: call.id, timeoutMs, isAbortable: signal !== undefined, payload });
+      this.post({ type: "propose", id: call.id, timeoutMs, isAbortable: signal !== undefined, payload, traceparent });
       return call.promise as Promise<Applied<R>>; // the value is a result of the application's state machine
     } catch (error) {
       return Promise.reject(error as Error);

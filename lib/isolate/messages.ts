@@ -38,6 +38,7 @@ export type ToWorker =
       readonly timeoutMs: number;
       readonly isAbortable: boolean;
       readonly payload: Uint8Array;
+      readonly traceparent?: string | null | undefined;
     }
   | {
       readonly type: "read";

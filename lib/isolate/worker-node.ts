@@ -208,6 +208,7 @@ export class WorkerNode {
   #propose(message: Extract<ToWorker, { type: "propose" }>): void {
     const { id, payload, timeoutMs } = message;
     const proposal = new OwnProposal(id, payload, this.#clock.now(), timeoutMs, this.#own);
+    proposal.traceparent = message.traceparent ?? null;
     this.#addCaller();
     this.#node.submit(proposal, this.#signalOf(message).signal);
   }

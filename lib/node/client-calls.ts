@@ -162,8 +162,7 @@ export class ClientCalls {
     this.forwarder.sendWindow(); // calls that have timed out leave room
     this.noteRestored();
     this.abandonUnreachable();
-    for (const outcome of output.proposals)
-      for (const proposal of this.proposals.settle(outcome)) this.handleRefused(proposal, outcome.refusal);
+    for (const outcome of output.proposals) this.settleBatch(outcome);
     for (const read of output.reads.length === 0 ? [] : this.reads.settle(output.reads))
       this.forwarder.forward(read, (index) => this.reads.resume(read, index));
   }
@@ -230,6 +229,17 @@ export class ClientCalls {
     this.interrupt(this.values(), reason, cause);
   }
 
+  /** The core reports every refusal but `notLeader`. That refusal counts only for proposals that can't be forwarded. */
+  private settleBatch(outcome: ProposalOutcome): void {
+    const refused = this.proposals.settle(outcome);
+    for (const proposal of refused) this.handleRefused(proposal, outcome.refusal);
+    if (outcome.refusal !== "notLeader") return;
+    const { core, loop } = this.node;
+    const count = refused.filter(({ isDone }) => isDone).length;
+    if (count > 0)
+      loop.report({ type: "ProposalRejected", term: core.term, count, reason: "notLeader", leaderHint: core.leaderId });
+  }
+
   /** Handles a proposal that the core refused. If this node does not lead, forwards the proposal to the leader. */
   private handleRefused(proposal: Proposal, refusal: ProposalOutcome["refusal"]): void {
     if (refusal === "overloaded")
@@ -285,7 +295,9 @@ export class ClientCalls {
   private serve(from: NodeId, request: ForwardRequest): void {
     const { clock, commandCodec, core, limits, transport } = this.node;
     const timeoutMs = Math.min(request.timeoutMs, limits.requestTimeoutMs);
+    const arrivedAt = clock.now();
     const reply = (outcome: ForwardOutcome): void => {
+      if (request.traceparent !== undefined) this.reportTraced(from, request.traceparent, outcome, arrivedAt);
       if (outcome.ok && request.operation === "propose") this.lastRemoteIndex = outcome.index;
       // There is no `flush` here, so the transport sends all replies of a turn in one write. With 64 callers on a
       // follower, this saves 40 % of the CPU time of a call.
@@ -299,13 +311,13 @@ export class ClientCalls {
       if (request.operation === "propose") {
         // Throws if the command can't be decoded. In the log, such a command would stop every node.
         commandCodec.decode(request.payload);
-        this.propose(new RemoteProposal(request.payload, clock.now(), timeoutMs, reply));
+        this.propose(new RemoteProposal(request.payload, arrivedAt, timeoutMs, reply));
       } else if (request.operation === "admin") {
         this.admin
           .serve(request.payload)
           .then((value) => reply({ ok: true, index: 0, term: core.term, value }), refuse);
       } else {
-        const read = new PendingRead(undefined, "linearizable", clock.now(), timeoutMs);
+        const read = new PendingRead(undefined, "linearizable", arrivedAt, timeoutMs);
         read.isRemote = true;
         read.promise.then(
           (index) => reply({ ok: true, index: index as LogIndex, term: core.term, value: EMPTY_PAYLOAD }),
@@ -316,6 +328,14 @@ export class ClientCalls {
     } catch (error) {
       refuse(error);
     }
+  }
+
+  private reportTraced(from: NodeId, traceparent: string, outcome: ForwardOutcome, arrivedAt: number): void {
+    const { clock, core, loop } = this.node;
+    const answer = outcome.ok
+      ? { term: outcome.term, index: outcome.index, refusal: null }
+      : { term: core.term, index: null, refusal: outcome.code };
+    loop.report({ type: "TracedProposalAnswered", ...answer, from, traceparent, ms: clock.now() - arrivedAt });
   }
 
   /**

@@ -119,6 +119,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
       const { commandCodec, stateMachine } = this.options;
       const payload = commandCodec.encode(stateMachine.prepare?.(command) ?? command);
       const proposal = new Proposal(payload, this.clock.now(), timeoutOf(options, this.requestTimeoutMs));
+      proposal.traceparent = options.traceparent ?? null;
       this.submit(proposal, options.signal);
       return proposal.promise as Promise<Applied<R>>; // the state machine returns results of type `R`
     } catch (error) {

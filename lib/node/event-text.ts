@@ -51,8 +51,8 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
         : `${node} started as ${ROLES[role]}, with a log up to entry ${lastLog.index} and ${members(configuration)}`,
   ],
   ClusterBootstrapped: ["info", (e, node) => `${node} founded a new cluster with ${members(e.configuration)}`],
-  // Founders rarely start at the same moment, so their silence is no fault.
-  FoundingDelayed: [(e) => warnIf(e.members.length + e.disagreeing.length > 0), (e) => e.message],
+  // Founders rarely start at the same moment, so it is no fault if some are silent or ahead.
+  FoundingDelayed: [(e) => warnIf(e.disagreeing.length > 0), (e) => e.message],
   PeersIgnored: ["warn", (e) => e.message],
   RoleChanged: ["info", (e, node) => `${node} is now ${ROLES[e.to]}${because(e.reason)}`],
   FatalErrorRaised: ["error", (e, node) => `${node} failed in "${e.operation}" and must be restarted: ${e.error}`],
@@ -101,7 +101,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   NewLeader: [
     "info",
     ({ leaderId, previousLeaderId: previous }) =>
-      `${leaderId} leads${previous === null ? "" : previous === leaderId ? " again" : ` in place of ${previous}`}`,
+      `${leaderId} leads${previous === null ? "" : ` in place of ${previous}`}`,
   ],
   LeaderLost: ["info", (e, node) => `${node} knows no leader now; the last leader was ${e.previousLeaderId}`],
   LeadershipAcquired: ["debug", (_, node) => `${node} begins to lead, and waits for a majority to confirm this`],
@@ -198,6 +198,17 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
 
   // — Clients —
   ProposalsAccepted: ["debug", (e, node) => `${some(e.count, "command")} of ${node} entered the leader's log`],
+  ProposalForwarded: [
+    "debug",
+    (e, node) => `${node} passed a command to the leader ${e.to}; it was ${e.outcome} after ${ms(e.ms)}`,
+  ],
+  TracedProposalAnswered: [
+    "debug",
+    ({ from, refusal }, node) =>
+      refusal === null
+        ? `${node} added a traced command from ${from} to its log`
+        : `${node} refused a traced command from ${from} with the code "${refusal}"`,
+  ],
   ProposalRejected: ["debug", (e, node) => `${node} refused ${some(e.count, "command")}${because(e.reason)}`],
   ProposalsDropped: ["debug", (e, node) => `${node} has no result for ${some(e.count, "command")}${because(e.reason)}`],
   ProposalsCommitted: ["debug", (e, node) => `${node} completed ${some(e.count, "command")} within ${ms(e.commitMs)}`],
@@ -225,8 +236,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     (e) => (e.action === "discarded" ? "warn" : "error"),
     (e, node) => `${node} found damaged data and ${CORRUPTION_ACTIONS[e.action]}: ${e.where}`,
   ],
-  // A cluster is founded in term 1. Until its first election, a peer may still be starting.
-  PeerUnreachable: [(e) => warnIf(e.term > 1), (e, node) => `${node} can't reach ${e.peer}: ${e.error}`],
+  PeerUnreachable: [(e) => warnIf(!e.atStart), (e, node) => `${node} can't reach ${e.peer}: ${e.error}`],
   PeerRecovered: ["info", (e) => `${e.peer} is reachable again`],
   MessageRejected: [
     "warn",

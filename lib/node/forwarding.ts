@@ -1,4 +1,5 @@
 import { EMPTY_PAYLOAD, type LogIndex, type NodeId, type Term } from "../core/entry.js";
+import type { EventBodies } from "../core/events.js";
 import { hashOf } from "../core/identity.js";
 import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
@@ -12,7 +13,7 @@ import {
   TimeoutError,
   StorageFullError,
 } from "../errors.js";
-import type { ForwardErrorCode, ForwardOutcome, ForwardReply } from "../ports.js";
+import { type ForwardErrorCode, type ForwardOutcome, type ForwardReply, isTraceparent } from "../ports.js";
 import { ClientCall, type InterruptReason } from "./call.js";
 import type { NodeContext } from "./engine.js";
 import { Proposal } from "./proposals.js";
@@ -27,7 +28,8 @@ interface ForwardedCall {
   readonly call: ClientCall<unknown>;
   readonly payload: Uint8Array;
   readonly onReply: OnReply;
-  isSent: boolean;
+  /** Null while the request waits to be sent. */
+  sentAt: number | null;
 }
 
 /** The most bytes in commands that are sent and unanswered. Further commands wait, so that no transport drops them. */
@@ -105,7 +107,7 @@ export class Forwarder {
   private knownLeader: NodeId | null = null;
 
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "transport">,
+    private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "loop" | "transport">,
     runId: string,
   ) {
     this.firstId = hashOf(runId) * 2 ** 20;
@@ -133,9 +135,9 @@ export class Forwarder {
       );
     if (call instanceof Proposal) call.stage = "queued";
     const payload = call.operation === "read" ? EMPTY_PAYLOAD : call.payload;
-    const slot = this.pending.add({ leaderId, call, payload, onReply, isSent: false });
+    const slot = this.pending.add({ leaderId, call, payload, onReply, sentAt: null });
     this.bytes += payload.length;
-    call.whenDone(() => this.forget(slot));
+    call.whenDone(() => this.forget(slot, "unanswered"));
     if (call.operation === "read") return this.send(slot);
     this.unsent.push(slot);
     this.sendWindow();
@@ -145,7 +147,7 @@ export class Forwarder {
     const slot = id - this.firstId;
     const request = this.pending.get(slot);
     if (request?.leaderId !== from) return;
-    this.forget(slot);
+    this.forget(slot, outcome.ok ? "accepted" : "refused");
     const { call, onReply } = request;
     if (outcome.ok) onReply(outcome.index, outcome.term, outcome.value);
     else call.reject(this.errorOf(outcome, call));
@@ -161,7 +163,7 @@ export class Forwarder {
     const request = this.pending.get(slot);
     if (request === undefined) return; // the call has ended meanwhile
     const { leaderId, call, payload } = request;
-    request.isSent = true;
+    request.sentAt = this.node.clock.now();
     this.sentBytes += costOf(request);
     if (call instanceof Proposal) call.stage = "forwarded";
     this.node.transport.send(leaderId, {
@@ -169,7 +171,8 @@ export class Forwarder {
       id: this.firstId + slot,
       operation: call.operation === "read" ? "readIndex" : call.operation,
       payload,
-      timeoutMs: Math.max(1, Math.ceil(call.deadline - this.node.clock.now())),
+      timeoutMs: Math.max(1, Math.ceil(call.deadline - request.sentAt)),
+      ...(call instanceof Proposal && isTraceparent(call.traceparent) ? { traceparent: call.traceparent } : null),
     });
   }
 
@@ -203,18 +206,23 @@ export class Forwarder {
     return this.pending.values().map(({ call }) => call);
   }
 
-  private forget(slot: number): void {
+  private forget(slot: number, outcome: EventBodies["ProposalForwarded"]["outcome"]): void {
     const request = this.pending.get(slot);
     if (request === undefined) return;
     this.bytes -= request.payload.length;
-    if (request.isSent) this.sentBytes -= costOf(request);
     this.pending.delete(slot);
+    const { call, leaderId: to, sentAt } = request;
+    if (sentAt === null) return;
+    this.sentBytes -= costOf(request);
+    const { clock, core, loop } = this.node;
+    if (call instanceof Proposal)
+      loop.report({ type: "ProposalForwarded", term: core.term, to, outcome, ms: clock.now() - sentAt });
   }
 
   private abandon(isGone: (forwarded: ForwardedCall) => boolean): void {
-    for (const { call, isSent } of this.pending.values().filter(isGone)) {
+    for (const { call, sentAt } of this.pending.values().filter(isGone)) {
       call.reject(
-        isSent && call.operation !== "read"
+        sentAt !== null && call.operation !== "read"
           ? new ProposalIndeterminateError("connectionLost")
           : new NotLeaderError(null, null),
       );

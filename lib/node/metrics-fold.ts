@@ -73,7 +73,12 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     ...fields,
     peers: new Map(Object.entries(replication).map(([id, peer]) => [id, { ...peer }])),
     counters: { ...counters },
-    latencies: { append: { ...latencies.append }, commit: { ...latencies.commit }, apply: { ...latencies.apply } },
+    latencies: {
+      append: { ...latencies.append },
+      commit: { ...latencies.commit },
+      apply: { ...latencies.apply },
+      forward: { ...latencies.forward },
+    },
   };
 }
 
@@ -175,6 +180,7 @@ function copyOfCounters(counters: RaftCounters): RaftCounters {
     electionsWon: counters.electionsWon,
     electionsLost: counters.electionsLost,
     proposalsAccepted: counters.proposalsAccepted,
+    proposalsForwarded: counters.proposalsForwarded,
     proposalsRejected: counters.proposalsRejected,
     proposalsDropped: counters.proposalsDropped,
     proposalsCommitted: counters.proposalsCommitted,
@@ -195,8 +201,13 @@ function sealLatencies(latencies: RaftLatencies, previous: RaftLatencies): RaftL
   const append = sealLatency(latencies.append, previous.append);
   const commit = sealLatency(latencies.commit, previous.commit);
   const apply = sealLatency(latencies.apply, previous.apply);
-  const same = append === previous.append && commit === previous.commit && apply === previous.apply;
-  return same ? previous : Object.freeze({ append, commit, apply });
+  const forward = sealLatency(latencies.forward, previous.forward);
+  const same =
+    append === previous.append &&
+    commit === previous.commit &&
+    apply === previous.apply &&
+    forward === previous.forward;
+  return same ? previous : Object.freeze({ append, commit, apply, forward });
 }
 
 function sealLatency(summary: LatencySummary, previous: LatencySummary): LatencySummary {

@@ -256,6 +256,11 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
     draft.counters.proposalsCommitted += event.count;
     addLatency(draft.latencies.commit, event.commitMs);
   },
+  ProposalForwarded(draft, event) {
+    draft.counters.proposalsForwarded += 1;
+    addLatency(draft.latencies.forward, event.ms);
+  },
+  TracedProposalAnswered: changesNothing,
   ProposalRejected(draft, event) {
     draft.counters.proposalsRejected += event.count;
   },

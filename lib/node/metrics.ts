@@ -118,6 +118,8 @@ export interface RaftCounters {
   readonly electionsWon: number;
   readonly electionsLost: number;
   readonly proposalsAccepted: number;
+  /** Proposals that this node has sent to the leader, whatever the answer was. */
+  readonly proposalsForwarded: number;
   readonly proposalsRejected: number;
   readonly proposalsDropped: number;
   readonly proposalsCommitted: number;
@@ -151,6 +153,8 @@ export interface RaftLatencies {
   readonly commit: LatencySummary;
   /** The time that the state machine takes to apply each batch. */
   readonly apply: LatencySummary;
+  /** The time for which each forwarded proposal waited for the leader's answer. `commit` includes this time. */
+  readonly forward: LatencySummary;
 }
 
 /**
@@ -191,7 +195,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     unreachable: Object.freeze({}),
     lastQuorumAckAt: null,
     counters: ZERO_COUNTERS,
-    latencies: Object.freeze({ append: NO_LATENCY, commit: NO_LATENCY, apply: NO_LATENCY }),
+    latencies: Object.freeze({ append: NO_LATENCY, commit: NO_LATENCY, apply: NO_LATENCY, forward: NO_LATENCY }),
     pendingProposals: 0,
     eventLoopStallMaxMs: 0,
   });
@@ -204,6 +208,7 @@ const ZERO_COUNTERS: RaftCounters = Object.freeze({
   electionsWon: 0,
   electionsLost: 0,
   proposalsAccepted: 0,
+  proposalsForwarded: 0,
   proposalsRejected: 0,
   proposalsDropped: 0,
   proposalsCommitted: 0,

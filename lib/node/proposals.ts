@@ -17,6 +17,8 @@ export class Proposal extends ClientCall<Applied<unknown>> {
    * - `appended`: the leader has appended the command to its log, and this node knows where.
    */
   stage: "queued" | "submitted" | "appended" | "forwarded" = "queued";
+  /** The caller's span, which a forwarded proposal carries to the leader. */
+  traceparent: string | null = null;
 
   constructor(
     readonly payload: Uint8Array,
@@ -131,7 +133,7 @@ export class ProposalTable {
       proposal.stage = "submitted";
       payloads.push(proposal.payload);
     }
-    return { type: "propose", payloads, hasRemoteCaller: proposals[0]?.isRemote === true };
+    return { type: "propose", payloads, hasRemoteCaller: proposals[0]?.isRemote === true, canForward: true };
   }
 
   /** Processes the core's decision about the oldest submitted batch. Returns the proposals that the core refused. */

@@ -23,6 +23,11 @@ export interface CallOptions {
   readonly signal?: CallSignal;
   /** The time limit, in ms and above 0. Default: the node's `requestTimeoutMs`. */
   readonly timeoutMs?: number;
+  /**
+   * The span of a proposal, which `traceProposals` sets. Null keeps the proposal out of every trace.
+   * @internal
+   */
+  readonly traceparent?: string | null;
 }
 
 export interface ReadOptions extends CallOptions {

@@ -127,6 +127,8 @@ export class RetryingProposer<C, R> {
       const { value } = await node.propose(command, {
         timeoutMs: Math.max(1, Math.min(timeoutMs, deadline - clock.now())), // the deadline may have just passed
         signal: interruption,
+        // A keep-alive has no caller. Its timer would add it to the trace of the call that opened the session.
+        ...(command.type === "keepAlive" ? { traceparent: null } : null),
       });
       return value;
     } finally {

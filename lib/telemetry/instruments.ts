@@ -75,6 +75,7 @@ export const READINGS: readonly Reading[] = [
     electionsWon: ["elections.won", "{election}", "Elections that the node has won."],
     electionsLost: ["elections.lost", "{election}", "Elections that the node has lost."],
     proposalsAccepted: ["proposals.accepted", "{proposal}", "Proposals of this node that entered the leader's log."],
+    proposalsForwarded: ["proposals.forwarded", "{proposal}", "Proposals that the node has sent to the leader."],
     proposalsRejected: ["proposals.rejected", "{proposal}", "Proposals that the node neither appended nor forwarded."],
     proposalsDropped: ["proposals.dropped", "{proposal}", "Accepted proposals that ended without a result."],
     proposalsCommitted: ["proposals.committed", "{proposal}", "Proposals of this node that got their result."],
@@ -97,6 +98,12 @@ export const HISTOGRAMS: readonly Histogram[] = [
     "Time from a proposal to its result. Proposals that end together count with the longest time.",
     "ProposalsCommitted",
     (e) => [e.commitMs, e.count],
+  ),
+  histogram(
+    "proposal.forward.duration",
+    "Time for which a forwarded proposal waited for the leader's answer.",
+    "ProposalForwarded",
+    (e) => [e.ms, 1],
   ),
   histogram("storage.write.duration", "Time to make a batch durable.", "EntriesPersisted", (e) => [e.ioMs, 1]),
   histogram("apply.duration", "Time to apply a batch.", "EntriesApplied", (e) => [e.applyMs, 1]),
@@ -135,7 +142,7 @@ export function recordDurations(
   });
 }
 
-/** The instrument's name by the conventions of Prometheus. OpenTelemetry's collector derives the same name. */
+/** The instrument's name by the conventions of Prometheus. */
 export function prometheusName({ name, unit, type }: Instrument): string {
   return `rxraft_${name.replaceAll(".", "_")}${unit === "s" ? "_seconds" : ""}${type === "counter" ? "_total" : ""}`;
 }
@@ -177,5 +184,12 @@ function histogram<K extends EventType>(
   kind: K,
   measure: (event: EventOf<K>) => Measurement,
 ): Histogram {
-  return { type: "histogram", name, unit: "s", help, kind, measure: measure as Histogram["measure"] };
+  return {
+    type: "histogram",
+    name,
+    unit: "s",
+    help,
+    kind,
+    measure: (event) => measure(event as unknown as EventOf<K>),
+  };
 }

@@ -10,7 +10,13 @@ import {
   type NodeId,
 } from "../core/entry.js";
 import type { InstallSnapshot, MessageHeader } from "../core/messages.js";
-import type { ForwardErrorCode, ForwardReply, ForwardRequest, PeerMessage } from "../ports.js";
+import {
+  type ForwardErrorCode,
+  type ForwardReply,
+  type ForwardRequest,
+  isTraceparent,
+  type PeerMessage,
+} from "../ports.js";
 
 /**
  * The format of messages between nodes, for every transport that sends bytes. A message is one MessagePack array, which
@@ -21,7 +27,7 @@ import type { ForwardErrorCode, ForwardReply, ForwardRequest, PeerMessage } from
  * append           [5, …, term, round, previous.index, previous.term, commit, [index, term, kind, payload, index, …]]
  * installSnapshot  [10, …, term, round, last.index, last.term, configurationIndex, bytes, configuration,
  *                   attempt, offset, checksum, done, data]
- * forwardRequest   [12, …, id, operation, timeoutMs, payload]
+ * forwardRequest   [12, …, id, operation, timeoutMs, payload]; a traced proposal has its traceparent before the payload
  * forwardReply     [13, …, id, true, index, term, value] or [13, …, id, false, code, message, leaderId]
  * ```
  *
@@ -167,6 +173,7 @@ export class WireEncoder {
         const { id, operation, payload } = message;
         const timeoutMs = Math.min(Math.ceil(message.timeoutMs), Number.MAX_SAFE_INTEGER);
         const head = [...headOf(message), id, FORWARD_OPERATIONS.indexOf(operation), timeoutMs];
+        if (message.traceparent !== undefined) head.push(message.traceparent);
         return [this.#packHead(head), bytesHeader(payload.length), payload];
       }
       case "forwardReply":
@@ -346,7 +353,9 @@ function readMessage(type: PeerMessage["type"], fields: FieldReader): PeerMessag
       const id = fields.uint("id");
       const operation = fields.oneOf("operation", FORWARD_OPERATIONS);
       const timeoutMs = fields.uint("timeoutMs");
-      return { type, id, operation, timeoutMs, payload: fields.bytes("payload") };
+      const traceparent = operation === "propose" ? fields.optional(isTraceparent) : null;
+      const request = { type, id, operation, timeoutMs, payload: fields.bytes("payload") };
+      return traceparent === null ? request : { ...request, traceparent };
     }
     case "forwardReply":
       return readForwardReply(fields);
@@ -477,6 +486,11 @@ class FieldReader {
     if (value === null) return null;
     if (typeof value !== "string" || !isValidId(value)) throw this.#bad(field, "a node id or null");
     return value;
+  }
+
+  /** Reads the next field only if it passes the test. Otherwise returns null. */
+  optional<T>(isPresent: (value: unknown) => value is T): T | null {
+    return isPresent(this.values[this.#at]) ? (this.#next() as T) : null;
   }
 
   /** @throws {Error} when there are more fields */

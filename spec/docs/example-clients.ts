@@ -6,6 +6,7 @@ import { defined } from "../support/defined.js";
 /** For services in `examples/`, a client that uses the service. The client gets the output of each process. */
 export const EXAMPLE_CLIENTS: Readonly<Record<string, (outputs: readonly string[]) => Promise<void>>> = {
   "examples/booking-service.ts:1": bookSeats,
+  "examples/monitoring.ts:1": scrapeMetrics,
   "examples/feature-flags.ts:1": switchFlag,
   "examples/nest-module.ts:1": countVisit,
 };
@@ -46,5 +47,13 @@ async function urlWhenReady(output: string): Promise<string> {
     if (status === 200) return url;
     expect(status).toBe(503);
     await setTimeout(50);
+  }
+}
+
+/** Writes through each node of the monitored service, and finds its proposals in its metrics. */
+async function scrapeMetrics(outputs: readonly string[]): Promise<void> {
+  for (const url of outputs.map((output) => /http:\S+/.exec(output)?.[0] ?? "")) {
+    expect((await fetch(new URL("/visits", url), { method: "POST" })).status).toBe(200);
+    expect(await (await fetch(url)).text()).toMatch(/^rxraft_proposal_duration_seconds_count\{node_id="."\} [1-9]/m);
   }
 }

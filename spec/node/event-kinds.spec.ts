@@ -38,6 +38,8 @@ const REACHED_BY: Readonly<Record<EventType, EventScenario>> = {
   QuorumAcknowledged: "a cluster starts, is given commands and queries, and stops",
   ProposalsAccepted: "a cluster starts, is given commands and queries, and stops",
   ProposalsCommitted: "a cluster starts, is given commands and queries, and stops",
+  ProposalForwarded: "a cluster starts, is given commands and queries, and stops",
+  TracedProposalAnswered: "a cluster starts, is given commands and queries, and stops",
   ProposalRejected: "a cluster starts, is given commands and queries, and stops",
   ReadServed: "a cluster starts, is given commands and queries, and stops",
   LeaderLost: "a leader is isolated with proposals in its log, and comes back",

@@ -81,8 +81,8 @@ describe("greetings", () => {
     bytes[4] = 1;
     const socket = await dialRaw(a.address);
     const answer = once(socket, "data");
-    expect(await provoke(socket, bytes)).toEqual({ from: null, reason: "protocol version 1; this build speaks 4" });
-    expect((await answer).toString()).toBe("RXRF\x04\0\0"); // so the client learns that `a` speaks version 4
+    expect(await provoke(socket, bytes)).toEqual({ from: null, reason: "protocol version 1; this build speaks 5" });
+    expect((await answer).toString()).toBe("RXRF\x05\0\0"); // so the client learns that `a` speaks version 5
   });
 
   it("S76 a truncated greeting is reported when the connection ends", async () => {

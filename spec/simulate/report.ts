@@ -114,7 +114,10 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     })),
     // All simulated nodes have the same version of the state machine, so none stops applying. Scenario S99 covers that.
     // A simulated full disk fails its writes. spec/node/full-disk.spec.ts covers a storage that waits for space.
-    ...EVENT_TYPES.filter((type) => !["ApplyingStopped", "StorageFull", "StorageFreed"].includes(type)).map((type) => ({
+    // No simulated node is traced. spec/telemetry covers that.
+    ...EVENT_TYPES.filter(
+      (type) => !["ApplyingStopped", "StorageFull", "StorageFreed", "TracedProposalAnswered"].includes(type),
+    ).map((type) => ({
       family: "events" as const,
       name: type,
       words: type,

@@ -12,11 +12,16 @@ import { SessionCluster } from "./session-cluster.js";
 export const EVENT_SCENARIOS = {
   "a cluster starts, is given commands and queries, and stops": async () => {
     const cluster = await MemoryCluster.started();
+    await cluster
+      .node("a")
+      .propose("before the election")
+      .catch(() => undefined);
     const leader = await cluster.leader();
     await leader.node.propose("x");
     await leader.node.read("");
     await cluster.advance(300);
-    await defined(cluster.others(leader)[0]).node.propose("y"); // refused by the follower, then forwarded
+    const traceparent = `00-${"a".repeat(32)}-${"b".repeat(16)}-01`;
+    await defined(cluster.others(leader)[0]).node.propose("y", { traceparent });
     return stopAndCollect(cluster);
   },
 

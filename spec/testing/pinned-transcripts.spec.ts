@@ -10,20 +10,20 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "834e1d0d9667076f", committed: 180 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "263d021d20aeee88", committed: 175 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "d53be2ee4b50add4",
-    committed: 50,
+    digest: "2bfb2a91a2535d5a",
+    committed: 51,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "51d6b265e401c0ab",
-    committed: 220,
+    digest: "13c7625e5b46407d",
+    committed: 214,
   },
 ];
 

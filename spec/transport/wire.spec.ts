@@ -301,6 +301,7 @@ describe("the wire format with damaged or hostile bytes", () => {
       operation: "propose",
       payload: command,
       timeoutMs: most,
+      traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01`,
     };
     for (const message of [append, forwarded])
       expect(encode(message).length - command.length).toBeLessThanOrEqual(MAX_PAYLOAD_OVERHEAD_BYTES);
@@ -389,6 +390,7 @@ describe("the wire format with damaged or hostile bytes", () => {
       [K.installSnapshot, 1, 1, 1, 1, 1, 1, new Uint8Array((1 << 20) + 1), 1, 0, 0, true, bin],
       "longer than 1048576 bytes",
     ],
+    ["a text that is no traceparent", [K.forwardRequest, 1, 0, 1, "0".repeat(55), bin], "payload is not bytes"],
     ["an unknown operation", [K.forwardRequest, 1, 3, 1, bin], "operation is not below 3"],
     ["an invalid leader id", [K.forwardReply, 1, false, 0, "", "../x"], "leaderId is not a node id or null"],
     [

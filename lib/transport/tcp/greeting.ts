@@ -26,7 +26,7 @@ export interface Greeting {
   readonly refusal: string;
 }
 
-const PROTOCOL_VERSION = 4;
+const PROTOCOL_VERSION = 5;
 
 const MAGIC = Buffer.from("RXRF", "latin1");
 /** The first byte of a TLS connection. */

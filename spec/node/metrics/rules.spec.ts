@@ -52,6 +52,10 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
     "counters.snapshotsReceived": 1,
   },
   ProposalsAccepted: { "counters.proposalsAccepted": 2, pendingProposals: 2 },
+  ProposalForwarded: {
+    "counters.proposalsForwarded": 1,
+    "latencies.forward": { count: 1, sumMs: 2, maxMs: 2, lastMs: 2 },
+  },
   ProposalRejected: { "counters.proposalsRejected": 1 },
   ProposalsDropped: { "counters.proposalsDropped": 1, pendingProposals: -1 },
   ProposalsCommitted: {

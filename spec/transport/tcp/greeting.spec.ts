@@ -73,8 +73,8 @@ describe("the greeting", () => {
     const other = encodeGreeting({ history: 0, clusterId: "test", from: "a", to: "b", refusal: "" });
     other[4] = 1;
     expect(() => readGreeting(other.subarray(0, 5))).toThrow(new OtherVersionError(1));
-    expect(new OtherVersionError(1).message).toBe("protocol version 1; this build speaks 4");
-    expect(encodeVersion().toString("latin1")).toBe("RXRF\x04\0\0");
+    expect(new OtherVersionError(1).message).toBe("protocol version 1; this build speaks 5");
+    expect(encodeVersion().toString("latin1")).toBe("RXRF\x05\0\0");
   });
 
   it("is refused when it announces more than 1036 bytes", () => {
@@ -118,7 +118,7 @@ describe("a peer that speaks another version of the protocol", () => {
     const server = new RawServer("b", () => undefined, newer);
     const down = first(a.connections, ({ up }) => !up);
     a.setPeers(new Map([["b", await server.listen()]]));
-    expect(await down).toEqual({ peer: "b", up: false, error: "protocol version 7; this build speaks 4" });
+    expect(await down).toEqual({ peer: "b", up: false, error: "protocol version 7; this build speaks 5" });
     await server.close();
   });
 
@@ -128,8 +128,8 @@ describe("a peer that speaks another version of the protocol", () => {
     const answer = once(socket, "data");
     const closed = new Promise((resolve) => socket.once("close", resolve));
     socket.write(newer(encodeGreeting({ history: 0, clusterId: "test", from: "b", to: "a", refusal: "" })));
-    expect(((await answer) as Buffer[])[0]?.toString("latin1")).toBe("RXRF\x04\0\0");
-    expect(await rejection).toEqual({ from: null, reason: "protocol version 7; this build speaks 4" });
+    expect(((await answer) as Buffer[])[0]?.toString("latin1")).toBe("RXRF\x05\0\0");
+    expect(await rejection).toEqual({ from: null, reason: "protocol version 7; this build speaks 5" });
     await closed;
   });
 });

@@ -1,0 +1,53 @@
+# A process that is down reports nothing, so also alert on `up == 0` for your job.
+groups:
+  - name: rxraft
+    rules:
+      - alert: RxraftNoLeader
+        expr: rxraft_has_leader == 0 and rxraft_running == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.node_id }} knows no leader, so it can't write"
+          description: Check that a majority of the voters runs, and that this node reaches them.
+      - alert: RxraftNodeNotWorking
+        expr: rxraft_running == 0 or rxraft_outdated == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.node_id }} has stopped, or needs a newer version"
+          description: Read the last error in its log, then restart or upgrade the node.
+      - alert: RxraftPeerUnreachable
+        expr: rxraft_peer_unreachable == 1
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node_id }} can't reach {{ $labels.peer }}"
+          description: Restart or replace the peer before another node fails.
+      - alert: RxraftFrequentElections
+        expr: sum by (job) (increase(rxraft_elections_won_total[15m])) > 4
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} keeps changing its leader"
+          description: Look for slow disks, a lossy network or paused processes.
+      - alert: RxraftPeerBehind
+        expr: rxraft_peer_lag_entries > 10000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.peer }} lacks {{ $value }} entries"
+          description: Check the disk and the network of this peer.
+      - alert: RxraftSlowDisk
+        expr: histogram_quantile(0.99, rate(rxraft_storage_write_duration_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node_id }} needs more than 250 ms for some writes"
+          description: Give the node a faster disk, or a disk of its own.
+      - alert: RxraftProposalsFail
+        expr: rate(rxraft_proposals_rejected_total[2m]) + rate(rxraft_proposals_dropped_total[2m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Proposals keep failing on {{ $labels.node_id }}"
+          description: The events ProposalRejected and ProposalsDropped have the reasons.

@@ -1,0 +1,220 @@
+/**
+ * Reports the metrics and the proposals of a node through `@opentelemetry/api`, which you install yourself.
+ *
+ * @module rxraft/opentelemetry
+ */
+import {
+  type Attributes,
+  type BatchObservableCallback,
+  type Context,
+  type MeterProvider,
+  metrics,
+  ROOT_CONTEXT,
+  type Span,
+  SpanKind,
+  SpanStatusCode,
+  trace,
+  TraceFlags,
+  type Tracer,
+  type TracerProvider,
+  ValueType,
+} from "@opentelemetry/api";
+import { Subscription } from "rxjs";
+import type { EventOf, RaftEvent } from "../core/events.js";
+import { Queue } from "../core/queue.js";
+import { ConfigError, RaftError, refuseUnknownOptions } from "../errors.js";
+import type { RaftMetrics } from "../node/metrics.js";
+import type { RaftNode } from "../node/raft-node.js";
+import { BUCKET_SECONDS, type MeasuredNode, type Reading, READINGS, recordDurations } from "./instruments.js";
+
+export type { MeasuredNode };
+
+export interface RecordMetricsOptions {
+  /** Default: the global provider at the time of the call. So start your SDK first. */
+  readonly meterProvider?: MeterProvider;
+  /** More attributes for every data point. Default: none. */
+  readonly attributes?: Attributes;
+}
+
+/**
+ * Reports a node's metrics, with the attribute `rxraft.node.id`. Gauges and counters are read at each collection.
+ * Histograms count from this call on. A node that has ended reports `rxraft.running` as 0.
+ *
+ * @returns a subscription that ends the reports when you unsubscribe.
+ * @throws {ConfigError} if an option is unknown.
+ */
+export function recordMetrics(node: MeasuredNode, options: RecordMetricsOptions = {}): Subscription {
+  refuseUnknownOptions(options, ["meterProvider", "attributes"]);
+  const meter = (options.meterProvider ?? metrics).getMeter("rxraft");
+  const attributes = { ...options.attributes, "rxraft.node.id": node.id };
+  const readings = new Map(
+    READINGS.map((reading) => {
+      const { type, name, unit, help } = reading;
+      const settings = { description: help, unit, valueType: unit === "s" ? ValueType.DOUBLE : ValueType.INT };
+      const create = type === "gauge" ? "createObservableGauge" : "createObservableCounter";
+      return [meter[create](`rxraft.${name}`, settings), observerOf(reading, attributes)];
+    }),
+  );
+  const collect: BatchObservableCallback = (result) => {
+    for (const [instrument, observe] of readings)
+      for (const [value, series] of observe(node.metrics.value)) result.observe(instrument, value, series);
+  };
+  meter.addBatchObservableCallback(collect, [...readings.keys()]);
+  const subscription = new Subscription(() => meter.removeBatchObservableCallback(collect, [...readings.keys()]));
+  subscription.add(
+    recordDurations(node, ({ name, unit, help }) => {
+      const advice = { explicitBucketBoundaries: [...BUCKET_SECONDS] };
+      const histogram = meter.createHistogram(`rxraft.${name}`, { description: help, unit, advice });
+      return (seconds) => histogram.record(seconds, attributes, ROOT_CONTEXT);
+    }),
+  );
+  return subscription;
+}
+
+/**
+ * A series that has vanished is reported once more, as 0. A cumulative SDK repeats the last value of every series for
+ * ever, so a removed peer would otherwise stay unreachable.
+ */
+function observerOf({ read, label }: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
+  let known: (string | undefined)[] = [];
+  return (now) => {
+    const samples = read(now);
+    const current = samples.map(([, key]) => key);
+    const vanished = known.filter((key) => !current.includes(key)).map((key) => [0, key] as const);
+    known = current;
+    return [...samples, ...vanished].map(([value, key]) => [
+      value,
+      label === undefined ? attributes : { ...attributes, [`rxraft.${label}`]: key },
+    ]);
+  };
+}
+
+export interface TraceProposalsOptions {
+  /** Default: the global provider. */
+  readonly tracerProvider?: TracerProvider;
+  /** More attributes for every span. Default: none. */
+  readonly attributes?: Attributes;
+}
+
+/** The part of a node that is traced. Every `RaftNode` fits. */
+export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" | "propose">;
+
+/**
+ * Creates a span for each proposal, also for those of sessions and of `store.dispatch`. Call it on every node.
+ *
+ * ```
+ * the caller's span     ├──────────────────────┤
+ *   rxraft.propose        ├──────────────────┤     on the caller's node, until the result
+ *     rxraft.replicate       ├──────────┤          on the leader, until the commit; only if forwarded
+ * ```
+ *
+ * This function wraps `node.propose`, so a node without tracing pays nothing. Each retry of a session has its own span.
+ * Spans never contain commands.
+ *
+ * @returns a subscription that ends the tracing when you unsubscribe.
+ * @throws {ConfigError} if an option is unknown, or if the node is traced already.
+ */
+export function traceProposals<C, R>(node: TracedNode<C, R>, options: TraceProposalsOptions = {}): Subscription {
+  refuseUnknownOptions(options, ["tracerProvider", "attributes"]);
+  if (IS_TRACED in node.propose)
+    throw new ConfigError([{ option: "node", value: node.id, allowed: "a node that is not traced yet" }]);
+  const tracer = (options.tracerProvider ?? trace).getTracer("rxraft");
+  const attributes = { ...options.attributes, "rxraft.node.id": node.id };
+  const propose = node.propose.bind(node);
+  const traced: typeof propose = async (command, call = {}) => {
+    if (call.traceparent === null) return propose(command, call);
+    const { leaderId } = node.metrics.value;
+    const span = tracer.startSpan("rxraft.propose", {
+      kind: leaderId === node.id ? SpanKind.INTERNAL : SpanKind.CLIENT,
+      attributes: leaderId === null ? attributes : { ...attributes, "rxraft.leader.id": leaderId },
+    });
+    try {
+      const applied = await propose(command, { ...call, traceparent: traceparentOf(span) });
+      span.setAttributes({ "rxraft.log.index": applied.index, "rxraft.term": applied.term });
+      return applied;
+    } catch (error) {
+      markFailed(span, error instanceof RaftError ? error.code : "_OTHER", String(error));
+      throw error;
+    } finally {
+      span.end();
+    }
+  };
+  node.propose = Object.assign(traced, { [IS_TRACED]: true });
+  const spans = new LeaderSpans(tracer, attributes);
+  const subscription = new Subscription(() => {
+    node.propose = propose;
+    spans.close();
+  });
+  subscription.add(node.events.subscribe({ next: (event) => spans.follow(event), error: () => spans.close() }));
+  return subscription;
+}
+
+const IS_TRACED = Symbol("isTraced");
+
+/** Spans have a fixed size, so this also bounds their bytes. Further spans end at the append, not at the commit. */
+const MAX_OPEN_SPANS = 10_000;
+
+/** Builds the leader's spans from its events. The times also come from the events, which may arrive late from a thread. */
+class LeaderSpans {
+  /** The spans that wait for their commit, in log order. `offsetMs` converts the node's monotonic time to wall time. */
+  private readonly open = new Queue<{ readonly span: Span; readonly index: number; readonly offsetMs: number }>();
+  private commitIndex = 0;
+  private lostTerm = 0;
+
+  constructor(
+    private readonly tracer: Tracer,
+    private readonly attributes: Attributes,
+  ) {}
+
+  follow(event: RaftEvent): void {
+    if (event.type === "TracedProposalAnswered") this.begin(event);
+    else if (event.type === "CommitAdvanced") this.commitIndex = event.to.index;
+    else if (event.type === "LeadershipLost") this.lostTerm = event.term;
+    else return;
+    const isLost = event.term <= this.lostTerm;
+    for (let next = this.open.first; next !== undefined; next = this.open.first) {
+      if (isLost) markFailed(next.span, "leadershipLost", "the leadership ended; the command may still be committed");
+      else if (next.index > this.commitIndex) return;
+      next.span.end(event.at + next.offsetMs);
+      this.open.shift();
+    }
+  }
+
+  close(): void {
+    while (this.open.length > 0) this.open.shift()?.span.end();
+  }
+
+  private begin({
+    from,
+    traceparent,
+    index,
+    refusal,
+    ms,
+    term,
+    at,
+    wallTime,
+  }: EventOf<"TracedProposalAnswered">): void {
+    const attributes = { ...this.attributes, "rxraft.peer": from, "rxraft.term": term };
+    const settings = { kind: SpanKind.SERVER, startTime: wallTime - ms, attributes };
+    const span = this.tracer.startSpan("rxraft.replicate", settings, contextOf(traceparent));
+    if (refusal !== null) markFailed(span, refusal, "the node refused the command");
+    if (index !== null) span.setAttribute("rxraft.log.index", index);
+    if (index === null || this.open.length >= MAX_OPEN_SPANS) span.end(wallTime);
+    else this.open.push({ span, index, offsetMs: wallTime - at });
+  }
+}
+
+/** Returns null unless the span is sampled, so that other proposals cost the leader nothing. */
+function traceparentOf(span: Span): string | null {
+  const { traceId, spanId, traceFlags } = span.spanContext();
+  return (traceFlags & TraceFlags.SAMPLED) === 0 ? null : `00-${traceId}-${spanId}-01`;
+}
+
+function contextOf(traceparent: string): Context {
+  const [, traceId = "", spanId = "", flags = ""] = traceparent.split("-");
+  return trace.setSpanContext(ROOT_CONTEXT, { traceId, spanId, traceFlags: parseInt(flags, 16), isRemote: true });
+}
+
+function markFailed(span: Span, type: string, message: string): void {
+  span.setAttribute("error.type", type).setStatus({ code: SpanStatusCode.ERROR, message });
+}

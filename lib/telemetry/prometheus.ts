@@ -1,0 +1,136 @@
+/**
+ * Adds the metrics of nodes to a registry of `prom-client`, which you install yourself.
+ *
+ * @module rxraft/prometheus
+ */
+import { Counter, Gauge, Histogram, register, type Registry, type RegistryContentType } from "prom-client";
+import { Subscription } from "rxjs";
+import { ConfigError, refuseUnknownOptions } from "../errors.js";
+import {
+  BUCKET_SECONDS,
+  HISTOGRAMS,
+  type MeasuredNode,
+  prometheusName,
+  prometheusSeries,
+  type Reading,
+  READINGS,
+  recordDurations,
+} from "./instruments.js";
+
+export type { MeasuredNode };
+
+export interface PrometheusOptions {
+  /** Default: the global registry of `prom-client`. */
+  readonly registry?: Registry<RegistryContentType>;
+  /**
+   * More labels for the node's series, for example to tell two clusters in one process apart. All nodes of a registry
+   * need the same label names. Default: none.
+   */
+  readonly labels?: Readonly<Record<string, string>>;
+}
+
+/**
+ * Adds a node's metrics to a registry, with the label `node_id`. Several nodes can share a registry. Gauges and counters
+ * are read at each scrape. Histograms count from this call on. A node that has ended shows `rxraft_running 0`, until you
+ * unsubscribe or register a new node with the same id and labels.
+ *
+ * @returns a subscription that removes the node's series when you unsubscribe.
+ * @throws {ConfigError} if an option is wrong, or if a node with the same id and labels is registered and has not ended.
+ * @example
+ * registerMetrics(store.node, { registry });
+ */
+export function registerMetrics(node: MeasuredNode, options: PrometheusOptions = {}): Subscription {
+  if ("registerMetric" in options) refuse("options", "a registry", "an object such as { registry }");
+  refuseUnknownOptions(options, ["registry", "labels"]);
+  const { registry = register, labels = {} } = options;
+  const names = Object.keys(labels).sort();
+  if (names.some((name) => !/^[a-z]\w*$/i.test(name) || OWN_LABELS.includes(name)))
+    refuse("labels", labels, `names of letters, digits and "_", other than ${OWN_LABELS.join(", ")}`);
+  const known = registry.getSingleMetric("rxraft_running") as { [OWNER]?: SharedMetrics } | undefined;
+  const shared = known?.[OWNER] ?? new SharedMetrics(registry, names);
+  if (names.join() !== shared.extraLabels.join())
+    refuse("labels", labels, `the same names as the registry's other nodes: [${shared.extraLabels.join(", ")}]`);
+  return shared.add(node, { node_id: node.id, ...labels });
+}
+
+const OWN_LABELS = ["node_id", "peer", "role", "le"];
+
+/** Leads from a registered metric to its `SharedMetrics`. So `registry.clear()` leaves nothing behind. */
+const OWNER = Symbol("owner");
+
+interface Member {
+  readonly node: MeasuredNode;
+  readonly labels: Record<string, string>;
+}
+
+/** The metrics of one registry. Its nodes share them, because a registry takes each name only once. */
+class SharedMetrics {
+  /** The nodes, by the values of their labels. */
+  private readonly members = new Map<string, Member>();
+  private readonly metrics = new Map<string, Gauge | Counter | Histogram>();
+  private readonly labelNames: readonly string[];
+
+  constructor(
+    private readonly registry: Registry<RegistryContentType>,
+    readonly extraLabels: readonly string[],
+  ) {
+    const labelNames = ["node_id", ...extraLabels];
+    this.labelNames = labelNames;
+    for (const reading of READINGS) this.metrics.set(prometheusName(reading), this.metricOf(reading));
+    for (const each of HISTOGRAMS) {
+      const name = prometheusName(each);
+      this.metrics.set(
+        name,
+        new Histogram({ name, help: each.help, labelNames, buckets: [...BUCKET_SECONDS], registers: [] }),
+      );
+    }
+    for (const metric of this.metrics.values()) registry.registerMetric(Object.assign(metric, { [OWNER]: this }));
+  }
+
+  add(node: MeasuredNode, labels: Record<string, string>): Subscription {
+    const key = JSON.stringify(this.labelNames.map((name) => labels[name]));
+    const state = this.members.get(key)?.node.metrics.value.runningState;
+    if (state === "initial" || state === "running")
+      refuse("node", node.id, "a node that the registry doesn't have yet; unsubscribe first, or give other `labels`");
+    const member = { node, labels };
+    this.members.set(key, member);
+    const subscription = new Subscription(() => this.remove(key, member));
+    subscription.add(
+      recordDurations(node, (instrument) => {
+        const histogram = this.metrics.get(prometheusName(instrument)) as Histogram;
+        histogram.zero(labels); // otherwise `rate()` would miss the first duration
+        return (seconds) => histogram.observe(labels, seconds);
+      }),
+    );
+    return subscription;
+  }
+
+  private remove(key: string, member: Member): void {
+    if (this.members.get(key) !== member) return; // a new node has taken over the series
+    this.members.delete(key);
+    for (const [name, metric] of this.metrics) {
+      if (metric instanceof Histogram) metric.remove(member.labels);
+      if (this.members.size === 0 && this.registry.getSingleMetric(name) === metric)
+        this.registry.removeSingleMetric(name);
+    }
+  }
+
+  private metricOf(reading: Reading): Gauge | Counter {
+    const metric: Gauge | Counter = new (reading.type === "gauge" ? Gauge : Counter)({
+      name: prometheusName(reading),
+      help: reading.help,
+      labelNames: this.labelNames.concat(reading.label ?? []),
+      registers: [],
+      collect: () => {
+        metric.reset(); // drops the series of removed nodes and peers
+        for (const { node, labels } of this.members.values())
+          for (const [own, value] of prometheusSeries(reading, node)) metric.inc({ ...own, ...labels }, value);
+      },
+    });
+    return metric;
+  }
+}
+
+function refuse(option: string, value: unknown, allowed: string): never {
+  throw new ConfigError([{ option, value, allowed }]);
+}

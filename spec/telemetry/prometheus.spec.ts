@@ -1,0 +1,149 @@
+import { readFileSync } from "node:fs";
+import { Registry } from "prom-client";
+import { ConfigError, NotLeaderError, severityOf } from "../../lib/index.js";
+import { metricsText } from "../../lib/telemetry/metrics-text.js";
+import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import { defined } from "../support/defined.js";
+import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
+
+let cluster: MemoryCluster;
+let leader: NodeRun;
+let follower: NodeRun;
+let registry: Registry;
+beforeEach(async () => {
+  cluster = await MemoryCluster.started();
+  leader = await cluster.leader();
+  follower = defined(cluster.others(leader)[0]);
+  registry = new Registry();
+  await cluster.advance(300);
+});
+afterEach(() => cluster.stop());
+
+const linesOf = (text: string): string[] => text.split("\n").filter((line) => line !== "");
+
+describe("forwarded proposals", () => {
+  it("F4: writes through a follower count as forwarded, with their latency, and not as rejected", async () => {
+    const text = metricsText(follower.node);
+    cluster.network.setFaults({ delayMs: [4, 4] });
+    const written = follower.node.proposeBatch(["x", "y", "z"]);
+    await cluster.advance(100);
+    await written;
+    const { counters, latencies } = follower.node.metrics.value;
+    expect(counters).toMatchObject({ proposalsForwarded: 3, proposalsCommitted: 3, proposalsRejected: 0 });
+    expect(latencies.forward).toEqual({ count: 3, sumMs: 24, maxMs: 8, lastMs: 8 });
+    expect(latencies.commit.maxMs).toBeGreaterThan(8);
+    const id = `node_id="${follower.id}"`;
+    expect(linesOf(text())).toEqual(
+      expect.arrayContaining([
+        `rxraft_proposals_forwarded_total{${id}} 3`,
+        `rxraft_proposal_forward_duration_seconds_bucket{le="0.005",${id}} 0`,
+        `rxraft_proposal_forward_duration_seconds_bucket{le="0.01",${id}} 3`,
+        `rxraft_proposal_duration_seconds_count{${id}} 3`,
+      ]),
+    );
+  });
+
+  it("F4: a write that can't be forwarded counts as rejected", async () => {
+    cluster.network.isolate(follower.id);
+    await cluster.advance(2_000);
+    await expect(follower.node.propose("x")).rejects.toThrow(NotLeaderError);
+    await cluster.settle();
+    expect(follower.node.metrics.value.counters).toMatchObject({ proposalsForwarded: 0, proposalsRejected: 1 });
+  });
+
+  it("F4: a write whose answer comes too late counts once", async () => {
+    cluster.network.setFaults({ delayMs: [4, 4] });
+    outcomeOf(follower.node.propose("x", { timeoutMs: 5 }));
+    await cluster.advance(100);
+    expect(cluster.eventsOf(follower.id, "ProposalForwarded")).toMatchObject([{ outcome: "unanswered", ms: 5 }]);
+  });
+});
+
+describe("registerMetrics", () => {
+  it("gives the same lines as /metrics, at every scrape", async () => {
+    const text = metricsText(leader.node);
+    registerMetrics(leader.node, { registry });
+    for (const word of ["x", "y"]) {
+      await leader.node.propose(word);
+      await cluster.settle();
+      expect(linesOf(await registry.metrics())).toEqual(linesOf(text()));
+    }
+  });
+
+  it("shares a registry between nodes, and removes each node's series when asked to", async () => {
+    const [a, b] = ["a", "b"].map((id) => registerMetrics(cluster.node(id), { registry }));
+    const ids = async () => [...new Set((await registry.metrics()).match(/(?<=node_id=")\w/g))];
+    expect(await ids()).toEqual(["a", "b"]);
+    a?.unsubscribe();
+    await leader.node.propose("x");
+    expect(await ids()).toEqual(["b"]);
+    b?.unsubscribe();
+    expect(registry.getMetricsAsArray()).toEqual([]);
+  });
+
+  it("drops the series of a removed peer", async () => {
+    registerMetrics(leader.node, { registry });
+    expect(await registry.metrics()).toContain(`peer="${follower.id}"`);
+    await leader.node.changeMembership({ remove: [follower.id] });
+    await cluster.advance(1_000);
+    expect(await registry.metrics()).not.toContain(`peer="${follower.id}"`);
+  });
+
+  it("shows a failed node until its successor is registered", async () => {
+    const old = registerMetrics(follower.node, { registry });
+    cluster.disk(follower.id).failNextSync();
+    await leader.node.propose("x");
+    await cluster.advance(100);
+    expect(await registry.metrics()).toContain(`rxraft_running{node_id="${follower.id}"} 0`);
+    registerMetrics((await cluster.restart(follower.id)).node, { registry });
+    old.unsubscribe();
+    expect(await registry.metrics()).toContain(`rxraft_running{node_id="${follower.id}"} 1`);
+  });
+
+  it("needs labels to tell equal ids apart, and refuses wrong options", async () => {
+    const add = (labels: Record<string, string>) => registerMetrics(cluster.node("a"), { registry, labels });
+    add({ shard: "1" });
+    add({ shard: "2" });
+    expect(await registry.metrics()).toContain('rxraft_running{node_id="a",shard="2"} 1');
+    for (const labels of [{ shard: "1" }, { zone: "1" }, { peer: "1" }]) expect(() => add(labels)).toThrow(ConfigError);
+    expect(() => registerMetrics(leader.node, registry as object)).toThrow("{ registry }");
+    registry.clear();
+    add({ zone: "1" });
+    expect(await registry.metrics()).toContain('rxraft_running{node_id="a",zone="1"} 1');
+  });
+});
+
+describe("the files for operators", () => {
+  it.each(["grafana-dashboard.json", "alerts.yml"])("%s queries only metrics that exist", (file) => {
+    const queried = defined(readFileSync(`examples/monitoring/${file}`, "utf8").match(/rxraft_\w+/g));
+    expect(metricsText(leader.node)().match(/^\w+/gm)).toEqual(expect.arrayContaining([...queried]));
+  });
+
+  it("docs/monitoring.md lists every metric", () => {
+    const listed = readFileSync("docs/monitoring.md", "utf8").match(
+      /(?<=^\| `)\w+(?=` \| (gauge|counter|histogram))/gm,
+    );
+    expect(listed).toEqual(metricsText(leader.node)().match(/(?<=# TYPE rxraft_)\w+/g));
+  });
+});
+
+describe("the log", () => {
+  it.each([false, true])(
+    "has no warning when nodes start one by one (with data: %p), but when a peer is lost",
+    async (isFounded) => {
+      const fresh = new MemoryCluster({ isFounded });
+      const warnings = () =>
+        fresh.ids.flatMap((id) => fresh.events(id)).filter((event) => /warn|error/.test(severityOf(event)));
+      for (const id of fresh.ids) {
+        await fresh.start(id);
+        await fresh.advance(2_000);
+      }
+      const first = await fresh.leader();
+      expect(warnings()).toEqual([]);
+      fresh.crash(defined(fresh.others(first)[0]).id);
+      await fresh.advance(500);
+      expect(warnings().map(({ type }) => type)).toContain("PeerUnreachable");
+      await fresh.stop();
+    },
+  );
+});
