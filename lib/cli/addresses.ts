@@ -1,4 +1,5 @@
 import { isValidId } from "../core/entry.js";
+import { isHostPattern } from "../ops/access.js";
 
 // Addresses, ids and numbers in command-line arguments. Each parser throws an `Error` whose message the user sees.
 
@@ -65,6 +66,14 @@ export function parsePeers(text: string): Record<string, Peer> {
     };
   }
   return peers;
+}
+
+/** Parses a list of host names, such as `kv.example.com,*.internal`. */
+export function parseHosts(text: string): string[] {
+  const names = text.split(",").map((name) => name.trim());
+  const wrong = names.find((name) => !isHostPattern(name));
+  if (wrong === undefined) return names;
+  throw new Error(`${JSON.stringify(wrong)} is not a host name; write it without scheme and port`);
 }
 
 /** Parses the id of a node or a cluster. */

@@ -1,13 +1,16 @@
 #!/usr/bin/env node
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
+import { Subject } from "rxjs";
 import type { ProcessContext } from "./client-command.js";
 import { runCluster } from "./cluster-command.js";
 import { runClient, type Actions, runProgram } from "./program.js";
 import { recover, restore } from "./recovery-commands.js";
-import { createLog, serve, type ServeFlags } from "./serve.js";
+import { createLog } from "./serve-log.js";
+import { serve, type ServeFlags } from "./serve.js";
 import { CliError, createTerminal, EXIT, OUTPUT_CLOSED, pause } from "./terminal.js";
 
 // The entry point of `rxraft`. It connects the commands to the streams, signals and exit code of the process.
@@ -17,6 +20,11 @@ import { CliError, createTerminal, EXIT, OUTPUT_CLOSED, pause } from "./terminal
  * full collection every second at 4,000 puts a second. Each collection takes 30 to 70 ms of processor time.
  */
 const HEAP_GROWTH = "--heap-growing-percent=300";
+
+/** `serve` is not killed earlier than this, even with a shorter --stop-timeout-ms. */
+const MIN_KILL_MS = 5000;
+/** How long `serve` waits at its end for the reader of its log. */
+const LOG_FLUSH_MS = 250;
 
 const actions: Actions = {
   serve: (flags) => serveUntilSignalled(flags),
@@ -53,14 +61,17 @@ function processContext(): ProcessContext {
   };
 }
 
-function serveUntilSignalled(flags: ServeFlags): Promise<number> {
+async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   setFlagsFromString(HEAP_GROWTH);
   const log = createLog(
-    (line) => process.stdout.write(line),
+    process.stdout,
     flags.logFormat ?? (process.stdout.isTTY ? "text" : "json"),
     () => Date.now(),
   );
-  const interrupt = interruptSignal();
+  process.stderr.on("error", () => undefined); // often the same output as the log
+  const reloads = new Subject<void>();
+  process.on("SIGHUP", () => reloads.next());
+  const interrupt = abortOn(["SIGINT", "SIGTERM"]).signal;
   const stopped = new Promise<string>((resolve) => {
     interrupt.addEventListener("abort", () => resolve(String(interrupt.reason)));
     process.once("disconnect", () => resolve("the parent process has ended"));
@@ -69,7 +80,14 @@ function serveUntilSignalled(flags: ServeFlags): Promise<number> {
     log.error("uncaught exception", { error: error.stack ?? error.message });
     process.exit(EXIT.failed); // safe: every acknowledged write is on disk
   });
-  return serve(flags, log, (message) => void process.send?.(message), stopped);
+  void stopped.then(async () => {
+    await sleep(Math.max(flags.stopTimeoutMs, MIN_KILL_MS));
+    log.error("the node did not stop in time, so the process kills itself; check the disk");
+    process.kill(process.pid, "SIGKILL"); // `process.exit()` would wait for a disk that hangs
+  });
+  const exitCode = await serve(flags, log, (message) => void process.send?.(message), stopped, reloads);
+  await Promise.race([new Promise((resolve) => process.stdout.write("", resolve)), sleep(LOG_FLUSH_MS)]);
+  process.exit(exitCode);
 }
 
 async function ask(question: string): Promise<string | null> {
@@ -90,15 +108,20 @@ async function readInput(): Promise<Uint8Array> {
  * reads the output has ended. A second SIGINT, SIGTERM or SIGHUP ends the process at once.
  */
 function interruptSignal(): AbortSignal {
+  const controller = abortOn(["SIGINT", "SIGTERM", "SIGHUP"]);
+  process.stdout.on("error", () => controller.abort(OUTPUT_CLOSED));
+  return controller.signal;
+}
+
+function abortOn(signals: readonly NodeJS.Signals[]): AbortController {
   const controller = new AbortController();
-  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
+  for (const signal of signals) {
     process.on(signal, () => {
       if (controller.signal.aborted) process.exit(EXIT.interrupted);
       controller.abort(signal);
     });
   }
-  process.stdout.on("error", () => controller.abort(OUTPUT_CLOSED));
-  return controller.signal;
+  return controller;
 }
 
 function packageVersion(): string {

@@ -1,4 +1,4 @@
-import { parseAddress, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
+import { parseAddress, parseHosts, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
 import {
   campaignCommand,
   memberAddCommand,
@@ -144,6 +144,11 @@ function serveCommand(): Command {
       "PEM file with the certificate of this node; its subject alternative names must include the URI rxraft://<cluster id>/<node id>",
     )
     .option("--tls-key <file>", "PEM file with the private key of this node")
+.option("--http-cert <file>", "PEM file with the certificate for clients; with --http-key, turns on HTTPS")
+.option("--http-key <file>", "PEM file with the private key of --http-cert")
+.option("--tokens <file>", "file with a line `<read|write|admin> <token>` for each client (default: clients on loopback may do everything, other clients get only health and metrics)")
+.option("--allowed-hosts <name,…>", "host names that clients may use besides localhost and the members' names, such as kv.example.com, *.example.com or *", parsed(parseHosts))
+.option("--http-idle-timeout-ms <ms>", "how long a connection may idle between requests; choose more than your load balancer does (default: 75000)", integer(1, 86_400_000))
     .option(
       "--election-timeout-ms <ms>",
       "shortest time without a leader before an election (default: 500)",
@@ -169,7 +174,7 @@ function serveCommand(): Command {
       "events to keep for clients that lag or reconnect (default: 16384)",
       integer(1, 10_000_000),
     )
-    .option("--stop-timeout-ms <ms>", "how long a shutdown waits for requests in progress", integer(0, 600_000), 5000)
+    .option("--stop-timeout-ms <ms>", "how long a shutdown may take", integer(0, 600_000), 5000)
     .addOption(
       new Option("--log-format <format>", "format of the log (default: text on a terminal, otherwise json)").choices([
         "json",
@@ -274,13 +279,14 @@ Exit codes: 0 done, 1 failed or refused, 2 wrong usage, 3 no node can answer, or
 4 the request may or may not have taken effect (check before you repeat it), 130 interrupted.`;
 
 const SERVE_HELP = `
-GET / on the HTTP address lists the HTTP resources. HTTP never uses TLS.
+GET / on the HTTP address lists the HTTP resources.
+Changed certificates and tokens are used within two seconds, or at once after SIGHUP.
 SIGINT or SIGTERM stops the node after the requests in progress; a second signal ends it at once.
 Exit codes: 0 stopped, 1 the node failed or could not start, 2 wrong usage, 130 ended by a second signal.
 
 Examples:
-  rxraft serve --id a --peers a=10.0.0.1:7101/8101,b=10.0.0.2:7101/8101,c=10.0.0.3:7101/8101 --data ./data --http 0.0.0.0:8101
-  rxraft serve --id d --join --listen 10.0.0.4:7101 --data ./data --http 0.0.0.0:8101
+  rxraft serve --id a --peers a=10.0.0.1:7101/8101,b=10.0.0.2:7101/8101,c=10.0.0.3:7101/8101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens
+  rxraft serve --id d --join --listen 10.0.0.4:7101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens
   rxraft member add d 10.0.0.4:7101 --http 10.0.0.4:8101 --wait --endpoint 10.0.0.1:8101`;
 
 const CLUSTER_HELP = `

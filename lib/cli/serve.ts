@@ -1,15 +1,18 @@
-import { readFileSync } from "node:fs";
-import { Subscription } from "rxjs";
+import { existsSync, readFileSync } from "node:fs";
+import { exhaustMap, merge, NEVER, type Observable, Subscription, timer } from "rxjs";
 import type { NodeInfo } from "../core/configuration.js";
-import type { RaftEvent } from "../core/events.js";
 import { ConfigError } from "../errors.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../node/options.js";
-import { ESSENTIAL_EVENTS } from "../node/event-text.js";
-import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
 import { HTTP_LABEL } from "../ops/member-report.js";
-import { type Address, addressText, type Peer } from "./addresses.js";
-import { clockTime, eventLine } from "./event-line.js";
-import { CliError, EXIT, messageOf, plainStyle } from "./terminal.js";
+import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions, isLoopback } from "../server/http.js";
+import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
+import { type Address, addressText, parseAddress, type Peer } from "./addresses.js";
+import { type Credentials, loadCredentials } from "./serve-credentials.js";
+import type { Log, LogFormat } from "./serve-log.js";
+import { CliError, EXIT, messageOf } from "./terminal.js";
+
+/** How often the files with certificates and tokens are read. */
+const REFRESH_MS = 2000;
 
 /** The options of `rxraft serve`. */
 export interface ServeFlags {
@@ -26,12 +29,19 @@ export interface ServeFlags {
   readonly tlsCa?: string;
   readonly tlsCert?: string;
   readonly tlsKey?: string;
+  /** The paths of PEM files for HTTPS. Both files are needed, or none. */
+  readonly httpCert?: string;
+  readonly httpKey?: string;
+  /** The path of the file with the clients' tokens. */
+  readonly tokens?: string;
+  readonly allowedHosts?: readonly string[];
+  readonly httpIdleTimeoutMs?: number;
   readonly electionTimeoutMs?: number;
   readonly electionTimeoutMaxMs?: number;
   readonly eventBuffer?: number;
   readonly snapshotEntries?: number;
   readonly keepEntries?: number;
-  /** How long a shutdown waits for the requests in progress, and then again for the event streams. */
+  /** How long a shutdown may take. */
   readonly stopTimeoutMs: number;
   readonly logFormat?: LogFormat;
 }
@@ -44,6 +54,7 @@ export interface ReadyMessage {
 
 /**
  * Runs a node until `stopped` resolves with a reason, or the node fails. Resolves with the exit code.
+ * @param reloads emits when certificates and tokens should be read at once.
  * @throws {CliError} when the node can't start.
  */
 export async function serve(
@@ -51,23 +62,30 @@ export async function serve(
   log: Log,
   onReady: (message: ReadyMessage) => void,
   stopped: Promise<string>,
+ reloads: Observable<unknown> = NEVER,
 ): Promise<number> {
   const listen = listenAddressOf(flags);
-  const events = new Subscription();
+  const credentials = await loadCredentials(flags, log);
+ const lifetime = new Subscription();
   let fail: (error: unknown) => void = () => undefined;
   const failed = new Promise<{ error: unknown }>((resolve) => (fail = (error) => resolve({ error })));
-  const server = await open(flags, listen, log, (node) => events.add(logEvents(node, log, fail)));
+  const server = await open(flags, listen, credentials, log, (node) => lifetime.add(node.events.subscribe({ next: (event) => log.event(event), error: fail })));
   const http = addressText(server.http);
   const node = flags.id;
-  log.info("serving", { node, http: `http://${http}`, raft: listen, data: flags.data, pid: process.pid });
+  const scheme = credentials.httpTls === null ? "http" : "https";
+  log.info("serving", { node, http: `${scheme}://${http}`, raft: listen, data: flags.data, pid: process.pid });
+  if (!isLoopback(server.http.host)) warnOfAccess(credentials, log);
+  const refresh = async (): Promise<void> => {
+    for (const credential of Object.values(credentials)) await credential?.refresh(Date.now());
+  };
+  lifetime.add(merge(timer(0, REFRESH_MS), reloads).pipe(exhaustMap(refresh)).subscribe());
   onReady({ type: "ready", http });
 
   const end = await Promise.race([failed, stopped]);
   const reason = typeof end === "string" ? end : `the node failed: ${messageOf(end.error)}`;
   log.info("stopping", { node, reason });
-  await server.stop();
-  events.unsubscribe();
-  log.info("stopped", { node });
+  await server.stop().finally(() => lifetime.unsubscribe());
+    log.info("stopped", { node });
   return typeof end === "string" ? EXIT.ok : EXIT.failed;
 }
 
@@ -83,8 +101,9 @@ function listenAddressOf({ id, peers, listen }: ServeFlags): string {
   throw new CliError("give --peers to start a new cluster, or --join with --listen to join a cluster", EXIT.usage);
 }
 
-async function open(flags: ServeFlags, listen: string, log: Log, onCreated: (node: KvNode) => void): Promise<KvServer> {
-  const { id, clusterId, peers, http, data, electionTimeoutMs, electionTimeoutMaxMs, eventBuffer } = flags;
+async function open(flags: ServeFlags, listen: string, credentials: Credentials, log: Log, onCreated: (node: KvNode) => void): Promise<KvServer> {
+  const { id, clusterId, peers, http, data, electionTimeoutMs, electionTimeoutMaxMs } = flags;
+ const { nodeTls } = credentials;
   const options = {
     id,
     clusterId,
@@ -97,11 +116,11 @@ async function open(flags: ServeFlags, listen: string, log: Log, onCreated: (nod
     ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),
     ...(electionTimeoutMaxMs === undefined ? {} : { electionTimeoutMaxMs }),
     ...snapshotPolicyOf(flags),
-    ...readTls(flags),
+    ...(nodeTls === null ? {} : { tls: () => nodeTls.value }),
   };
   try {
     return await openKvServer(options, {
-      limits: eventBuffer === undefined ? {} : { maxBufferedEvents: eventBuffer },
+...httpOptionsOf(flags, listen, credentials),
       onError: (error) =>
         log.error("a request failed", {
           error: error instanceof Error ? (error.stack ?? error.message) : String(error),
@@ -129,58 +148,30 @@ function snapshotPolicyOf({ snapshotEntries: entries, keepEntries }: ServeFlags)
   return { snapshotPolicy: { entries, keepEntries: kept } };
 }
 
-/** @throws {CliError} when only one or two of the three files are given, or a file can't be read. */
-function readTls({ tlsCa, tlsCert, tlsKey }: ServeFlags): { tls?: Record<"ca" | "cert" | "key", Buffer> } {
-  if (tlsCa === undefined && tlsCert === undefined && tlsKey === undefined) return {};
-  const read = (option: string, path: string | undefined): Buffer => {
-    if (path === undefined)
-      throw new CliError(`${option} is missing; TLS needs --tls-ca, --tls-cert and --tls-key`, EXIT.usage);
-    try {
-      return readFileSync(path);
-    } catch (error) {
-      throw new CliError(`${option}: ${messageOf(error)}`, EXIT.usage);
-    }
-  };
-  return { tls: { ca: read("--tls-ca", tlsCa), cert: read("--tls-cert", tlsCert), key: read("--tls-key", tlsKey) } };
-}
-
-/** Logs the essential events. If the node fails, `node.events` ends with an error, which `onFailed` receives. */
-function logEvents(node: KvNode, log: Log, onFailed: (error: unknown) => void): Subscription {
-  return node.events.subscribe({
-    next: (event) => {
-      if (ESSENTIAL_EVENTS.includes(event.type)) log.event(event);
-    },
-    error: onFailed,
-  });
-}
-
-/** The log of a running process. */
-interface Log {
-  event(event: RaftEvent): void;
-  info(message: string, fields?: LogFields): void;
-  error(message: string, fields?: LogFields): void;
-}
-
-type LogFields = Readonly<Record<string, unknown>>;
-type LogFormat = "json" | "text";
-
-/** Writes a line for each message: JSON for programs, `time  level  message field=value …` for people. */
-export function createLog(write: (line: string) => void, format: LogFormat, wallTime: () => number): Log {
-  const print = (level: "info" | "error", message: string, fields: LogFields = {}): void => {
-    const time = wallTime();
-    if (format === "json")
-      return write(`${JSON.stringify({ time: new Date(time).toISOString(), level, message, ...fields })}\n`);
-    const texts = Object.entries(fields).map(
-      ([name, value]) => ` ${name}=${typeof value === "string" ? value : JSON.stringify(value)}`,
-    );
-    write(`${clockTime(time)}  ${level.padEnd(5)}  ${message}${texts.join("")}\n`);
-  };
+function httpOptionsOf(flags: ServeFlags, listen: string, { httpTls, tokens }: Credentials): HttpServiceOptions {
+  const { maxBufferedEvents, maxBufferedEventBytes, keepAliveTimeoutMs, maxConnections } = DEFAULT_HTTP_LIMITS;
+  const { eventBuffer = maxBufferedEvents, httpIdleTimeoutMs = keepAliveTimeoutMs, allowedHosts = [] } = flags;
   return {
-    event: (event) => {
-      if (format === "json") print("info", event.type, { event });
-      else write(`${eventLine(event, [event.nodeId], plainStyle)}\n`);
+    limits: {
+      maxBufferedEvents: eventBuffer,
+      maxBufferedEventBytes: Math.min(2 ** 30, Math.max(maxBufferedEventBytes, eventBuffer * 1024)),
+      keepAliveTimeoutMs: httpIdleTimeoutMs,
+      // Clients must leave file descriptors for the storage and the peers.
+      maxConnections: Math.min(maxConnections, Math.floor(maxOpenFiles() / 2)),
     },
-    info: (message, fields) => print("info", message, fields),
-    error: (message, fields) => print("error", message, fields),
+    allowedHosts: [...allowedHosts, flags.http.host, parseAddress(listen).host],
+    ...(httpTls === null ? {} : { tls: () => httpTls.value }),
+    ...(tokens === null ? {} : { authorize: (request) => tokens.value(request) }),
   };
+}
+
+/** The limit of file descriptors on Linux; Infinity on other systems. */
+function maxOpenFiles(): number {
+  const limits = existsSync("/proc/self/limits") ? readFileSync("/proc/self/limits", "utf8") : "";
+  return Number(/^Max open files +(\d+)/m.exec(limits)?.[1] ?? Infinity);
+}
+
+function warnOfAccess({ tokens, httpTls }: Credentials, log: Log): void {
+  if (tokens === null) log.warn("other machines get only health and metrics; add --tokens to let them in");
+  else if (httpTls === null) log.warn("tokens cross the network unencrypted; add --http-cert and --http-key");
 }

@@ -1,8 +1,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { PassThrough } from "node:stream";
 import { runProgram } from "../../lib/cli/program.js";
-import { createLog, serve, type ServeFlags } from "../../lib/cli/serve.js";
+import { createLog } from "../../lib/cli/serve-log.js";
+import { serve, type ServeFlags } from "../../lib/cli/serve.js";
 import { CliError, EXIT } from "../../lib/cli/terminal.js";
 import { Authority } from "../support/certificates.js";
 
@@ -41,7 +43,7 @@ function run(id: string, options: Partial<ServeFlags>): Promise<number> {
   return serve(
     all,
     createLog(
-      () => undefined,
+      new PassThrough(),
       "json",
       () => 0,
     ),
@@ -96,8 +98,8 @@ describe("rxraft serve with TLS", () => {
 
   it("refuses to start a node that the certificate does not name", async () => {
     expect(await refusalOf("b", files())).toEqual([
-      "node b can't start: the TLS options are not those of this node: the certificate names URI:rxraft://rxraft/a; it must name rxraft://rxraft/b",
-      EXIT.failed,
+      "--tls-ca, --tls-cert and --tls-key: the TLS options are not those of this node: the certificate names URI:rxraft://rxraft/a; it must name rxraft://rxraft/b",
+      EXIT.usage,
     ]);
   });
 

@@ -1,4 +1,5 @@
-import { createLog } from "../../lib/cli/serve.js";
+import { Writable } from "node:stream";
+import { createLog } from "../../lib/cli/serve-log.js";
 import { colourStyle, createTerminal, messageOf, plainStyle, styleFor } from "../../lib/cli/terminal.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 
@@ -59,7 +60,7 @@ describe("a log", () => {
   const print = (format: "json" | "text"): string[] => {
     const lines: string[] = [];
     const log = createLog(
-      (line) => lines.push(line),
+      new Writable({ write: (line, _, done) => (lines.push(String(line)), done()) }),
       format,
       () => at,
     );
@@ -73,7 +74,7 @@ describe("a log", () => {
     expect(print("json").map((line) => JSON.parse(line) as unknown)).toEqual([
       { time: "2026-01-02T03:04:05.678Z", level: "info", message: "serving", port: 1, data: "./d" },
       { time: "2026-01-02T03:04:05.678Z", level: "error", message: "a request failed" },
-      { time: "2026-01-02T03:04:05.678Z", level: "info", message: "PeerRecovered", event },
+      { time: "2026-01-02T03:04:05.678Z", level: "info", message: "PeerRecovered", description: expect.stringContaining("again"), event },
     ]);
   });
 

@@ -116,9 +116,7 @@ export class TlsSockets implements Sockets {
   }
 
   #contextOf(options: TlsOptions): tls.SecureContext {
-    const { clusterId, nodeId } = this.#identity;
-    const problem = nameProblem(checkTls(options).subjectAltName, nodeUri(clusterId, nodeId));
-    if (problem !== "") throw new Error(`the TLS options are not those of this node: ${problem}`);
+    checkNodeTls(options, this.#identity);
     return tls.createSecureContext(contextOptions(options));
   }
 
@@ -215,6 +213,12 @@ export function checkTls(options: TlsOptions): X509Certificate {
     });
   }
   return own;
+}
+
+/** Like `checkTls`, and checks that the certificate names the node. */
+export function checkNodeTls(options: TlsOptions, { clusterId, nodeId }: Pick<TransportIdentity, "clusterId" | "nodeId">): void {
+    const problem = nameProblem(checkTls(options).subjectAltName, nodeUri(clusterId, nodeId));
+    if (problem !== "") throw new Error(`the TLS options are not those of this node: ${problem}`);
 }
 
 function authorities(ca: TlsOptions["ca"]): Pem[] {

@@ -1,0 +1,163 @@
+import { createPrivateKey, X509Certificate } from "node:crypto";
+import { readFile } from "node:fs/promises";
+import { createSecureContext } from "node:tls";
+import { type AccessRole, type Authorize, bearerTokens, ROLES, TOKEN_PATTERN, TOKEN_RULE } from "../ops/access.js";
+import type { KeyPair } from "../server/http.js";
+import { checkNodeTls, type TlsOptions } from "../transport/tcp/tls.js";
+import type { Log } from "./serve-log.js";
+import type { ServeFlags } from "./serve.js";
+import { CliError, EXIT, messageOf } from "./terminal.js";
+
+const HOUR_MS = 3_600_000;
+/** Warnings begin this long before a certificate expires, but only in the last quarter of its life. */
+const EXPIRY_WARNING_MS = 30 * 24 * HOUR_MS;
+
+/** The certificates and tokens of `rxraft serve`. A field is null if its options are not given. */
+export type Credentials = Readonly<{
+  nodeTls: Credential<TlsOptions> | null;
+  httpTls: Credential<KeyPair> | null;
+  tokens: Credential<Authorize> | null;
+}>;
+
+/** @throws {CliError} when an option is missing, or a file can't be read or is wrong. */
+export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Credentials> {
+  const nodeFiles = { "--tls-ca": flags.tlsCa, "--tls-cert": flags.tlsCert, "--tls-key": flags.tlsKey };
+  const httpFiles = { "--http-cert": flags.httpCert, "--http-key": flags.httpKey };
+  return {
+    nodeTls: await Credential.load(nodeFiles, log, ([ca = "", cert = "", key = ""]) => {
+      checkNodeTls({ ca, cert, key }, { clusterId: flags.clusterId, nodeId: flags.id });
+      return { value: { ca, cert, key }, certificates: certificatesIn(cert + ca) };
+    }),
+    httpTls: await Credential.load(httpFiles, log, ([cert = "", key = ""]) => {
+      const certificates = certificatesIn(cert);
+      if (certificates[0] === undefined) throw new Error("cert is not a certificate in PEM");
+      if (!key.includes("PRIVATE KEY") || !certificates[0].checkPrivateKey(createPrivateKey(key)))
+        throw new Error("key does not fit cert; give the private key of the certificate in PEM");
+      createSecureContext({ cert, key }); // throws for a key that OpenSSL finds too weak
+      return { value: { cert, key }, certificates };
+    }),
+    tokens: await Credential.load({ "--tokens": flags.tokens }, log, ([text = ""]) => ({ value: parseTokens(text), certificates: [] })),
+  };
+}
+
+interface Parsed<T> {
+  readonly value: T;
+  /** The node's own certificate, then those of the authorities. */
+  readonly certificates: readonly X509Certificate[];
+}
+
+/** Paths by the names of their options. */
+type Files = Readonly<Record<string, string | undefined>>;
+
+/**
+ * A value that comes from files, and follows their changes. `refresh` compares the contents, because a file watcher
+ * misses the exchange of a symbolic link, with which Kubernetes and certbot renew files.
+ */
+class Credential<T> {
+  /** The reason why the last `refresh` failed, so that it is logged once. */
+  #problem: string | null = null;
+  #warnedAt = -Infinity;
+
+  private constructor(
+    private readonly files: Files,
+    private readonly log: Log,
+    private readonly parse: (texts: readonly string[]) => Parsed<T>,
+    private texts: readonly string[],
+    private parsed: Parsed<T>,
+  ) {}
+
+  /** Resolves with null if none of the files is given. @throws {CliError} */
+  static async load<T>(files: Files, log: Log, parse: (texts: readonly string[]) => Parsed<T>): Promise<Credential<T> | null> {
+    if (Object.values(files).every((path) => path === undefined)) return null;
+    const texts = await readAll(files);
+    try {
+      return new Credential(files, log, parse, texts, parse(texts));
+    } catch (error) {
+      throw new CliError(`${optionsOf(files)}: ${messageOf(error)}`, EXIT.usage);
+    }
+  }
+
+  get value(): T {
+    return this.parsed.value;
+  }
+
+  /**
+   * Reads the files again. If they are wrong, for example because only one of them is renewed so far, the value stays.
+   * Warns of expiring certificates once an hour. Never rejects.
+   */
+  async refresh(nowMs: number): Promise<void> {
+    const options = optionsOf(this.files);
+    try {
+      const texts = await readAll(this.files);
+      if (texts.some((text, i) => text !== this.texts[i])) {
+        this.#replace(texts, nowMs);
+        this.log.info("reloaded", { options });
+      }
+      this.#problem = null;
+    } catch (error) {
+      const reason = messageOf(error);
+      if (reason !== this.#problem) this.log.error("can't reload; the previous content stays in use", { options, reason });
+      this.#problem = reason;
+    }
+    if (nowMs - this.#warnedAt >= HOUR_MS) this.#warnOfExpiry(nowMs);
+  }
+
+  #replace(texts: readonly string[], nowMs: number): void {
+    const parsed = this.parse(texts);
+    const [own] = parsed.certificates;
+    if (own !== undefined && (nowMs < Date.parse(own.validFrom) || nowMs > Date.parse(own.validTo)))
+      throw new Error(`the new certificate is valid only from ${own.validFrom} to ${own.validTo}`);
+    this.parsed = parsed;
+    this.texts = texts;
+    this.#warnedAt = -Infinity;
+  }
+
+  #warnOfExpiry(nowMs: number): void {
+    for (const { subject, validFrom, validTo } of this.parsed.certificates) {
+      const endMs = Date.parse(validTo);
+      if (endMs - nowMs > Math.min(EXPIRY_WARNING_MS, (endMs - Date.parse(validFrom)) / 4)) continue;
+      const fields = { options: optionsOf(this.files), subject, validUntil: new Date(endMs).toISOString() };
+      if (endMs > nowMs) this.log.warn("a certificate expires soon; replace its file", fields);
+      else this.log.error("a certificate has expired; replace its file", fields);
+      this.#warnedAt = nowMs;
+    }
+  }
+}
+
+/** @throws {CliError} */
+async function readAll(files: Files): Promise<string[]> {
+  const texts: string[] = [];
+  for (const [option, path] of Object.entries(files)) {
+    if (path === undefined) throw new CliError(`${option} is missing; TLS needs ${optionsOf(files)}`, EXIT.usage);
+    try {
+      texts.push(await readFile(path, "utf8"));
+    } catch (error) {
+      throw new CliError(`${option}: ${messageOf(error)}`, EXIT.usage);
+    }
+  }
+  return texts;
+}
+
+function optionsOf(files: Files): string {
+  return Object.keys(files).join(", ").replace(/, (?!.*,)/, " and ");
+}
+
+function certificatesIn(pem: string): X509Certificate[] {
+  const blocks = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
+  return blocks.map((block) => new X509Certificate(block));
+}
+
+/** Parses lines of the form `<role> <token>  # comment`. An error never quotes a line, because it may have a token. */
+function parseTokens(text: string): Authorize {
+  const tokens: Record<AccessRole, string[]> = { read: [], write: [], admin: [] };
+  for (const [index, line] of text.split("\n").entries()) {
+    const [name, token = "", ...rest] = line.replace(/(^|\s)#.*/, "").trim().split(/\s+/);
+    if (name === "") continue;
+    const role = ROLES.find((each) => each === name);
+    if (role === undefined || rest.length > 0)
+      throw new Error(`line ${index + 1} is wrong; write a role (${ROLES.join(", ")}), a space and a token`);
+    if (!TOKEN_PATTERN.test(token)) throw new Error(`the token in line ${index + 1} is wrong; use ${TOKEN_RULE}`);
+    tokens[role].push(token);
+  }
+  return bearerTokens(tokens);
+}

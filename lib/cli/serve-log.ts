@@ -1,0 +1,57 @@
+import type { Writable } from "node:stream";
+import type { RaftEvent } from "../core/events.js";
+import { describeEvent, type Severity, severityOf } from "../node/event-text.js";
+import { clockTime, eventLine } from "./event-line.js";
+import { plainStyle } from "./terminal.js";
+
+/** The log of `rxraft serve`. */
+export interface Log extends Record<Exclude<Severity, "debug">, (message: string, fields?: LogFields) => void> {
+  /** Logs an event, unless its severity is `debug`. */
+  event(event: RaftEvent): void;
+}
+
+type LogFields = Readonly<Record<string, unknown>>;
+export type LogFormat = "json" | "text";
+
+/** The most text that waits for a slow reader of the log. */
+const MAX_WAITING_BYTES = 1024 * 1024;
+
+/**
+ * Writes a line for each message: JSON for programs, `time  level  message field=value …` for people.
+ *
+ * A node outlives its log. While the output is full, closed or not read, lines are dropped. Once the output works
+ * again, a warning tells their number.
+ */
+export function createLog(output: Writable, format: LogFormat, wallTime: () => number): Log {
+  let lostLines = 0;
+  output.on("error", () => undefined); // the callback of the failed write counts the loss
+
+  const lineOf = (level: Severity, message: string, fields: LogFields = {}): string => {
+    const time = wallTime();
+    if (format === "json") return JSON.stringify({ time: new Date(time).toISOString(), level, message, ...fields });
+    const texts = Object.entries(fields).map(
+      ([name, value]) => ` ${name}=${typeof value === "string" ? value : JSON.stringify(value)}`,
+    );
+    return `${clockTime(time)}  ${level.padEnd(5)}  ${message}${texts.join("")}`;
+  };
+  const write = (line: string): void => {
+    if (output.writableLength > MAX_WAITING_BYTES) return void (lostLines += 1);
+    const lines = lostLines;
+    lostLines = 0;
+    const warning = lines === 0 ? "" : `${lineOf("warn", "the output did not take some lines of this log", { lines })}\n`;
+    output.write(`${warning}${line}\n`, (error) => {
+      if (error) lostLines += lines + 1;
+    });
+  };
+  return {
+    event: (event) => {
+      const level = severityOf(event);
+      if (level === "debug") return;
+      if (format === "json") write(lineOf(level, event.type, { description: describeEvent(event), event }));
+      else write(eventLine(event, [event.nodeId], plainStyle));
+    },
+    info: (message, fields) => write(lineOf("info", message, fields)),
+    warn: (message, fields) => write(lineOf("warn", message, fields)),
+    error: (message, fields) => write(lineOf("error", message, fields)),
+  };
+}

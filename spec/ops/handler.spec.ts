@@ -1,0 +1,193 @@
+import { once } from "node:events";
+import { createServer, type Server } from "node:http";
+import type { AddressInfo } from "node:net";
+import { text } from "node:stream/consumers";
+import { Counter, Registry } from "prom-client";
+import { bearerTokens, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "../../lib/ops/index.js";
+import { defined } from "../support/defined.js";
+import { FakeKvNode } from "../support/fake-kv-node.js";
+import { eventually } from "../support/http-fixture.js";
+import { ask, begin } from "../support/http-request.js";
+import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
+
+const TOKENS = { read: "read-0123456789abcdef", write: "write-0123456789abcdef", admin: "admin-0123456789abcdef" };
+const PUBLIC = ["/healthz", "/readyz", "/metrics"];
+const READS = ["/", "/members", "/metrics.json", "/events"];
+const CHANGES = ["/members", "/transfer", "/step-down", "/campaign", "/elections", "/snapshot", "/backup"];
+const everybody: OpsOptions = { authorize: () => "admin" };
+
+let node: FakeKvNode;
+let ops: OpsHandler;
+let server: Server;
+let url: string;
+
+beforeEach(async () => {
+  node = new FakeKvNode();
+  await node.start();
+  server = createServer((request, response) => ops(request, response));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+});
+afterEach(() => server.close().closeAllConnections());
+
+describe("access", () => {
+  it("without authorize, only health and metrics answer, and no events are kept", async () => {
+    const subscribe = jest.spyOn(node.events, "subscribe");
+    ops = opsHandler(node);
+    for (const path of READS) expect(await ask(url + path)).toMatch(/^403 .*`authorize`/);
+    for (const path of CHANGES) expect(await ask(url + path, { method: "POST" })).toMatch(/^403 /);
+    expect(subscribe).not.toHaveBeenCalled();
+    for (const path of PUBLIC) expect(await ask(url + path)).toMatch(/^200 /);
+  });
+
+  it("every role may read, and only admin may change the node", async () => {
+    ops = opsHandler(node, { authorize: bearerTokens(TOKENS) });
+    for (const path of READS) {
+      expect((await begin(url + path)).headers["www-authenticate"]).toMatch(/^Bearer/);
+      expect(await ask(url + path, { token: `${TOKENS.admin}x` })).toMatch(/^401 .*check the token/);
+      for (const token of Object.values(TOKENS)) expect((await begin(url + path, { token })).statusCode).toBe(200);
+    }
+    for (const path of CHANGES)
+      for (const token of [TOKENS.read, TOKENS.write])
+        expect(await ask(url + path, { method: "POST", token })).toMatch(/^403 .*role admin/);
+    await ask(`${url}/step-down`, { method: "POST", token: TOKENS.admin });
+    expect(node.orders).toEqual(["stepDown"]);
+  });
+
+  it.each([
+    [() => Promise.reject(new Error("secret")), "secret"],
+    [() => true as never, "returned a boolean"],
+  ])("an authorize that fails lets nobody in, and is reported (%#)", async (authorize, message) => {
+    const errors: unknown[] = [];
+    ops = opsHandler(node, { authorize, onError: (error) => errors.push(error) });
+    expect(await ask(`${url}/members`)).toMatch(/^500 (?!.*secret)/);
+    expect(String(errors)).toContain(message);
+  });
+
+  it("an event stream ends when its client loses its role", async () => {
+    let isAllowed = true;
+    ops = opsHandler(node, { authorize: () => isAllowed && "read", limits: { heartbeatMs: 5 } });
+    const stream = await begin(`${url}/events`);
+    isAllowed = false;
+    expect(await text(stream)).toContain("retry");
+  });
+
+  it("E6: a foreign host name gets only health and metrics", async () => {
+    ops = opsHandler(node, { ...everybody, allowedHosts: ["Raft.example", "*.svc"] });
+    const { membership } = node.metrics.value;
+    const nodes = { a: { address: "node_a:7101", metadata: { http: "https://a.example/raft" } } };
+    node.set({ membership: { ...membership, effective: { ...membership.effective, nodes } } });
+    for (const host of ["localhost:1", "[::1]:1", "10.1.2.3", "raft.EXAMPLE.:80", "x.y.svc", "node_a:1", "a.example"])
+      expect(await ask(`${url}/members`, { headers: { host } })).toMatch(/^200 /);
+    for (const host of ["evil.example:8101", "127.0.0.1.evil.example", "localhost.evil", "xraft.example", "evilsvc"]) {
+      const headers = { host, origin: `http://${host}`, authorization: "Bearer anything" };
+      expect(await ask(`${url}/members`, { headers })).toMatch(/^403 .*allowedHosts/);
+      expect(await ask(`${url}/step-down`, { method: "POST", headers })).toMatch(/^403 /);
+      for (const path of PUBLIC) expect(await ask(url + path, { headers })).toMatch(/^200 /);
+    }
+  });
+
+  it.each([
+    [{ origin: "null" }, 403],
+    [{ origin: "http://localhost:2" }, 403],
+    [{ "sec-fetch-site": "same-site" }, 403],
+    [{ origin: "https://localhost:1" }, 202],
+    [{ origin: "https://proxy.example", "sec-fetch-site": "same-origin" }, 202],
+  ])("a change by a page with the headers %j gets status %d", async (headers, status) => {
+    ops = opsHandler(node, everybody);
+    const response = await begin(`${url}/step-down`, { method: "POST", headers: { host: "localhost:1", ...headers } });
+    expect(response.statusCode).toBe(status);
+  });
+});
+
+describe("options", () => {
+  it("registry replaces the node's metrics", async () => {
+    const registry = new Registry();
+    new Counter({ name: "orders_total", help: "Orders", registers: [registry] }).inc();
+    ops = opsHandler(node, { registry });
+    expect(await ask(`${url}/metrics`)).toBe(`200 ${await registry.metrics()}`);
+  });
+
+  it("mistakes are named, but tokens are not shown", async () => {
+    expect(() => opsHandler(node, { authorise: 1 } as OpsOptions)).toThrow("did you mean authorize");
+    expect(() => opsHandler(node, { basePath: "raft", allowedHosts: ["a:1"] })).toThrow(/allowedHosts[^]*basePath/);
+    expect(() => opsHandler({ node } as unknown as OpsNode)).toThrow("store.node");
+    expect(() => bearerTokens({ admin: "secret" })).toThrow(/^(?![^]*secret)[^]*at least 16/);
+    expect(() => bearerTokens({ admin: TOKENS.read, read: TOKENS.read })).toThrow("no other role");
+    expect(bearerTokens({ admin: undefined })({ headers: { authorization: "Bearer undefined" } })).toBeNull();
+    ops = opsHandler(node);
+    expect(await ask(`${url}/raft/healthz`)).toMatch(/^404 .*mounted at \/raft.*basePath/);
+  });
+});
+
+describe("events", () => {
+  const emit = (count: number, bytes: number): void => {
+    const reason = "x".repeat(bytes);
+    for (let i = 0; i < count; i += 1) node.emit("MessageRejected", { from: null, reason });
+  };
+
+  it("are kept only up to a size in bytes", async () => {
+    ops = opsHandler(node, { ...everybody, limits: { maxBufferedEventBytes: 10_000 } });
+    emit(20, 1);
+    emit(3, 4000);
+    await node.stop();
+    const stream = await ask(`${url}/events?since=start`);
+    expect(stream).toContain('"EventsMissed","from":1,"to":21');
+    expect(stream.match(/event: MessageRejected/g)).toHaveLength(2);
+  });
+
+  it("close() ends a stream whose client does not read, and makes the node not ready", async () => {
+    ops = opsHandler(node, everybody);
+    const closed = new Promise((resolve) => server.once("connection", (socket) => socket.once("close", resolve)));
+    const stream = await begin(`${url}/events`);
+    emit(150, 100_000);
+    ops.close();
+    await closed;
+    stream.destroy();
+    expect(await ask(`${url}/readyz`)).toMatch(/^503 .*shutting down/);
+  });
+});
+
+describe("with real nodes", () => {
+  let cluster: MemoryCluster;
+  beforeEach(async () => (cluster = await MemoryCluster.started()));
+  afterEach(() => cluster.stop());
+
+  /** Lets the cluster's time pass once the request has reached the node. */
+  async function answerOf(request: Promise<string>, call: jest.SpyInstance): Promise<string> {
+    call.mockClear();
+    await eventually(() => call.mock.results.length > 0);
+    const outcome = outcomeOf(call.mock.results[0]?.value as Promise<unknown>);
+    await cluster.until(() => outcome.state !== "pending");
+    return request;
+  }
+
+  it("E1: a node is ready only while it has applied the log up to the leader's commit index", async () => {
+    ops = opsHandler(cluster.node("a"));
+    expect(await ask(`${url}/readyz`)).toMatch(/^503 .*no leader/);
+    const leader = await cluster.leader();
+    const follower = defined(cluster.others(leader)[0]);
+    const read = jest.spyOn(follower.node, "read");
+    ops = opsHandler(follower.node);
+    expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^200 /);
+
+    //DROP
+    const write = outcomeOf(leader.node.propose("x"));
+    await cluster.until(() => write.state === "resolved");
+    expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^503 .*leader's commit index/);
+    const { applied, committed, leaderId } = follower.node.metrics.value;
+    expect([applied, leaderId]).toEqual([committed, leader.id]); // the follower's own state shows no lag
+
+    //HEAL
+    await cluster.until(() => follower.node.metrics.value.applied.index === write.value?.index);
+    expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^200 /);
+  });
+
+  it("a follower forwards a transfer if it does not know the leader's HTTP address", async () => {
+    const leader = await cluster.leader();
+    const { id, node: follower } = defined(cluster.others(leader)[0]);
+    ops = opsHandler(follower, everybody);
+    const request = ask(`${url}/transfer`, { method: "POST", body: JSON.stringify({ to: id }) });
+    expect(await answerOf(request, jest.spyOn(follower, "transferLeadership"))).toContain(`200 {"from":"${leader.id}","to":"${id}"`);
+  });
+});
