@@ -63,11 +63,7 @@ function processContext(): ProcessContext {
 
 async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   setFlagsFromString(HEAP_GROWTH);
-  const log = createLog(
-    process.stdout,
-    flags.logFormat ?? (process.stdout.isTTY ? "text" : "json"),
-    () => Date.now(),
-  );
+  const log = createLog(process.stdout, flags.logFormat ?? (process.stdout.isTTY ? "text" : "json"), () => Date.now());
   process.stderr.on("error", () => undefined); // often the same output as the log
   const reloads = new Subject<void>();
   process.on("SIGHUP", () => reloads.next());

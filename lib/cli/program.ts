@@ -144,11 +144,22 @@ function serveCommand(): Command {
       "PEM file with the certificate of this node; its subject alternative names must include the URI rxraft://<cluster id>/<node id>",
     )
     .option("--tls-key <file>", "PEM file with the private key of this node")
-.option("--http-cert <file>", "PEM file with the certificate for clients; with --http-key, turns on HTTPS")
-.option("--http-key <file>", "PEM file with the private key of --http-cert")
-.option("--tokens <file>", "file with a line `<read|write|admin> <token>` for each client (default: clients on loopback may do everything, other clients get only health and metrics)")
-.option("--allowed-hosts <name,…>", "host names that clients may use besides localhost and the members' names, such as kv.example.com, *.example.com or *", parsed(parseHosts))
-.option("--http-idle-timeout-ms <ms>", "how long a connection may idle between requests; choose more than your load balancer does (default: 75000)", integer(1, 86_400_000))
+    .option("--http-cert <file>", "PEM file with the certificate for clients; with --http-key, turns on HTTPS")
+    .option("--http-key <file>", "PEM file with the private key of --http-cert")
+    .option(
+      "--tokens <file>",
+      "file with a line `<read|write|admin> <token>` for each client (default: clients on loopback may do everything, other clients get only health and metrics)",
+    )
+    .option(
+      "--allowed-hosts <name,…>",
+      "host names that clients may use besides localhost and the members' names, such as kv.example.com, *.example.com or *",
+      parsed(parseHosts),
+    )
+    .option(
+      "--http-idle-timeout-ms <ms>",
+      "how long a connection may idle between requests; choose more than your load balancer does (default: 75000)",
+      integer(1, 86_400_000),
+    )
     .option(
       "--election-timeout-ms <ms>",
       "shortest time without a leader before an election (default: 500)",

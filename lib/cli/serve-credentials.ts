@@ -36,7 +36,10 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
       createSecureContext({ cert, key }); // throws for a key that OpenSSL finds too weak
       return { value: { cert, key }, certificates };
     }),
-    tokens: await Credential.load({ "--tokens": flags.tokens }, log, ([text = ""]) => ({ value: parseTokens(text), certificates: [] })),
+    tokens: await Credential.load({ "--tokens": flags.tokens }, log, ([text = ""]) => ({
+      value: parseTokens(text),
+      certificates: [],
+    })),
   };
 }
 
@@ -67,7 +70,11 @@ class Credential<T> {
   ) {}
 
   /** Resolves with null if none of the files is given. @throws {CliError} */
-  static async load<T>(files: Files, log: Log, parse: (texts: readonly string[]) => Parsed<T>): Promise<Credential<T> | null> {
+  static async load<T>(
+    files: Files,
+    log: Log,
+    parse: (texts: readonly string[]) => Parsed<T>,
+  ): Promise<Credential<T> | null> {
     if (Object.values(files).every((path) => path === undefined)) return null;
     const texts = await readAll(files);
     try {
@@ -96,7 +103,8 @@ class Credential<T> {
       this.#problem = null;
     } catch (error) {
       const reason = messageOf(error);
-      if (reason !== this.#problem) this.log.error("can't reload; the previous content stays in use", { options, reason });
+      if (reason !== this.#problem)
+        this.log.error("can't reload; the previous content stays in use", { options, reason });
       this.#problem = reason;
     }
     if (nowMs - this.#warnedAt >= HOUR_MS) this.#warnOfExpiry(nowMs);
@@ -139,7 +147,9 @@ async function readAll(files: Files): Promise<string[]> {
 }
 
 function optionsOf(files: Files): string {
-  return Object.keys(files).join(", ").replace(/, (?!.*,)/, " and ");
+  return Object.keys(files)
+    .join(", ")
+    .replace(/, (?!.*,)/, " and ");
 }
 
 function certificatesIn(pem: string): X509Certificate[] {
@@ -151,7 +161,10 @@ function certificatesIn(pem: string): X509Certificate[] {
 function parseTokens(text: string): Authorize {
   const tokens: Record<AccessRole, string[]> = { read: [], write: [], admin: [] };
   for (const [index, line] of text.split("\n").entries()) {
-    const [name, token = "", ...rest] = line.replace(/(^|\s)#.*/, "").trim().split(/\s+/);
+    const [name, token = "", ...rest] = line
+      .replace(/(^|\s)#.*/, "")
+      .trim()
+      .split(/\s+/);
     if (name === "") continue;
     const role = ROLES.find((each) => each === name);
     if (role === undefined || rest.length > 0)

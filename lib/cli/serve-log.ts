@@ -38,7 +38,8 @@ export function createLog(output: Writable, format: LogFormat, wallTime: () => n
     if (output.writableLength > MAX_WAITING_BYTES) return void (lostLines += 1);
     const lines = lostLines;
     lostLines = 0;
-    const warning = lines === 0 ? "" : `${lineOf("warn", "the output did not take some lines of this log", { lines })}\n`;
+    const warning =
+      lines === 0 ? "" : `${lineOf("warn", "the output did not take some lines of this log", { lines })}\n`;
     output.write(`${warning}${line}\n`, (error) => {
       if (error) lostLines += lines + 1;
     });

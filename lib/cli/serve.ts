@@ -62,14 +62,16 @@ export async function serve(
   log: Log,
   onReady: (message: ReadyMessage) => void,
   stopped: Promise<string>,
- reloads: Observable<unknown> = NEVER,
+  reloads: Observable<unknown> = NEVER,
 ): Promise<number> {
   const listen = listenAddressOf(flags);
   const credentials = await loadCredentials(flags, log);
- const lifetime = new Subscription();
+  const lifetime = new Subscription();
   let fail: (error: unknown) => void = () => undefined;
   const failed = new Promise<{ error: unknown }>((resolve) => (fail = (error) => resolve({ error })));
-  const server = await open(flags, listen, credentials, log, (node) => lifetime.add(node.events.subscribe({ next: (event) => log.event(event), error: fail })));
+  const server = await open(flags, listen, credentials, log, (node) =>
+    lifetime.add(node.events.subscribe({ next: (event) => log.event(event), error: fail })),
+  );
   const http = addressText(server.http);
   const node = flags.id;
   const scheme = credentials.httpTls === null ? "http" : "https";
@@ -85,7 +87,7 @@ export async function serve(
   const reason = typeof end === "string" ? end : `the node failed: ${messageOf(end.error)}`;
   log.info("stopping", { node, reason });
   await server.stop().finally(() => lifetime.unsubscribe());
-    log.info("stopped", { node });
+  log.info("stopped", { node });
   return typeof end === "string" ? EXIT.ok : EXIT.failed;
 }
 
@@ -101,9 +103,15 @@ function listenAddressOf({ id, peers, listen }: ServeFlags): string {
   throw new CliError("give --peers to start a new cluster, or --join with --listen to join a cluster", EXIT.usage);
 }
 
-async function open(flags: ServeFlags, listen: string, credentials: Credentials, log: Log, onCreated: (node: KvNode) => void): Promise<KvServer> {
+async function open(
+  flags: ServeFlags,
+  listen: string,
+  credentials: Credentials,
+  log: Log,
+  onCreated: (node: KvNode) => void,
+): Promise<KvServer> {
   const { id, clusterId, peers, http, data, electionTimeoutMs, electionTimeoutMaxMs } = flags;
- const { nodeTls } = credentials;
+  const { nodeTls } = credentials;
   const options = {
     id,
     clusterId,
@@ -120,7 +128,7 @@ async function open(flags: ServeFlags, listen: string, credentials: Credentials,
   };
   try {
     return await openKvServer(options, {
-...httpOptionsOf(flags, listen, credentials),
+      ...httpOptionsOf(flags, listen, credentials),
       onError: (error) =>
         log.error("a request failed", {
           error: error instanceof Error ? (error.stack ?? error.message) : String(error),

@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import { ConfigError, type ConfigProblem, refuseUnknownOptions } from "../errors.js";
 import { type Exchange, HttpProblem, type OpsRequest } from "./exchange.js";
 import type { OpsNode } from "./handler.js";
-import { httpOf, urlOf } from "./member-report.js";
+import { httpOf } from "./member-report.js";
 
 /**
  * Each role includes the roles before it.
@@ -116,7 +116,7 @@ export class Access {
   #memberHosts(): (string | null)[] {
     return Object.values(this.node.metrics.value.membership.effective.nodes)
       .flatMap((info) => [info.address, httpOf(info) ?? info.address])
-      .map((address) => hostNameOf(urlOf(address).split("/")[2] ?? ""));
+      .map((address) => hostNameOf(address.replace(/^https?:\/\//, "").split("/")[0] ?? ""));
   }
 }
 

@@ -6,7 +6,7 @@ import { MembershipChangeError, NotLeaderError, TransferError } from "../errors.
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, OpsNode, OpsService, Routes } from "./handler.js";
-import { configurationReport, httpOf, leaderReport, membersReport, urlOf } from "./member-report.js";
+import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
 
 /**
  * Requests that administer the cluster. Only the leader can change members, transfer leadership or step down. A
@@ -172,7 +172,7 @@ function notLeader(node: OpsNode, leaderId: string | null): HttpProblem {
       { leader: null },
     );
   const leader = leaderReport(leaderId, node.metrics.value.membership.effective);
-  const place = leader.http === null ? "" : ` at ${urlOf(leader.http)}`;
+  const place = leader.http === null ? "" : ` at ${leader.http}`;
   return new HttpProblem(
     421,
     "not_leader",

@@ -83,8 +83,3 @@ export function configurationReport(
 export function httpOf(info: NodeInfo | undefined): string | null {
   return info?.metadata?.[HTTP_LABEL] ?? null;
 }
-
-/** Turns `host:port` into a URL. Returns a URL as it is. */
-export function urlOf(address: string, scheme = "http"): string {
-  return address.includes("://") ? address : `${scheme}://${address}`;
-}

@@ -42,11 +42,7 @@ function run(id: string, options: Partial<ServeFlags>): Promise<number> {
   };
   return serve(
     all,
-    createLog(
-      new PassThrough(),
-      "json",
-      () => 0,
-    ),
+    createLog(new PassThrough(), "json", () => 0),
     () => {
       stop("enough");
     },

@@ -42,7 +42,12 @@ describe("the process of rxraft serve", () => {
 
   async function start(...flags: string[]): Promise<{ node: RunningCommand; url: string; raftPort: number }> {
     const [raftPort = 0] = await findFree(1);
-    const node = rxraft.run(...`serve --id a --peers a=127.0.0.1:${raftPort} --http :0`.split(" "), "--data", file("data"), ...flags);
+    const node = rxraft.run(
+      ...`serve --id a --peers a=127.0.0.1:${raftPort} --http :0`.split(" "),
+      "--data",
+      file("data"),
+      ...flags,
+    );
     const [, url = ""] = await node.printed(/"http":"(https?:.*?)"/);
     await node.printed(/LeadershipEstablished/);
     return { node, url, raftPort };
@@ -59,7 +64,9 @@ describe("the process of rxraft serve", () => {
   it("E8: uses renewed certificates and tokens, with SIGHUP and without", async () => {
     save({ ...issue("old"), tokens: `# clients\r\nread ${READ}\r\n\nwrite ${WRITE} # the shop\n` });
     const options = ["tls-ca", "tls-cert", "tls-key", "http-cert", "http-key", "tokens"];
-    const { node, url, raftPort } = await start(...options.flatMap((name) => [`--${name}`, file(name.replace(/.*-/, ""))]));
+    const { node, url, raftPort } = await start(
+      ...options.flatMap((name) => [`--${name}`, file(name.replace(/.*-/, ""))]),
+    );
     const ports = [raftPort, Number(new URL(url).port)];
     const put = { ...trust, method: "PUT", body: "v" };
     expect(await ask(`${url}/kv/k`, put)).toMatch(/^401 /);
@@ -104,25 +111,35 @@ describe("the process of rxraft serve", () => {
 });
 
 describe("the server", () => {
-  it.each([false, true])("E11: stalled clients hold a shutdown up for 2 of its 5 s at most (own thread: %s)", async (isolate) => {
-    const [port = 0] = await findFree(1);
-    const peers = { a: `127.0.0.1:${port}` };
-    const server = await openKvServer({ id: "a", clusterId: "c", peers, dataDir: file("data"), http: { host: "127.0.0.1", port: 0 }, isolate });
-    const send = (text: string): RawClient => {
-      const client = new RawClient(connect(server.http));
-      client.socket.write(text);
-      return client;
-    };
-    const upload = send("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nabc");
-    const stream = send("GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    await stream.saw("retry");
-    await eventually(() => server.service.load.bodyBytes === 9);
-    const waits = [jest.spyOn(server.service, "drain"), jest.spyOn(server.service, "close")];
-    await server.stop();
-    expect(waits.map(({ mock }) => mock.calls)).toEqual([[[1500]], [[500]]]);
-    expect(await upload.closed()).toBe("");
-    expect(await stream.closed()).toContain("NodeStopped");
-  });
+  it.each([false, true])(
+    "E11: stalled clients hold a shutdown up for 2 of its 5 s at most (own thread: %s)",
+    async (isolate) => {
+      const [port = 0] = await findFree(1);
+      const peers = { a: `127.0.0.1:${port}` };
+      const server = await openKvServer({
+        id: "a",
+        clusterId: "c",
+        peers,
+        dataDir: file("data"),
+        http: { host: "127.0.0.1", port: 0 },
+        isolate,
+      });
+      const send = (text: string): RawClient => {
+        const client = new RawClient(connect(server.http));
+        client.socket.write(text);
+        return client;
+      };
+      const upload = send("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nabc");
+      const stream = send("GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n");
+      await stream.saw("retry");
+      await eventually(() => server.service.load.bodyBytes === 9);
+      const waits = [jest.spyOn(server.service, "drain"), jest.spyOn(server.service, "close")];
+      await server.stop();
+      expect(waits.map(({ mock }) => mock.calls)).toEqual([[[1500]], [[500]]]);
+      expect(await upload.closed()).toBe("");
+      expect(await stream.closed()).toContain("NodeStopped");
+    },
+  );
 
   it("E7: unfinished TLS handshakes give way to a health check, and leave nothing behind", async () => {
     const keyPair = issue("a");
@@ -141,7 +158,8 @@ describe("the server", () => {
   });
 
   it("without tokens, trusts only clients on loopback that no proxy has forwarded", () => {
-    const roleOf = (remoteAddress?: string, headers = {}): string => trustLoopback({ socket: { remoteAddress }, headers } as OpsRequest);
+    const roleOf = (remoteAddress?: string, headers = {}): string =>
+      trustLoopback({ socket: { remoteAddress }, headers } as OpsRequest);
     for (const ip of ["127.0.0.1", "::1", "::ffff:127.0.0.1"]) expect(roleOf(ip)).toBe("admin");
     for (const ip of ["10.0.0.1", "::ffff:10.127.0.1", undefined]) expect(() => roleOf(ip)).toThrow("--tokens");
     expect(() => roleOf("127.0.0.1", { "x-forwarded-for": "10.0.0.1" })).toThrow("--tokens");
@@ -182,10 +200,13 @@ describe("credentials and log", () => {
     expect(levels).toEqual([undefined, "warn", undefined, "warn", "error"]);
   });
 
-  it.each([`${ADMIN} admin`, "admin 0123", `admin ${ADMIN} more`])("the line %j of a token file is refused by its number", async (line) => {
-    save({ tokens: `\n${line}` });
-    await expect(load({ tokens: file("tokens") })).rejects.toThrow(/^(?!.*0123)--tokens: .*line 2/);
-  });
+  it.each([`${ADMIN} admin`, "admin 0123", `admin ${ADMIN} more`])(
+    "the line %j of a token file is refused by its number",
+    async (line) => {
+      save({ tokens: `\n${line}` });
+      await expect(load({ tokens: file("tokens") })).rejects.toThrow(/^(?!.*0123)--tokens: .*line 2/);
+    },
+  );
 
   it("the level of an event is its severity", () => {
     log.event({ type: "CommitAdvanced" } as RaftEvent);

@@ -74,7 +74,13 @@ describe("a log", () => {
     expect(print("json").map((line) => JSON.parse(line) as unknown)).toEqual([
       { time: "2026-01-02T03:04:05.678Z", level: "info", message: "serving", port: 1, data: "./d" },
       { time: "2026-01-02T03:04:05.678Z", level: "error", message: "a request failed" },
-      { time: "2026-01-02T03:04:05.678Z", level: "info", message: "PeerRecovered", description: expect.stringContaining("again"), event },
+      {
+        time: "2026-01-02T03:04:05.678Z",
+        level: "info",
+        message: "PeerRecovered",
+        description: expect.stringContaining("again"),
+        event,
+      },
     ]);
   });
 

@@ -13,6 +13,8 @@ export class Terminal {
 
   /** The HTTP addresses of the running nodes, by id. */
   readonly #endpoints = new Map<string, string>();
+  /** The `export` commands so far. They run again before each command. */
+  #exports = "";
 
   constructor(project: UserProject) {
     this.#project = project;
@@ -23,6 +25,10 @@ export class Terminal {
    * Resolves with the output. Rejects if the command fails. A command that never ends is stopped after its first line.
    */
   async run(command: string): Promise<string> {
+    if (command.startsWith("export ")) {
+      this.#exports += `${command} && `;
+      return "";
+    }
     const id = / serve .*--id (\w+)/.exec(command)?.[1];
     if (id !== undefined) return await this.#serve(id, command);
     if (/rxraft (recover|restore) /.test(command)) await this.#stopCluster();
@@ -75,6 +81,9 @@ export class Terminal {
       `"${process.execPath}" "${this.#project.rxraft}"`,
     );
     const endpoint = await this.#addresses.translate("127.0.0.1:8101");
-    return new Child("sh", ["-c", `cd "${this.#directory}" && NO_COLOR=1 RXRAFT_ENDPOINT=${endpoint} exec ${line}`]);
+    return new Child("sh", [
+      "-c",
+      `cd "${this.#directory}" && ${this.#exports}NO_COLOR=1 RXRAFT_ENDPOINT=${endpoint} exec ${line}`,
+    ]);
   }
 }

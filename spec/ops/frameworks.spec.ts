@@ -25,7 +25,13 @@ const FRAMEWORKS: Record<string, (node: FakeKvNode) => Promise<App>> = {
   "node:http": (node) => listen(createServer(opsHandler(node, { authorize, basePath }))),
   Express: (node) => listen(createServer(express().use(express.json()).use(basePath, opsHandler(node, { authorize })))),
   "Express with raw bodies": (node) =>
-    listen(createServer(express().use(express.raw({ type: "*/*" })).use(basePath, opsHandler(node, { authorize, basePath })))),
+    listen(
+      createServer(
+        express()
+          .use(express.raw({ type: "*/*" }))
+          .use(basePath, opsHandler(node, { authorize, basePath })),
+      ),
+    ),
   Fastify: async (node) => {
     const app = fastify();
     app.all(`${basePath}/*`, opsHandler(node, { authorize, basePath }));
@@ -53,31 +59,34 @@ const FRAMEWORKS: Record<string, (node: FakeKvNode) => Promise<App>> = {
 };
 
 describe("opsHandler in a framework", () => {
-  it.concurrent.each(Object.entries(FRAMEWORKS))("%s: serves under a path, and closes although an event stream is open", async (_, start) => {
-    const node = new FakeKvNode();
-    await node.start();
-    const app = await start(node);
-    const url = urlOf(app) + basePath;
-    const post = { method: "POST", token };
-    const json = { ...post, headers: { "Content-Type": "application/json" } };
+  it.concurrent.each(Object.entries(FRAMEWORKS))(
+    "%s: serves under a path, and closes although an event stream is open",
+    async (_, start) => {
+      const node = new FakeKvNode();
+      await node.start();
+      const app = await start(node);
+      const url = urlOf(app) + basePath;
+      const post = { method: "POST", token };
+      const json = { ...post, headers: { "Content-Type": "application/json" } };
 
-    expect(await ask(`${url}/readyz`)).toMatch(/^200 .*"ready"/);
-    expect(await ask(`${url}/metrics`)).toMatch(/^200 # HELP /);
-    expect(await ask(`${url}/members`)).toMatch(/^401 /);
-    expect(await ask(`${url}/`, { token })).toMatch(/^200 .*"resources"/);
-    expect(await ask(`${url}/transfer`, { ...json, body: '{"to":"c"}' })).toMatch(/^200 /);
-    expect(await ask(`${url}/transfer`, post)).toMatch(/^200 /);
-    expect(await ask(`${url}/transfer`, { ...json, body: '{"to":7}' })).toMatch(/^400 .*a node id/);
-    const chunked = { ...post, headers: { ...json.headers, "Transfer-Encoding": "chunked" } };
-    expect(await ask(`${url}/transfer`, { ...chunked, body: `{"to":"${"c".repeat(70_000)}"}` })).toMatch(/^413 /);
-    expect(node.transfers).toEqual(["c", null]);
-    expect(await ask(`${url}/backup?consistency=stale`, post)).toMatch(/^200 [^]{100}/);
+      expect(await ask(`${url}/readyz`)).toMatch(/^200 .*"ready"/);
+      expect(await ask(`${url}/metrics`)).toMatch(/^200 # HELP /);
+      expect(await ask(`${url}/members`)).toMatch(/^401 /);
+      expect(await ask(`${url}/`, { token })).toMatch(/^200 .*"resources"/);
+      expect(await ask(`${url}/transfer`, { ...json, body: '{"to":"c"}' })).toMatch(/^200 /);
+      expect(await ask(`${url}/transfer`, post)).toMatch(/^200 /);
+      expect(await ask(`${url}/transfer`, { ...json, body: '{"to":7}' })).toMatch(/^400 .*a node id/);
+      const chunked = { ...post, headers: { ...json.headers, "Transfer-Encoding": "chunked" } };
+      expect(await ask(`${url}/transfer`, { ...chunked, body: `{"to":"${"c".repeat(70_000)}"}` })).toMatch(/^413 /);
+      expect(node.transfers).toEqual(["c", null]);
+      expect(await ask(`${url}/backup?consistency=stale`, post)).toMatch(/^200 [^]{100}/);
 
-    const events = text(await begin(`${url}/events?type=NewLeader`, { token }));
-    node.emit("NewLeader", { leaderId: "c", previousLeaderId: "a" });
-    await app.close();
-    expect(await events).toContain("event: NewLeader");
-  });
+      const events = text(await begin(`${url}/events?type=NewLeader`, { token }));
+      node.emit("NewLeader", { leaderId: "c", previousLeaderId: "a" });
+      await app.close();
+      expect(await events).toContain("event: NewLeader");
+    },
+  );
 
   it("refuses a body that was parsed as a form, or was read and lost", async () => {
     const node = new FakeKvNode();

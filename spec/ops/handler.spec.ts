@@ -171,14 +171,14 @@ describe("with real nodes", () => {
     ops = opsHandler(follower.node);
     expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^200 /);
 
-    //DROP
+    cluster.network.intercept((_, to, { type }) => (to === follower.id && type === "append" ? "drop" : "deliver"));
     const write = outcomeOf(leader.node.propose("x"));
     await cluster.until(() => write.state === "resolved");
     expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^503 .*leader's commit index/);
     const { applied, committed, leaderId } = follower.node.metrics.value;
     expect([applied, leaderId]).toEqual([committed, leader.id]); // the follower's own state shows no lag
 
-    //HEAL
+    cluster.network.intercept(null);
     await cluster.until(() => follower.node.metrics.value.applied.index === write.value?.index);
     expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^200 /);
   });
@@ -188,6 +188,8 @@ describe("with real nodes", () => {
     const { id, node: follower } = defined(cluster.others(leader)[0]);
     ops = opsHandler(follower, everybody);
     const request = ask(`${url}/transfer`, { method: "POST", body: JSON.stringify({ to: id }) });
-    expect(await answerOf(request, jest.spyOn(follower, "transferLeadership"))).toContain(`200 {"from":"${leader.id}","to":"${id}"`);
+    expect(await answerOf(request, jest.spyOn(follower, "transferLeadership"))).toContain(
+      `200 {"from":"${leader.id}","to":"${id}"`,
+    );
   });
 });

@@ -143,7 +143,7 @@ describe("the administration over HTTP", () => {
       status: 421,
       code: "not_leader",
       leader: { id: "b", address: "h:2", http: "h:82" },
-      message: "node a is not the leader; ask b at http://h:82",
+      message: "node a is not the leader; ask b at h:82",
     });
     http.node.set({ leaderId: null });
     http.node.failure = new NotLeaderError(null, null);

@@ -216,9 +216,12 @@ export function checkTls(options: TlsOptions): X509Certificate {
 }
 
 /** Like `checkTls`, and checks that the certificate names the node. */
-export function checkNodeTls(options: TlsOptions, { clusterId, nodeId }: Pick<TransportIdentity, "clusterId" | "nodeId">): void {
-    const problem = nameProblem(checkTls(options).subjectAltName, nodeUri(clusterId, nodeId));
-    if (problem !== "") throw new Error(`the TLS options are not those of this node: ${problem}`);
+export function checkNodeTls(
+  options: TlsOptions,
+  { clusterId, nodeId }: Pick<TransportIdentity, "clusterId" | "nodeId">,
+): void {
+  const problem = nameProblem(checkTls(options).subjectAltName, nodeUri(clusterId, nodeId));
+  if (problem !== "") throw new Error(`the TLS options are not those of this node: ${problem}`);
 }
 
 function authorities(ca: TlsOptions["ca"]): Pem[] {
