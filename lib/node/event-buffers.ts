@@ -130,6 +130,11 @@ export function recent(node: ObservedNode, capacity: number): RecentEvents {
   return new RecentEvents(new EventHistory(node, checkedCapacity(capacity)));
 }
 
+/** Like `recent`, but also drops the oldest events while the estimated size of all is above `maxBytes`. */
+export function recentWithin(node: ObservedNode, capacity: number, maxBytes: number): RecentEvents {
+  return new RecentEvents(new EventHistory(node, capacity, maxBytes));
+}
+
 /** The stream that `recent` returns: the kept events of a node, then each new event. */
 export class RecentEvents extends Observable<StreamItem> {
   constructor(private readonly history: EventHistory) {
@@ -172,9 +177,10 @@ class EventHistory {
   constructor(
     private readonly node: ObservedNode,
     capacity: number,
+    private readonly maxBytes = Infinity,
   ) {
     const metrics = node.metrics.value;
-    this.kept = new Ring(capacity);
+    this.kept = new Ring<RaftEvent>(capacity, maxBytes === Infinity ? undefined : estimatedBytes);
     this.state = new MetricsFold(metrics);
     this.keptAfter = metrics.seq;
     this.source = node.events.subscribe({
@@ -236,12 +242,25 @@ class EventHistory {
     // turn.
     if (event.seq <= this.keptAfter) return;
     const oldest = this.kept.push(event);
-    if (oldest !== undefined) {
-      this.state.apply(oldest, oldest.at, oldest.seq);
-      this.keptAfter = oldest.seq;
-    }
+    this.fold(oldest);
+    while (this.kept.bytes > this.maxBytes) this.fold(this.kept.shift());
     this.live.next(event);
   }
+
+  private fold(dropped: RaftEvent | undefined): void {
+    if (dropped === undefined) return;
+    this.state.apply(dropped, dropped.at, dropped.seq);
+    this.keptAfter = dropped.seq;
+  }
+}
+
+/** Estimates the memory of plain data. */
+function estimatedBytes(value: unknown): number {
+  if (typeof value === "string") return 16 + value.length;
+  let bytes = 16;
+  if (typeof value === "object")
+    for (const name in value) bytes += estimatedBytes((value as Record<string, unknown>)[name]);
+  return bytes;
 }
 
 /** A bounded queue. A single `EventsMissed` takes the place of all items that were dropped since the last `takeAll`. */
@@ -295,43 +314,57 @@ function lastSeq(item: StreamItem): number {
  * `takeAll`.
  */
 export class Ring<T extends object> {
-  private items: T[] = [];
-  /** The position of the oldest item in `items`; 0 until the ring is full. */
+  length = 0;
+  /** The total size of the items. */
+  bytes = 0;
+  private readonly items: (T | undefined)[] = [];
+  private readonly sizes: number[] = [];
+  /** The position of the oldest item in `items` and `sizes`. */
   private start = 0;
 
-  constructor(readonly capacity: number) {}
-
-  get length(): number {
-    return this.items.length;
-  }
+  constructor(
+    readonly capacity: number,
+    private readonly bytesOf: (item: T) => number = () => 0,
+  ) {}
 
   get isFull(): boolean {
-    return this.items.length === this.capacity;
+    return this.length === this.capacity;
   }
 
   /** Adds an item. If the ring is full, the new item replaces the oldest one, which is returned. */
   push(item: T): T | undefined {
-    if (!this.isFull) {
-      this.items.push(item);
-      return undefined;
-    }
+    const oldest = this.isFull ? this.shift() : undefined;
+    const position = (this.start + this.length) % this.capacity;
+    const bytes = this.bytesOf(item);
+    this.items[position] = item;
+    this.sizes[position] = bytes;
+    this.bytes += bytes;
+    this.length += 1;
+    return oldest;
+  }
+
+  /** Removes and returns the oldest item. */
+  shift(): T | undefined {
+    if (this.length === 0) return undefined;
     const oldest = this.items[this.start];
-    this.items[this.start] = item;
+    this.items[this.start] = undefined;
+    this.bytes -= this.sizes[this.start] ?? 0;
     this.start = (this.start + 1) % this.capacity;
+    this.length -= 1;
     return oldest;
   }
 
   /** The item `offset` places after the oldest one. */
   at(offset: number): T | undefined {
-    return offset < 0 || offset >= this.items.length ? undefined : this.items[(this.start + offset) % this.capacity];
+    return offset < 0 || offset >= this.length ? undefined : this.items[(this.start + offset) % this.capacity];
   }
 
   /** Removes and returns all items, oldest first. */
   takeAll(): T[] {
-    const { items, start } = this;
-    this.items = [];
+    const all: T[] = [];
+    for (let item = this.shift(); item !== undefined; item = this.shift()) all.push(item);
     this.start = 0;
-    return start === 0 ? items : items.slice(start).concat(items.slice(0, start));
+    return all;
   }
 }
 

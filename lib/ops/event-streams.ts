@@ -1,5 +1,5 @@
 import type { EventType } from "../core/events.js";
-import { recent, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
+import { recentWithin, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
 import { isEventType } from "../node/event-text.js";
 import { badParameter, choiceParam, type Exchange, paramsOf, HttpProblem } from "./exchange.js";
 import type { OpsService } from "./handler.js";
@@ -48,7 +48,7 @@ export class EventStreams {
 
   constructor(private readonly service: Pick<OpsService, "node" | "limits" | "access" | "onError">) {
     const { node, limits } = service;
-    this.#history = recent(node, limits.maxBufferedEvents);
+    this.#history = recentWithin(node, limits.maxBufferedEvents, limits.maxBufferedEventBytes);
     this.#recording = this.#history.pipe(catchError(() => EMPTY)).subscribe();
     const { nodeId, runId } = node.metrics.value;
     this.#nodeId = nodeId;

@@ -210,7 +210,7 @@ describe("credentials and log", () => {
 
   it("the level of an event is its severity", () => {
     log.event({ type: "CommitAdvanced" } as RaftEvent);
-    log.event({ type: "PeerUnreachable", nodeId: "a", peer: "b", reason: "ECONNREFUSED" } as RaftEvent);
+    log.event({ type: "PeerUnreachable", nodeId: "a", peer: "b", term: 2, error: "ECONNREFUSED" } as RaftEvent);
     expect(JSON.parse(logged())).toMatchObject({ level: "warn", message: "PeerUnreachable" });
   });
 

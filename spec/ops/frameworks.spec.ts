@@ -35,7 +35,7 @@ const FRAMEWORKS: Record<string, (node: FakeKvNode) => Promise<App>> = {
   Fastify: async (node) => {
     const app = fastify();
     app.all(`${basePath}/*`, opsHandler(node, { authorize, basePath }));
-    await app.listen({ host: "127.0.0.1" });
+    await app.listen({ host: "127.0.0.1", port: 0 });
     return { server: app.server, close: () => app.close() };
   },
   Nest: async (node) => {
@@ -59,7 +59,7 @@ const FRAMEWORKS: Record<string, (node: FakeKvNode) => Promise<App>> = {
 };
 
 describe("opsHandler in a framework", () => {
-  it.concurrent.each(Object.entries(FRAMEWORKS))(
+  it.each(Object.entries(FRAMEWORKS))(
     "%s: serves under a path, and closes although an event stream is open",
     async (_, start) => {
       const node = new FakeKvNode();
