@@ -49,9 +49,11 @@ describe("the tables of requests", () => {
   let http: HttpFixture;
   beforeAll(async () => (http = await HttpFixture.open()));
   afterAll(() => http.close());
-  const requests = [...rowsOf("| request | what it does | answers |"), ...rowsOf("| request | body | answers |")].map(
-    ([request]) => wordsOf(codeIn(request)[0] ?? ""),
-  );
+  const requests = [
+    ...rowsOf("| request | what it does | answers |"),
+    ...rowsOf("| request | what it returns | answers |"),
+    ...rowsOf("| request | body | answers |"),
+  ].map(([request]) => wordsOf(codeIn(request)[0] ?? ""));
 
   it.each(requests)("has only requests that the service knows: %s %s", async (method = "", path = "") => {
     // A stream would not end, so the test checks that the resource refuses another method.
