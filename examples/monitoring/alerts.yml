@@ -51,3 +51,9 @@ groups:
         annotations:
           summary: "Proposals keep failing on {{ $labels.node_id }}"
           description: The events ProposalRejected and ProposalsDropped have the reasons.
+      - alert: RxraftDiskFull
+        expr: rxraft_storage_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.node_id }} is full"
+          description: Free some space, or enlarge the volume.
