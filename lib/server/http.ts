@@ -1,7 +1,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import { Server as HttpsServer, type ServerOptions } from "node:https";
 import type { AddressInfo, Socket } from "node:net";
-import { setImmediate as nextPass } from "node:timers/promises";
+import { setImmediate as nextPass, setTimeout as sleep } from "node:timers/promises";
 import { filter, firstValueFrom, merge, startWith, timer } from "rxjs";
 import { type AccessRole, forbidden } from "../ops/access.js";
 import type { Connections } from "../ops/connections.js";
@@ -47,6 +47,9 @@ export const DEFAULT_HTTP_LIMITS: HttpLimits = Object.freeze({
   ...DEFAULT_OPS_LIMITS,
 });
 
+/** Connections that wait to be accepted. When this queue is full, a new client has to retry after a second or more. */
+const BACKLOG = 4096;
+
 /**
  * The HTTP server of `rxraft serve`: the resources of `opsHandler`, and the keys. Create the service before the node
  * starts, so that the event streams have every event. The service neither starts nor stops the node.
@@ -61,7 +64,7 @@ export class HttpService {
   readonly #server: Server;
   #isDraining = false;
   #gathering: Promise<void> | null = null;
-  #lastOwnPass = Promise.resolve();
+  #rested = Promise.resolve();
 
   /** @throws {ConfigError} when a limit is out of range. */
   constructor(
@@ -96,7 +99,7 @@ export class HttpService {
     return new Promise((resolve, reject) => {
       this.#server.once("error", reject);
       // Without `exclusive`, workers of `node:cluster` would share the port, and a client would reach a random node.
-      this.#server.listen({ host, port, exclusive: true }, () => {
+      this.#server.listen({ host, port, exclusive: true, backlog: BACKLOG }, () => {
         this.#server.off("error", reject).on("error", this.ops.onError); // a failed `accept` must not end the process
         const { address, port: actual } = this.#server.address() as AddressInfo; // not a path: the server uses TCP
         resolve({ host: address, port: actual });
@@ -143,10 +146,22 @@ export class HttpService {
     return this.#gathering;
   }
 
-  /** Resolves in a pass of the event loop in which no other call of this method resolves. Spreads out costly work. */
-  ownPass(): Promise<void> {
-    this.#lastOwnPass = this.#lastOwnPass.then(() => nextPass());
-    return this.#lastOwnPass;
+  /**
+   * Runs costly tasks one at a time, and rests after each task for as long as it took. Node.js accepts one connection
+   * in each pass of the event loop, so slow passes would keep a health check waiting behind other new connections.
+   */
+  paced(task: () => void): Promise<void> {
+    let startedAt = 0;
+    const done = this.#rested.then(() => {
+      startedAt = performance.now();
+      task();
+    });
+    const rest = (): Promise<void> => {
+      const tookMs = performance.now() - startedAt;
+      return tookMs < 1 ? nextPass() : sleep(tookMs);
+    };
+    this.#rested = done.then(rest, rest);
+    return done;
   }
 
   #createServer(tls: HttpServiceOptions["tls"]): Server {

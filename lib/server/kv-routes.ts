@@ -112,7 +112,11 @@ async function list(exchange: Exchange, service: HttpService): Promise<void> {
   );
   if (answer.type !== "page") throw unexpected(answer);
   const pageBytes = answer.entries.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
-  if (pageBytes > LARGE_PAGE_BYTES) await service.ownPass();
+  if (pageBytes > LARGE_PAGE_BYTES) await service.paced(() => sendPage(exchange, answer));
+  else sendPage(exchange, answer);
+}
+
+function sendPage(exchange: Exchange, answer: Extract<KvAnswer, { type: "page" }>): void {
   exchange.gone.throwIfAborted();
   const entries = answer.entries.map(({ value, ...entry }) =>
     value === null ? entry : { ...entry, value: Buffer.from(value).toString("base64") },
