@@ -96,19 +96,22 @@ describe("three nodes in threads of their own", () => {
     expect((await follower.node.propose("more")).value).toBe(31);
   });
 
-  it.concurrent("use renewed certificates without a restart", async () => {
+  it.concurrent("E12: use renewed certificates without a restart, also after a failed read", async () => {
     const nodes = newNodes();
     const authority = new Authority("the cluster");
     const [a = "", b = ""] = await freeAddresses(2);
-    let current = new Authority("an old authority").node("rxraft", "a");
-    const { node } = nodes.make("a", a, { peers: { a }, tls: () => current });
+    const old = new Authority("an old authority").node("rxraft", "a");
+    const tls = jest.fn(() => old);
+    const { node } = nodes.make("a", a, { peers: { a }, tls });
     const learner = nodes.make("b", b, { tls: authority.node("rxraft", "b") }).node;
     await Promise.all([node.start(), learner.start()]);
     node.campaign();
     await waitFor(node, ({ leadership }) => leadership?.established === true);
     await node.changeMembership({ add: { b } });
     await waitFor(node, ({ unreachable }) => "b" in unreachable);
-    current = authority.node("rxraft", "a");
+    tls.mockReturnValue(authority.node("rxraft", "a")).mockImplementationOnce(() => {
+      throw new Error("EMFILE: too many open files");
+    });
     expect(await waitFor(learner, ({ leaderId }) => leaderId !== null)).toMatchObject({ leaderId: "a" });
   });
 

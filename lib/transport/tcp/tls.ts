@@ -6,6 +6,8 @@ import type { NodeId } from "../../core/entry.js";
 import type { TransportIdentity } from "../../ports.js";
 import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connections.js";
 
+const CLOSED_IN_HANDSHAKE = "closed during the TLS handshake";
+
 /**
  * Mutual TLS: each side of a connection checks the other side's certificate. The dialing node knows which peer it
  * dials, so it expects the certificate of this peer. The accepting node learns the id of the dialing node from the
@@ -50,6 +52,9 @@ export class TlsSockets implements Sockets {
 
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null {
     const end = remoteEnd(raw);
+    // A connection that was reset has no remote end any more, or a new connection may reuse its port. The older
+    // handshake must end now: once its entry is overwritten, nothing could settle it.
+    this.#pending.get(end)?.(null, CLOSED_IN_HANDSHAKE);
     const settle = (socket: tls.TLSSocket | null, reason: string, isOurFault = false): void => {
       if (this.#pending.get(end) !== settle) return;
       this.#pending.delete(end);
@@ -63,7 +68,7 @@ export class TlsSockets implements Sockets {
       outcome.failed(reason, isSilent);
     };
     const onClose = (): void => {
-      settle(null, "closed during the TLS handshake");
+      settle(null, CLOSED_IN_HANDSHAKE);
     };
     raw.on("error", () => undefined).on("close", onClose); // the TLS socket or `onClose` reports the failure
     this.#pending.set(end, settle);
@@ -128,7 +133,7 @@ export class TlsSockets implements Sockets {
       case "ERR_TLS_HANDSHAKE_TIMEOUT":
         return `no TLS handshake within ${this.#handshakeTimeoutMs} ms`;
       case "ECONNRESET":
-        return "closed during the TLS handshake";
+        return CLOSED_IN_HANDSHAKE;
       default:
         return `the TLS handshake failed: ${(error.code ?? error.message)
           .replace(/^ERR_SSL_/, "")
@@ -173,6 +178,7 @@ export interface TlsOptions {
 /**
  * The TLS options, or a function that returns them. The function is called before every new connection. When it returns
  * a new object, the certificates are replaced. A node in a thread of its own calls the function once a second instead.
+ * While the function throws, new connections fail with its error. Open connections and the node keep working.
  */
 export type TlsSource = TlsOptions | (() => TlsOptions);
 

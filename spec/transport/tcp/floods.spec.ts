@@ -1,0 +1,66 @@
+import { once } from "node:events";
+import { spawnSync } from "node:child_process";
+import type { Socket } from "node:net";
+import { TcpTransport, type TcpTransportOptions } from "rxraft/transport/tcp";
+import { Authority } from "../../support/certificates.js";
+import { Child } from "../../support/child.js";
+import { transpile } from "../../support/transpile.js";
+import { dialRaw, first, nextAccepted } from "./raw-peer.js";
+
+const WITHOUT_DESCRIPTORS = "spec/transport/tcp/children/without-descriptors.ts";
+const authority = new Authority("the cluster");
+
+describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
+  const started: TcpTransport[] = [];
+  afterEach(() => Promise.all(started.splice(0).map((transport) => transport.stop())));
+
+  async function start(nodeId: string, options: Partial<TcpTransportOptions> = {}): Promise<TcpTransport> {
+    const tls = protocol === "TLS" ? { tls: authority.node("test", nodeId) } : {};
+    const transport = new TcpTransport({ listen: "127.0.0.1:0", handshakeTimeoutMs: 3_600_000, ...tls, ...options });
+    started.push(transport);
+    await transport.start({ clusterId: "test", nodeId });
+    return transport;
+  }
+
+  async function connectPeerTo({ address }: TcpTransport): Promise<void> {
+    const peer = await start("b");
+    peer.setPeers(new Map([["a", address ?? ""]]));
+    await first(peer.connections, ({ up }) => up);
+  }
+
+  it("E5: keeps its bound, and has room for a peer, after connections were reset before it accepted them", async () => {
+    const a = await start("a", { maxConnections: 4 });
+    // This process is blocked while the child runs, so every connection is dead when it is accepted.
+    const reset = `for (let i = 0; i < 50; i++) net.connect(process.argv[1], "127.0.0.1", function () { this.resetAndDestroy() })`;
+    expect(spawnSync(process.execPath, ["-e", reset, a.address?.split(":")[1] ?? ""]).status).toBe(0);
+    await connectPeerTo(a);
+
+    const idle: Socket[] = [];
+    for (let i = 0; i < 10; i += 1) idle.push((await Promise.all([nextAccepted(), dialRaw(a.address)]))[0]);
+    expect(idle.flatMap((socket, i) => (socket.destroyed ? [] : i))).toEqual([7, 8, 9]);
+  });
+
+  it.each<[string, number, (socket: Socket) => unknown]>([
+    ["stays silent", 20, () => undefined],
+    ["stalls after a byte", 20, (socket) => socket.write("\x16")],
+    ["closes its half", 3_600_000, (socket) => socket.end("\x16")],
+    ["resets after a byte", 3_600_000, (socket) => socket.write("\x16", () => socket.resetAndDestroy())],
+  ])("E5: closes a connection whose client %s", async (_, handshakeTimeoutMs, act) => {
+    const a = await start("a", { handshakeTimeoutMs });
+    const [accepted, client] = await Promise.all([nextAccepted(), dialRaw(a.address)]);
+    act(client);
+    if (!accepted.closed) await once(accepted, "close").catch(() => undefined); // a reset is an error
+    expect(accepted.destroyed).toBe(true);
+    client.destroy();
+  });
+
+  it("E5: connects again after a time without file descriptors", async () => {
+    const script = transpile([WITHOUT_DESCRIPTORS]).file(WITHOUT_DESCRIPTORS);
+    const child = new Child("sh", ["-c", 'ulimit -n 128; exec "$@"', "sh", process.execPath, script, protocol]);
+    expect(await child.ended).toMatchObject({
+      code: 0,
+      stderr: "",
+      lines: [expect.stringContaining("EMFILE"), "not accepted", "connected"],
+    });
+  });
+});
