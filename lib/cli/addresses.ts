@@ -10,7 +10,7 @@ export interface Address {
 
 /** Parses `host:port`, `[ipv6]:port` or `:port`. The default host is 127.0.0.1. */
 export function parseAddress(text: string): Address {
-  const match = /^(?:\[([0-9a-fA-F:]+)\]|([A-Za-z0-9.-]*)):(\d{1,5})$/.exec(text);
+  const match = /^(?:\[([0-9a-fA-F:]+)\]|([A-Za-z0-9._-]*)):(\d{1,5})$/.exec(text);
   const port = Number(match?.[3]);
   if (match === null || port > 65_535)
     throw new Error(`${JSON.stringify(text)} is not an address; write host:port, such as 127.0.0.1:8101`);
@@ -31,22 +31,35 @@ export function parseKnownAddress(text: string): string {
   return addressText(address);
 }
 
-/** Parses a list of HTTP addresses, such as `host:port,http://host:port/`. */
+/** Parses a list of HTTP addresses, such as `host:port,https://host/raft`. */
 export function parseEndpoints(text: string): string[] {
-  return text.split(",").map((part) => {
-    const address = part
-      .trim()
-      .replace(/^http:\/\//, "")
-      .replace(/\/$/, "");
-    return addressText(parseAddress(address));
-  });
+  return text.split(",").map((part) => parseEndpoint(part.trim()));
+}
+
+/** Parses an HTTP address: `host:port`, or a URL that may have a path. A plain URL without a path becomes `host:port`. */
+export function parseEndpoint(text: string): string {
+  if (!text.includes("/")) return parseKnownAddress(text);
+  const url = /^https?:\/\//i.test(text) && URL.canParse(text) ? new URL(text) : null;
+  if (url === null)
+    throw new Error(
+      `${JSON.stringify(text)} is not an address; write host:port, or a URL such as https://host:3000/raft`,
+    );
+  if (url.href !== url.origin + url.pathname)
+    throw new Error("the URL has a user, a query or a fragment; leave them out, and give a token in RXRAFT_TOKEN");
+  const path = url.pathname.replace(/\/+$/, "");
+  return url.protocol === "http:" && path === "" ? `${url.hostname}:${url.port || 80}` : url.origin + path;
+}
+
+/** Returns the URL of an HTTP address, without a slash at its end. `scheme` applies to the form `host:port`. */
+export function endpointUrl(endpoint: string, scheme: "http" | "https" = "http"): string {
+  return (endpoint.includes("://") ? endpoint : `${scheme}://${endpoint}`).replace(/\/$/, "");
 }
 
 /** A node of a new cluster. */
 export interface Peer {
   /** The Raft address, as `host:port`. */
   readonly address: string;
-  /** The HTTP address, as `host:port`; null when it is not given. */
+  /** The HTTP address, as `host:port` or a URL; null when it is not given. */
   readonly http: string | null;
 }
 
@@ -62,7 +75,7 @@ export function parsePeers(text: string): Record<string, Peer> {
     const host = address.replace(/:\d+$/, "");
     peers[id] = {
       address,
-      http: http === undefined ? null : parseKnownAddress(/^\d+$/.test(http) ? `${host}:${http}` : http),
+      http: http === undefined ? null : parseEndpoint(/^\d+$/.test(http) ? `${host}:${http}` : http),
     };
   }
   return peers;

@@ -2,8 +2,9 @@ import type { EventOf } from "../core/events.js";
 import type { ConfigurationReport, MembersReport } from "../ops/member-report.js";
 import { parseId, parseKnownAddress } from "./addresses.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
-import { EventTail } from "./events-command.js";
-import { survey } from "./status-command.js";
+import { unknownAddress } from "./cluster-client.js";
+import { EventTail, type SseMessage } from "./events-command.js";
+import { statusOf, survey } from "./status-command.js";
 import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
 
 export const memberListCommand: ClientCommand = {
@@ -184,6 +185,10 @@ async function untilCaughtUp(context: ClientContext, id: string, asLearner: bool
         ? member.progress !== null && matched >= report.commitIndex
         : member.role === "voter" && report.committed.index >= report.effective.index;
       if (hasCaughtUp) return report;
+      if (asLearner && report.role !== "leader" && report.leader?.http === null)
+        throw new CliError(
+          `${id} was added, but only the leader knows its progress, and ${unknownAddress(report.leader.id)}`,
+        );
       const { index: last } = report.lastLog;
       notes.progress(progressLine(id, { snapshot: matched === 0 ? snapshot : null, matched, last }));
       if (interrupt.aborted) interrupted(id);
@@ -209,15 +214,15 @@ function interrupted(id: string): never {
  * without --http, because the HTTP address of the new node is then unknown.
  */
 function followSnapshot(
-  { flags }: ClientContext,
+  { cluster, flags }: ClientContext,
   onReceived: (event: EventOf<"SnapshotReceived">) => void,
 ): EventTail | null {
   if (flags.http === undefined) return null;
-  return new EventTail(`http://${flags.http}/events?type=SnapshotReceived`, {
-    onMessage: ({ event, data }) => {
-      if (event === "SnapshotReceived") onReceived(JSON.parse(data) as EventOf<"SnapshotReceived">);
-    },
-  });
+  const onMessage = ({ event, data }: SseMessage): void => {
+    if (event === "SnapshotReceived") onReceived(JSON.parse(data) as EventOf<"SnapshotReceived">);
+  };
+  const { credentials } = cluster.options.http;
+  return new EventTail(cluster.urlOf(flags.http, "/events?type=SnapshotReceived"), { onMessage }, { credentials });
 }
 
 /** How far a new node has caught up. */
@@ -342,7 +347,7 @@ export const snapshotCommand: ClientCommand = {
   ],
   run: async (context) => {
     const { flags, terminal } = context;
-    const ids = flags.node ?? [...(await survey(context.cluster)).answers.keys()].sort();
+    const ids = flags.node ?? (await answeringNodes(context));
     const results = await Promise.all(ids.map((id) => takeSnapshot(id, context)));
     const lines = results.map((result) =>
       "error" in result
@@ -354,6 +359,14 @@ export const snapshotCommand: ClientCommand = {
     return results.some((result) => "error" in result) ? EXIT.failed : EXIT.ok;
   },
 };
+
+/** Returns the ids of the nodes that answer, and prints a note for each node that is left out. */
+async function answeringNodes({ cluster, notes }: ClientContext): Promise<string[]> {
+  const nodes = statusOf(await survey(cluster));
+  for (const { id, http, error } of nodes)
+    if (error !== null) notes.line(`skipped ${id}${http === null ? "" : ` at ${http}`}: ${error}`);
+  return nodes.filter(({ reachable }) => reachable).map(({ id }) => id);
+}
 
 type SnapshotResult =
   | { readonly node: string; readonly last: { readonly index: number; readonly term: number }; readonly bytes: number }

@@ -1,8 +1,10 @@
+import { readFileSync } from "node:fs";
 import { stripVTControlCharacters } from "node:util";
 import { isEventType } from "../node/event-text.js";
-import { parseEndpoints, parseId, parseInteger, parseKnownAddress } from "./addresses.js";
+import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
-import type { Style, Terminal } from "./terminal.js";
+import type { Credentials } from "./http-client.js";
+import { CliError, EXIT, messageOf, type Style, type Terminal } from "./terminal.js";
 
 /** A command that talks to a running cluster. */
 export interface ClientCommand {
@@ -59,11 +61,13 @@ export function table(header: readonly string[], rows: readonly (readonly string
 }
 
 /**
- * The options of all client commands. Every command takes `endpoint`, `json` and `timeoutS`. `ClientCommand.options`
+ * The options of all client commands. Every command takes the `COMMON_OPTIONS`. `ClientCommand.options`
  * lists the further options of a command.
  */
 export interface ClientFlags {
   readonly endpoint?: readonly string[];
+  readonly ca?: string;
+  readonly tokenFile?: string;
   readonly json?: boolean;
   readonly timeoutS?: number;
   readonly consistency?: "linearizable" | "lease" | "stale";
@@ -89,12 +93,43 @@ export interface ClientFlags {
   readonly yes?: boolean;
 }
 
+export const COMMON_OPTIONS = ["json", "endpoint", "ca", "tokenFile", "timeoutS"] as const;
+
 /** The HTTP addresses of the nodes that `rxraft cluster` runs by default. */
 export const DEFAULT_ENDPOINTS: readonly string[] = ["127.0.0.1:8101", "127.0.0.1:8102", "127.0.0.1:8103"];
 export const DEFAULT_TIMEOUT_S = 10;
 /** The timeout of `member add --wait`: a new node may have to receive a large snapshot. */
 export const DEFAULT_WAIT_S = 300;
 export const DEFAULT_INTERVAL_MS = 1000;
+
+/**
+ * Reads the authority and the token. No option takes the token itself, because other users can see a command line.
+ * @throws {CliError} with exit code 2.
+ */
+export function credentialsOf(
+  { ca, tokenFile, endpoint = DEFAULT_ENDPOINTS }: ClientFlags,
+  env: NodeJS.ProcessEnv,
+): Credentials {
+  const authority = ca === undefined ? {} : { ca: readOption("--ca", ca) };
+  if (authority.ca?.includes("CERTIFICATE-----") === false)
+    throw new CliError("the file of --ca has no certificate; give a PEM file", EXIT.usage);
+  const secret = (tokenFile === undefined ? (env["RXRAFT_TOKEN"] ?? "") : readOption("--token-file", tokenFile)).trim();
+  if (secret === "" && tokenFile === undefined) return authority;
+  if (!/^[!-~]+$/.test(secret))
+    throw new CliError(
+      `${tokenFile ?? "RXRAFT_TOKEN"} must hold one token: ASCII characters without spaces`,
+      EXIT.usage,
+    );
+  return { ...authority, token: { secret, urls: endpoint.map((each) => endpointUrl(each)) } };
+}
+
+function readOption(option: string, file: string): string {
+  try {
+    return readFileSync(file, "utf8");
+  } catch (error) {
+    throw new CliError(`${option}: ${messageOf(error)}`, EXIT.usage);
+  }
+}
 
 export interface OptionSpec {
   /** The option in the notation of the `commander` package, such as `--limit <keys>`. */
@@ -109,10 +144,19 @@ export interface OptionSpec {
 
 export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   endpoint: {
-    flags: "--endpoint <host:port,…>",
-    description: `HTTP addresses of one or more nodes; the command finds the other nodes itself (default: ${DEFAULT_ENDPOINTS.join(",")})`,
+    flags: "--endpoint <address,…>",
+    description: `HTTP addresses of one or more nodes, as host:port or as URLs such as https://host:3000/raft; the command finds the other nodes itself (default: ${DEFAULT_ENDPOINTS.join(",")})`,
     parse: parseEndpoints,
     env: "RXRAFT_ENDPOINT",
+  },
+  ca: {
+    flags: "--ca <file>",
+    description: "PEM file with the authority that has signed the HTTPS certificates of the nodes",
+    env: "RXRAFT_CA",
+  },
+  tokenFile: {
+    flags: "--token-file <file>",
+    description: "file with your access token (default: the token in the environment variable RXRAFT_TOKEN)",
   },
   json: { flags: "--json", description: "print JSON, for programs" },
   timeoutS: {
@@ -152,9 +196,10 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     description: `wait until the node has caught up, and show its progress; --timeout-s is then ${DEFAULT_WAIT_S} by default`,
   },
   http: {
-    flags: "--http <host:port>",
-    description: "HTTP address of the node; the configuration stores it, so that clients can find the node",
-    parse: parseKnownAddress,
+    flags: "--http <address>",
+    description:
+      "HTTP address of the node, as host:port or a URL; the configuration stores it, so that clients can find the node",
+    parse: parseEndpoint,
   },
   learner: {
     flags: "--learner",

@@ -1,8 +1,11 @@
 import type { LeaderReport, MembersReport } from "../ops/member-report.js";
+import { endpointUrl } from "./addresses.js";
+import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
-import { Agent, type IncomingHttpHeaders, request } from "node:http";
 
 const MAX_PAUSE_MS = 200;
+/** The last attempt before the timeout gets this long, so that it reports the real obstacle and not its lack of time. */
+const MIN_REQUEST_MS = 250;
 /**
  * The client waits at most this long for one node, so that it can ask the other nodes if this node hangs. A node gives
  * up on most requests after 10 s and answers with an error. The client waits one second longer, to receive that error.
@@ -12,7 +15,7 @@ const MAX_REQUEST_MS = 11_000;
 
 export interface ClusterClientOptions {
   readonly http: HttpClient;
-  /** The HTTP addresses of some nodes, as `host:port`. */
+  /** The HTTP addresses of some nodes, as `host:port` or URLs. */
   readonly endpoints: readonly string[];
   /** How long the client retries a request while no node can answer it. */
   readonly timeoutMs: number;
@@ -23,6 +26,8 @@ export interface ClusterClientOptions {
  * Sends requests to a cluster, given the HTTP addresses of some nodes. The client asks one known node after another
  * until a node answers the request. On the way, it learns the addresses of the other members, and it follows
  * redirections to the leader. If no node can answer, it retries until the timeout.
+ *
+ * Every request but a GET is a write. The client repeats a write only if the write has certainly had no effect.
  */
 export class ClusterClient {
   /** Every known address, in the order in which the client learned them. */
@@ -44,28 +49,33 @@ export class ClusterClient {
     return unknown;
   }
 
-  /**
-   * Sends a request to any node that answers.
-   * @param mayRepeat true if the request may be sent again although the first attempt may have taken effect.
-   * @throws {CliError} with exit code 3 when no node answers in time, or 4 when the request may have taken effect.
-   */
-  anyNode(method: string, path: string, call: HttpCall = {}, mayRepeat = method === "GET"): Promise<HttpReply> {
-    return this.#retry({ method, mayRepeat }, (endpoint, shareMs) => {
-      // If a request without `mayRepeat` times out, no other node is asked. So no time needs to be saved for the other
-      // nodes, and `shareMs` is ignored.
-      const timeoutMs = mayRepeat ? Math.min(shareMs, MAX_REQUEST_MS) : MAX_REQUEST_MS;
-      return this.#send(endpoint, method, path, { ...call, timeoutMs });
-    });
+  /** Returns the URL of a resource. If all endpoints in the options use HTTPS, so does a learned `host:port`. */
+  urlOf(endpoint: string, path: string): string {
+    const isSecure = this.options.endpoints.every((each) => each.startsWith("https:"));
+    return endpointUrl(endpoint, isSecure ? "https" : "http") + path;
   }
 
-  /** Sends a request to the leader. @throws {CliError} like `anyNode`; also with exit code 3 if no leader is found. */
+  /**
+   * Sends a request to any node that answers.
+   * @throws {CliError} with exit code 3 when no node answers in time, or 4 when the request may have taken effect.
+   */
+  anyNode(method: string, path: string, call: HttpCall = {}): Promise<HttpReply> {
+    return this.#retry(method, (endpoint, until) => this.#attempt(endpoint, method, path, call, until));
+  }
+
+  /**
+   * Sends a request to the leader, or to a node that forwards it.
+   * @throws {CliError} like `anyNode`; also with exit code 3 if no leader is found.
+   */
   leader(method: string, path: string, body?: unknown): Promise<HttpReply> {
-    return this.#retry({ method }, async (endpoint) => {
-      const reply = await this.#send(endpoint, method, path, jsonCall(body));
+    return this.#retry(method, async (endpoint, until) => {
+      const reply = await this.#attempt(endpoint, method, path, jsonCall(body), until);
       const leader = reply.status === 421 ? refusalOf(reply).leader : null;
       if (!leader) return reply;
-      const next = leader.http ?? (await this.#find(leader.id));
-      return next === null || next === endpoint ? reply : this.#send(next, method, path, jsonCall(body));
+      const next = leader.http ?? (await this.#find(leader.id, until));
+      if (next === null)
+        throw new UnsentError(`${endpoint}: only the leader can do this, but ${unknownAddress(leader.id)}`);
+      return next === endpoint ? reply : this.#attempt(next, method, path, jsonCall(body), until);
     });
   }
 
@@ -85,51 +95,61 @@ export class ClusterClient {
   }
 
   async #askNode(id: string, method: string, path: string, given: HttpCall): Promise<HttpReply> {
-    const endpoint = await this.#find(id);
-    if (endpoint === null)
-      throw new CliError(
-        `the HTTP address of node ${id} is unknown; give it with --endpoint <host:port>, or add it to the configuration: rxraft member set-address ${id} <host:port> --http <host:port>`,
-      );
+    const endpoint = await this.#find(id, this.#deadline());
+    if (endpoint === null) throw new CliError(unknownAddress(id));
     const call = { ...given, timeoutMs: this.options.timeoutMs };
-    return this.#retry({ method, only: endpoint }, () => this.#send(endpoint, method, path, call));
+    return this.#retry(method, () => this.#send(endpoint, method, path, call), endpoint);
   }
 
   /** Gets the members as the leader reports them. If no leader answers, returns the report of another node. */
   async members(): Promise<MembersReport> {
+    const until = this.#deadline();
     const seen = await this.json<MembersReport>(this.anyNode("GET", "/members"));
     if (seen.leader === null || seen.leader.id === seen.node) return seen;
-    const endpoint = seen.leader.http ?? (await this.#find(seen.leader.id));
-    return (endpoint === null ? null : await this.#membersAt(endpoint)) ?? seen;
+    const endpoint = seen.leader.http ?? (await this.#find(seen.leader.id, until));
+    return (endpoint === null ? null : await this.#membersAt(endpoint, until)) ?? seen;
   }
 
   /** Parses the JSON body of a response. @throws {CliError} when the response is an error. */
   async json<T>(sent: Promise<HttpReply>): Promise<T> {
-    const reply = await sent;
-    if (reply.status >= 300) throw refusalError(reply);
-    return JSON.parse(reply.body.toString()) as T;
+    return jsonOf(await sent) as T;
+  }
+
+  /**
+   * Sends a request to a node that must show by the time `until` that it is alive. A write to a node that hangs could
+   * not be repeated elsewhere, so a harmless request goes first. The write itself may outlast `until`, because its
+   * outcome would be unknown otherwise.
+   */
+  async #attempt(endpoint: string, method: string, path: string, call: HttpCall, until: number): Promise<HttpReply> {
+    const timeoutMs = this.#waitMs(until);
+    if (method === "GET") return this.#send(endpoint, method, path, { ...call, timeoutMs });
+    await this.#send(endpoint, "GET", "/healthz", { timeoutMs }).catch((error: unknown) => {
+      throw new UnsentError(error);
+    });
+    return this.#send(endpoint, method, path, { ...call, timeoutMs: MAX_REQUEST_MS });
   }
 
   /**
    * @throws {Error} whose message names the endpoint. After a redirection, `#retry` doesn't know which endpoint was
    * asked.
    */
-  async #send(endpoint: string, method: string, path: string, call: HttpCall = {}): Promise<HttpReply> {
+  async #send(endpoint: string, method: string, path: string, call: HttpCall): Promise<HttpReply> {
     try {
-      return await this.options.http.send(method, `http://${endpoint}${path}`, { timeoutMs: MAX_REQUEST_MS, ...call });
+      return await this.options.http.send(method, this.urlOf(endpoint, path), call);
     } catch (error) {
-      const { code } = error as { code?: string };
-      throw Object.assign(new Error(`${endpoint}: ${messageOf(error)}`, { cause: error }), { code });
+      const named = new Error(`${endpoint}: ${messageOf(error)}`, { cause: error });
+      throw error instanceof UnsentError ? new UnsentError(named) : named;
     }
   }
 
   /**
    * Finds the HTTP address of a node. Asks one endpoint after another, until the answer comes from node `id` itself or
-   * lists its address. Returns null if no answer reveals the address.
+   * lists its address. Returns null if no answer reveals the address by the time `until`.
    */
-  async #find(id: string): Promise<string | null> {
+  async #find(id: string, until: number): Promise<string | null> {
     const known = [...this.endpoints];
-    for (const endpoint of known) {
-      const report = await this.#membersAt(endpoint);
+    for (const [i, endpoint] of known.entries()) {
+      const report = await this.#membersAt(endpoint, this.#endOfShare(until, known.length - i));
       if (report === null) continue;
       if (report.node === id) return endpoint;
       const http = report.effective.members.find((member) => member.id === id)?.http ?? null;
@@ -139,13 +159,17 @@ export class ClusterClient {
     return null;
   }
 
-  /** Asks one endpoint for the members. Returns null when no rxraft node answers there. */
-  async #membersAt(endpoint: string): Promise<MembersReport | null> {
+  /**
+   * Asks one endpoint for the members. Returns null when no rxraft node answers there by the time `until`.
+   * @throws {CliError} when an endpoint of the options denies access.
+   */
+  async #membersAt(endpoint: string, until: number): Promise<MembersReport | null> {
     try {
-      const { status, body } = await this.#send(endpoint, "GET", "/members");
-      const report = JSON.parse(body.toString()) as Partial<MembersReport> | null;
-      return status === 200 && Array.isArray(report?.effective?.members) ? (report as MembersReport) : null;
-    } catch {
+      const reply = await this.#send(endpoint, "GET", "/members", { timeoutMs: this.#waitMs(until) });
+      const report = jsonOf(reply) as Partial<MembersReport> | null;
+      return Array.isArray(report?.effective?.members) ? (report as MembersReport) : null;
+    } catch (error) {
+      if (error instanceof AccessError && this.options.endpoints.includes(endpoint)) throw error;
       return null;
     }
   }
@@ -157,83 +181,102 @@ export class ClusterClient {
   /**
    * Asks every known node in turn, round after round, until a node gives a final answer. If `only` is given, asks only
    * this endpoint.
-   * @param ask sends the request to one node. `shareMs` is the node's share of the time that is left, so that a node that
-   *   hangs leaves time for the others.
-   * @throws {CliError} after the timeout, with exit code 4 if the request may have taken effect, otherwise 3. If the
-   *   answer to a request without `mayRepeat` is lost, throws at once with exit code 4.
+   * @param ask sends the request to one node. `until` ends the node's share of the time.
+   * @throws {CliError} with exit code 3 after the timeout, or at once with exit code 4 if the answer to a write is lost.
    */
   async #retry(
-    { method, mayRepeat = method === "GET", only }: { method: string; mayRepeat?: boolean; only?: string },
-    ask: (endpoint: string, shareMs: number) => Promise<HttpReply>,
+    method: string,
+    ask: (endpoint: string, until: number) => Promise<HttpReply>,
+    only?: string,
   ): Promise<HttpReply> {
     const { now, timeoutMs } = this.options;
-    const giveUpAt = now() + timeoutMs;
-    let mayHaveHappened = false;
+    const giveUpAt = this.#deadline();
+    const isWrite = method !== "GET";
+    const reasons = new Map<string, string>();
+    let hasAnswer = false;
     for (let round = 1; ; round += 1) {
-      const reasons: string[] = [];
-      let hasAnswer = false;
       const known = only === undefined ? [...this.endpoints] : [only]; // grows when the client learns addresses
       for (const [i, endpoint] of known.entries()) {
+        if (reasons.size > 0 && now() >= giveUpAt) break;
         let reply: HttpReply;
         try {
-          reply = await ask(endpoint, Math.max(1, Math.ceil((giveUpAt - now()) / (known.length - i))));
+          reply = await ask(endpoint, this.#endOfShare(giveUpAt, known.length - i));
         } catch (error) {
-          const isLost = !isUnsent(error) && method !== "GET";
-          if (isLost && !mayRepeat)
-            throw new CliError(
-              `no answer from ${messageOf(error)}; the request may or may not have taken effect: check before you repeat it`,
-              EXIT.indeterminate,
-            );
-          mayHaveHappened ||= isLost;
-          reasons.push(messageOf(error));
+          if (error instanceof AccessError) throw error;
+          if (isWrite && !(error instanceof UnsentError)) throw lostAnswer(`no answer from ${messageOf(error)}`);
+          reasons.set(endpoint, messageOf(error));
           continue;
         }
-        if (isFinal(reply, mayRepeat)) return reply;
+        if (isWrite && hidesOutcome(reply)) throw lostAnswer(refusalOf(reply).message);
+        if (isFinal(reply, isWrite)) return reply;
         hasAnswer = true;
-        const { code, message } = refusalOf(reply);
-        reasons.push(`${endpoint}: ${message}`);
-        mayHaveHappened ||= method !== "GET" && code === "indeterminate";
-        const report = only === undefined ? await this.#membersAt(endpoint) : null;
+        reasons.set(endpoint, `${endpoint}: ${refusalOf(reply).message}`);
+        if (only !== undefined) continue;
+        const report = await this.#membersAt(endpoint, this.#endOfShare(giveUpAt, known.length - i));
         if (report !== null) known.push(...this.#learnFrom(report));
       }
       const pauseMs = Math.min(MAX_PAUSE_MS, 25 * round);
-      if (now() + pauseMs >= giveUpAt) throw timeoutError(timeoutMs, reasons, hasAnswer, mayHaveHappened);
+      if (now() + pauseMs >= giveUpAt) throw timeoutError(timeoutMs, [...reasons.values()], hasAnswer);
       await new Promise((resolve) => setTimeout(resolve, pauseMs));
     }
   }
+
+  #deadline(): number {
+    return this.options.now() + this.options.timeoutMs;
+  }
+
+  /** Divides the time that is left among `nodes`, so that a node that hangs leaves time for the others. */
+  #endOfShare(until: number, nodes: number): number {
+    const now = this.options.now();
+    return now + (until - now) / nodes;
+  }
+
+  #waitMs(until: number): number {
+    return Math.min(MAX_REQUEST_MS, Math.max(MIN_REQUEST_MS, Math.ceil(until - this.options.now())));
+  }
 }
 
-/**
- * False if the client should ask again. After 503 (nothing happened) or 421 (the node is not the leader), another node
- * may succeed. After 504 (the request may have taken effect), only a request with `mayRepeat` is sent again.
- */
-function isFinal({ status }: HttpReply, mayRepeat: boolean): boolean {
-  return status !== 503 && status !== 421 && !(status === 504 && mayRepeat);
+/** True after an unexpected error in the node, or an error of a proxy, which may have passed the request on. */
+function hidesOutcome(reply: HttpReply): boolean {
+  return reply.status >= 500 && ["internal", "unreadable"].includes(refusalOf(reply).code);
 }
 
-/** True if the error shows that the request never reached the server. */
-function isUnsent(error: unknown): boolean {
-  const { code = "" } = error as { code?: string };
-  return ["ECONNREFUSED", "ENOTFOUND", "EHOSTUNREACH", "ENETUNREACH", "EAI_AGAIN"].includes(code);
+/** False if the client should ask again. After 421 (not the leader) or 503 from a node, nothing has happened. */
+function isFinal({ status }: HttpReply, isWrite: boolean): boolean {
+  return !(isWrite ? [421, 503] : [421, 502, 503, 504]).includes(status);
 }
 
-function timeoutError(
-  timeoutMs: number,
-  reasons: readonly string[],
-  hasAnswer: boolean,
-  mayHaveHappened: boolean,
-): CliError {
+function lostAnswer(reason: string): CliError {
+  return new CliError(
+    `${reason}; the request may or may not have taken effect: check before you repeat it`,
+    EXIT.indeterminate,
+  );
+}
+
+function timeoutError(timeoutMs: number, reasons: readonly string[], hasAnswer: boolean): CliError {
   const reason = `no node could answer within ${timeoutMs / 1000} s:\n${reasons.map((each) => `  ${each}`).join("\n")}`;
-  if (mayHaveHappened)
-    return new CliError(
-      `${reason}\nThe request may or may not have taken effect: check before you repeat it.`,
-      EXIT.indeterminate,
-    );
   const hint = hasAnswer
     ? ""
     : "\nCheck that a node is running, and give its HTTP address with --endpoint <host:port>.";
   return new CliError(`${reason}${hint}`, EXIT.unavailable);
 }
+
+export function unknownAddress(id: string): string {
+  return `the HTTP address of node ${id} is unknown; give it with --endpoint <host:port>, or add it to the configuration: rxraft member set-address ${id} <host:port> --http <host:port>`;
+}
+
+/** Parses the JSON body of a response. @throws {CliError} when the response is an error, or not JSON. */
+export function jsonOf(reply: HttpReply): unknown {
+  if (reply.status >= 300) throw refusalError(reply);
+  try {
+    return JSON.parse(reply.body.toString());
+  } catch {
+    throw refusalError(reply);
+  }
+}
+
+/** A node has answered with 401 or 403. Asking again does not help. */
+export class AccessError extends CliError {}
 
 /** The `error` in the body of a response. */
 interface Refusal {
@@ -246,7 +289,7 @@ interface Refusal {
 function refusalOf(reply: HttpReply): Refusal {
   try {
     const { error } = JSON.parse(reply.body.toString()) as { error?: Refusal };
-    if (typeof error?.message === "string") return error;
+    if (typeof error?.message === "string" && typeof error.code === "string") return error;
   } catch {
     // The body is not JSON, so another service has answered.
   }
@@ -257,6 +300,12 @@ function refusalOf(reply: HttpReply): Refusal {
 export function refusalError(reply: HttpReply): CliError {
   const { code, message, problems = [message] } = refusalOf(reply);
   const text = problems.join("\n  ");
+  if (reply.status === 401)
+    return new AccessError(
+      `access denied (401): ${text}\nGive a valid token in RXRAFT_TOKEN or with --token-file <file>.`,
+    );
+  if (reply.status === 403) return new AccessError(`access denied (403): ${text}`);
+  if (code === "unreadable") return new CliError(`${text}; check the port and the path in --endpoint`);
   if (reply.status === 400) return new CliError(text, EXIT.usage);
   if (code === "indeterminate") return new CliError(`${text}; check before you repeat it`, EXIT.indeterminate);
   return new CliError(text, reply.status === 503 || reply.status === 421 ? EXIT.unavailable : EXIT.failed);
@@ -264,77 +313,4 @@ export function refusalError(reply: HttpReply): CliError {
 
 function jsonCall(body: unknown): HttpCall {
   return body === undefined ? {} : { body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
-}
-
-export interface HttpReply {
-  readonly status: number;
-  readonly headers: IncomingHttpHeaders;
-  readonly body: Buffer;
-  /** Replaces `body` if the call has `isStreamed` and the status is 200. */
-  readonly stream?: AsyncIterable<Uint8Array>;
-}
-
-export interface HttpCall {
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: string | Uint8Array;
-  /** Shortens the timeout of the client for this call. */
-  readonly timeoutMs?: number;
-  /**
-   * True if the response may be too large for memory. The timeout then limits the wait for each chunk, not the whole
-   * response.
-   */
-  readonly isStreamed?: boolean;
-}
-
-/** An HTTP client that keeps its connections open. A request takes a third of the time that `fetch` needs. */
-export class HttpClient {
-  readonly #agent: Agent;
-
-  /**
-   * @param maxSockets the most connections to each server. Further requests wait until a connection is free.
-   * @param timeoutMs how long a request may take until its response is complete.
-   */
-  constructor(
-    maxSockets: number,
-    private readonly timeoutMs: number,
-  ) {
-    this.#agent = new Agent({ keepAlive: true, maxSockets, scheduling: "lifo" });
-  }
-
-  /** Resolves with the response, whatever its status. Rejects when the response is not complete in time. */
-  send(
-    method: string,
-    url: string,
-    { headers, body, timeoutMs = Infinity, isStreamed }: HttpCall = {},
-  ): Promise<HttpReply> {
-    const deadlineMs = Math.min(timeoutMs, this.timeoutMs);
-    const length = body === undefined ? {} : { "Content-Length": Buffer.byteLength(body) };
-    return new Promise((resolve, reject) => {
-      const outgoing = request(url, { method, agent: this.#agent, headers: { ...length, ...headers } }, (incoming) => {
-        if (isStreamed === true && incoming.statusCode === 200) {
-          clearTimeout(timer);
-          incoming.setTimeout(deadlineMs, () => incoming.destroy(new Error(`no data for ${deadlineMs} ms`)));
-          return resolve({ status: 200, headers: incoming.headers, body: Buffer.alloc(0), stream: incoming });
-        }
-        const chunks: Buffer[] = [];
-        incoming.on("data", (chunk: Buffer) => chunks.push(chunk));
-        incoming.on("error", fail);
-        incoming.on("end", () => {
-          clearTimeout(timer);
-          resolve({ status: incoming.statusCode ?? 0, headers: incoming.headers, body: Buffer.concat(chunks) });
-        });
-      });
-      const fail = (error: Error): void => {
-        clearTimeout(timer);
-        reject(error);
-      };
-      const timer = setTimeout(() => outgoing.destroy(new Error(`no answer within ${deadlineMs} ms`)), deadlineMs);
-      outgoing.on("error", fail);
-      outgoing.end(body);
-    });
-  }
-
-  close(): void {
-    this.#agent.destroy();
-  }
 }

@@ -13,7 +13,7 @@ import {
 } from "./cluster.js";
 import { EventPrinter } from "./event-line.js";
 import { EventTail } from "./events-command.js";
-import { HttpClient } from "./cluster-client.js";
+import { HttpClient } from "./http-client.js";
 import { EXIT, type Terminal } from "./terminal.js";
 
 interface ClusterOptions {

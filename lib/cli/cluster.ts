@@ -1,6 +1,6 @@
 import type { RaftMetrics } from "../node/metrics.js";
 import { addressText } from "./addresses.js";
-import type { HttpClient } from "./cluster-client.js";
+import type { HttpClient } from "./http-client.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, renameSync, statSync } from "node:fs";

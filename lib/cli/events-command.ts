@@ -3,9 +3,12 @@ import { ESSENTIAL_EVENTS } from "../node/event-text.js";
 import { httpOf } from "../ops/member-report.js";
 import type { ClientCommand, ClientContext } from "./client-command.js";
 import { EventPrinter } from "./event-line.js";
+import { AccessError, refusalError } from "./cluster-client.js";
+import { type Credentials, openRequest, readReply } from "./http-client.js";
 import { type Survey, survey } from "./status-command.js";
-import { CliError, EXIT, interruptedExit, unlessInterrupted } from "./terminal.js";
-import { type ClientRequest, type IncomingMessage, request } from "node:http";
+import { CliError, EXIT, interruptedExit, messageOf, unlessInterrupted } from "./terminal.js";
+import { createParser } from "eventsource-parser";
+import type { ClientRequest, IncomingMessage } from "node:http";
 
 /** How often the command looks for nodes that have joined, left or moved. */
 const SURVEY_EVERY_MS = 1000;
@@ -27,13 +30,17 @@ export const eventsCommand: ClientCommand = {
     const interrupt = context.interrupt();
     const isComplete = new AbortController();
     const end = AbortSignal.any([interrupt, isComplete.signal]);
-    const nodes = new FollowedNodes(context, types, first, () => isComplete.abort());
-    while (!end.aborted) {
-      await context.pause(SURVEY_EVERY_MS, end);
-      const found = await unlessInterrupted(survey(context.cluster), end, () => null);
-      if (found !== null) nodes.update(found);
+    const nodes = new FollowedNodes(context, types, first, (denial) => isComplete.abort(denial));
+    try {
+      while (!end.aborted) {
+        await context.pause(SURVEY_EVERY_MS, end);
+        const found = await unlessInterrupted(survey(context.cluster), end, () => null);
+        if (found !== null) nodes.update(found);
+      }
+    } finally {
+      nodes.close();
     }
-    nodes.close();
+    if (end.reason instanceof AccessError) throw end.reason;
     return interrupt.aborted ? interruptedExit(interrupt) : EXIT.ok;
   },
 };
@@ -46,9 +53,10 @@ function wantedTypes({ flags: { type, all } }: ClientContext): readonly string[]
 
 /** @throws {CliError} when no node answers, or the address of a node in --node is unknown. */
 function requireNodes(found: Survey, { cluster, flags }: ClientContext): void {
+  const reasons = [...found.errors].map(([endpoint, reason]) => `\n  ${endpoint}: ${reason}`);
   if (found.answers.size === 0)
     throw new CliError(
-      `no node answers at ${cluster.endpoints.join(", ")}; give the HTTP address of a running node with --endpoint <host:port>`,
+      `no node answers at ${cluster.endpoints.join(", ")}; give the HTTP address of a running node with --endpoint <host:port>${reasons.join("")}`,
       EXIT.unavailable,
     );
   const missing = flags.node?.find((id) => addressOf(id, found) === null);
@@ -92,8 +100,8 @@ class FollowedNodes {
     private readonly context: ClientContext,
     private readonly types: readonly string[],
     first: Survey,
-    /** Called after --count events. */
-    private readonly onComplete: () => void,
+    /** Called after --count events, or when a node denies access. */
+    private readonly onComplete: (denial?: AccessError) => void,
   ) {
     this.#printer = new EventPrinter(context.terminal);
     for (const id of new Set([...first.answers.keys(), ...Object.keys(first.configuration?.nodes ?? {})]))
@@ -155,10 +163,13 @@ class FollowedNodes {
     const handlers = {
       onMessage: (message: SseMessage) => this.#show(id, message),
       onConnected: () => this.#setConnected(id, true),
+      onDenied: this.onComplete,
       onLost: (reason: string) => this.#setConnected(id, false, reason),
     };
     const lastEventId = this.#positions.get(id) ?? "";
-    const tail = new EventTail(`http://${address}/events?since=${since}${query}`, handlers, { lastEventId });
+    const { cluster } = this.context;
+    const url = cluster.urlOf(address, `/events?since=${since}${query}`);
+    const tail = new EventTail(url, handlers, { lastEventId, credentials: cluster.options.http.credentials });
     this.#nodes.set(id, { tail, http, isMember, isConnected: true });
   }
 
@@ -203,6 +214,8 @@ interface EventTailHandlers {
   onConnected?(): void;
   /** Called after each failed attempt to connect and each lost connection. The tail then connects again. */
   onLost?(reason: string): void;
+  /** Called instead of `onLost` when the node denies access. The tail is then closed. */
+  onDenied?(error: AccessError): void;
 }
 
 interface EventTailOptions {
@@ -210,6 +223,7 @@ interface EventTailOptions {
   readonly retryMs?: number;
   /** The id of the event after which the tail begins. Default: the `since` parameter of the URL decides. */
   readonly lastEventId?: string;
+  readonly credentials?: Credentials;
 }
 
 /**
@@ -245,24 +259,38 @@ export class EventTail {
 
   #connect(): void {
     const position = this.#lastEventId === "" ? {} : { "Last-Event-ID": this.#lastEventId };
-    const outgoing = request(this.url, { agent: false, headers: { Accept: "text/event-stream", ...position } });
+    const headers = { Accept: "text/event-stream", ...position };
     let isLost = false;
     const lose = (reason: string): void => {
       if (isLost || this.#isClosed) return;
       isLost = true;
-      outgoing.destroy();
+      this.#request?.destroy();
       this.handlers.onLost?.(reason);
       if (!this.#isClosed) this.#timer = setTimeout(() => this.#connect(), this.options.retryMs ?? this.#retryMs);
     };
-    outgoing.setTimeout(SILENCE_MS, () => lose(`nothing came for ${SILENCE_MS / 1000} s`));
-    outgoing.on("error", (error) => lose(error.message));
-    outgoing.on("response", (incoming) => this.#read(incoming, lose));
-    outgoing.end();
-    this.#request = outgoing;
+    try {
+      this.#request = openRequest(this.url, { agent: false, headers }, this.options.credentials ?? {})
+        .setTimeout(SILENCE_MS, () => lose(`nothing came for ${SILENCE_MS / 1000} s`))
+        .on("error", (error) => lose(error.message))
+        .on("response", (incoming) => {
+          if (incoming.statusCode === 200) this.#read(incoming, lose);
+          else void this.#readRefusal(incoming, lose);
+        })
+        .end();
+    } catch (error) {
+      queueMicrotask(() => lose(messageOf(error))); // no handler runs inside the constructor
+    }
+  }
+
+  async #readRefusal(incoming: IncomingMessage, lose: (reason: string) => void): Promise<void> {
+    const error = await readReply(incoming).then(refusalError, () => null);
+    if (!(error instanceof AccessError))
+      return lose(`the server answered with status ${incoming.statusCode ?? "unknown"}`);
+    this.close();
+    this.handlers.onDenied?.(error);
   }
 
   #read(incoming: IncomingMessage, lose: (reason: string) => void): void {
-    if (incoming.statusCode !== 200) return lose(`the server answered with status ${incoming.statusCode ?? "unknown"}`);
     const parser = new SseParser(this.#lastEventId);
     incoming.setEncoding("utf8"); // decodes characters whose bytes are split between two chunks
     incoming.on("data", (text: string) => {
@@ -296,37 +324,36 @@ export interface SseMessage {
 const MAX_MESSAGE_CHARACTERS = 4 * 1024 * 1024;
 
 /**
- * Parses a stream of server-sent events from chunks of text. Lines must end in LF. An empty line ends a block. A
- * heartbeat is a block with an id and without data. The client needs this id to resume the stream at the right place.
- * So this parser keeps the id of every block in `lastEventId`, which other parsers don't do.
+ * Wraps `eventsource-parser`, which drops the id of a block without data. A heartbeat is such a block, and the client
+ * needs its id to resume at the right place. So this class adds an empty data line to each block, and removes it again.
  */
 export class SseParser {
   /** How long the server asks the client to wait before it connects again; null if the server has not said. */
   retryMs: number | null = null;
-  /** The text after the last complete block. */
-  #rest = "";
+  #isAtLineStart = true;
+  readonly #messages: SseMessage[] = [];
+  readonly #parser = createParser({
+    maxBufferSize: MAX_MESSAGE_CHARACTERS,
+    onEvent: ({ id = this.lastEventId, event = "message", data }) => {
+      this.lastEventId = id;
+      if (data !== "") this.#messages.push({ id, event, data: data.replace(/\n$/, "") });
+    },
+    onRetry: (retryMs) => (this.retryMs = retryMs),
+    onError: ({ type }) => {
+      // The standard says to ignore the other errors, such as an unknown field.
+      if (type === "max-buffer-size-exceeded")
+        throw new Error(`a message of the event stream is longer than ${MAX_MESSAGE_CHARACTERS} characters`);
+    },
+  });
 
   constructor(public lastEventId = "") {}
 
   /** Returns the messages that this text completes. @throws {Error} when a message is too large. */
   push(text: string): SseMessage[] {
-    const blocks = (this.#rest + text).split("\n\n");
-    this.#rest = blocks.pop() ?? "";
-    if (this.#rest.length > MAX_MESSAGE_CHARACTERS)
-      throw new Error(`a message of the event stream is longer than ${MAX_MESSAGE_CHARACTERS} characters`);
-    return blocks.flatMap((block) => this.#parse(block) ?? []);
-  }
-
-  #parse(block: string): SseMessage | null {
-    let event = "message";
-    const data: string[] = [];
-    for (const line of block.split("\n")) {
-      const [, field, value = ""] = /^([^:]*):? ?(.*)$/s.exec(line) ?? [];
-      if (field === "id") this.lastEventId = value;
-      else if (field === "event") event = value;
-      else if (field === "data") data.push(value);
-      else if (field === "retry") this.retryMs = Number(value);
+    for (const line of text.match(/[^\n]*\n|[^\n]+/g) ?? []) {
+      this.#parser.feed(this.#isAtLineStart && line === "\n" ? "data\n\n" : line);
+      this.#isAtLineStart = line.endsWith("\n");
     }
-    return data.length === 0 ? null : { id: this.lastEventId, event, data: data.join("\n") };
+    return this.#messages.splice(0);
   }
 }

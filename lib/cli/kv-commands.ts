@@ -1,5 +1,5 @@
 import { type ClientCommand, type ClientContext, type ClientFlags, print, table } from "./client-command.js";
-import { refusalError } from "./cluster-client.js";
+import { jsonOf, refusalError } from "./cluster-client.js";
 import { CliError, EXIT } from "./terminal.js";
 
 export const putCommand: ClientCommand = {
@@ -16,12 +16,8 @@ export const putCommand: ClientCommand = {
     const [key = "", text = "-"] = context.args;
     const body = text === "-" ? await context.readInput() : text;
     const headers = preconditionOf(context.flags);
-    // A put with a precondition is not repeated: if the first attempt took effect, the precondition would refuse the
-    // second attempt.
-    const mayRepeat = Object.keys(headers).length === 0;
-    const reply = await context.cluster.anyNode("PUT", kvPath(key), { body, headers }, mayRepeat);
-    if (reply.status >= 300) throw refusalError(reply);
-    const { revision } = JSON.parse(reply.body.toString()) as { revision: number };
+    const reply = await context.cluster.anyNode("PUT", kvPath(key), { body, headers });
+    const { revision } = jsonOf(reply) as { revision: number };
     print(context, { key, revision, created: reply.status === 201 }, () => `revision ${revision}`);
     return EXIT.ok;
   },

@@ -16,6 +16,8 @@ import {
 import {
   type ClientCommand,
   type ClientFlags,
+  COMMON_OPTIONS,
+  credentialsOf,
   DEFAULT_ENDPOINTS,
   DEFAULT_TIMEOUT_S,
   DEFAULT_WAIT_S,
@@ -23,7 +25,8 @@ import {
   type OptionSpec,
   type ProcessContext,
 } from "./client-command.js";
-import { ClusterClient, HttpClient } from "./cluster-client.js";
+import { ClusterClient } from "./cluster-client.js";
+import { HttpClient } from "./http-client.js";
 import { eventsCommand } from "./events-command.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
@@ -250,8 +253,7 @@ function addClientCommand(
   const [name = "", groupName] = spec.name.split(" ").reverse();
   const command = new Command(name).description(spec.summary);
   if (spec.arguments !== "") command.arguments(spec.arguments);
-  for (const option of [...spec.options, "json", "endpoint", "timeoutS"] as const)
-    command.addOption(optionOf(OPTIONS[option]));
+  for (const option of [...spec.options, ...COMMON_OPTIONS]) command.addOption(optionOf(OPTIONS[option]));
   const width = Math.max(...spec.examples.map(([call]) => call.length));
   const examples = spec.examples.map(([call, why]) => `  ${why === "" ? call : `${call.padEnd(width)}   ${why}`}`);
   command.addHelpText("after", `${EXIT_CODES}\n\nExamples:\n${examples.join("\n")}`);
@@ -369,9 +371,10 @@ export async function runClient(
   args: readonly string[],
   flags: ClientFlags,
   processContext: ProcessContext,
+  env: NodeJS.ProcessEnv = process.env,
 ): Promise<number> {
   const timeoutMs = (flags.timeoutS ?? (flags.wait === true ? DEFAULT_WAIT_S : DEFAULT_TIMEOUT_S)) * 1000;
-  const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs);
+  const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs, credentialsOf(flags, env));
   try {
     const endpoints = flags.endpoint ?? DEFAULT_ENDPOINTS;
     const cluster = new ClusterClient({ http, endpoints, timeoutMs, now: () => processContext.now() });

@@ -2,7 +2,7 @@ import type { Configuration } from "../core/configuration.js";
 import type { RaftMetrics } from "../node/metrics.js";
 import { httpOf } from "../ops/member-report.js";
 import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
-import type { ClusterClient } from "./cluster-client.js";
+import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
 import { CliError, EXIT, interruptedExit, messageOf, type Style, unlessInterrupted } from "./terminal.js";
 
 /** A row of `rxraft status`. For an unreachable node, the fields that only the node itself knows are null. */
@@ -60,14 +60,17 @@ async function watchStatus(context: ClientContext, intervalMs: number): Promise<
  * Returns a row for each node that answered and for each member that did not, sorted by id. If no node answered,
  * returns a row for each endpoint.
  */
-function statusOf({ answers, errors, configuration }: Survey): readonly NodeStatus[] {
+export function statusOf({ answers, errors, configuration }: Survey): readonly NodeStatus[] {
   if (configuration === null) return [...errors].map(([http, error]) => unreachable("?", "?", null, http, error));
   const commit = Math.max(...[...answers.values()].map(({ metrics }) => metrics.committed.index));
+  const term = Math.max(...[...answers.values()].map(({ metrics }) => metrics.term));
   const rows = [...answers].map(([id, { endpoint, metrics }]) => reachable(id, endpoint, metrics, commit));
   for (const [id, info] of Object.entries(configuration.nodes)) {
     if (answers.has(id)) continue;
-    const role = configuration.learners.includes(id) ? "learner" : "voter";
     const http = httpOf(info);
+    // A member without an HTTP address can't be asked, so the word of its followers counts.
+    const isLeader = http === null && rows.some((row) => row.leader === id && row.term === term);
+    const role = isLeader ? "leader" : configuration.learners.includes(id) ? "learner" : "voter";
     const error =
       http === null ? "its HTTP address is unknown" : (errors.get(http) ?? "another node answers at its HTTP address");
     rows.push(unreachable(id, role, info.address, http, error));
@@ -123,13 +126,17 @@ function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
       style,
     ),
   );
-  return nodes.some(({ id, role, leader }) => role === "leader" && leader === id) ? EXIT.ok : EXIT.unavailable;
+  return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
+    ? EXIT.ok
+    : EXIT.unavailable;
 }
 
 function cellsOf(node: NodeStatus, style: Style): string[] {
   return COLUMNS.map((column) => {
     if (column === "id") return style("bold", node.id);
-    if (column === "role") return style(node.role === "leader" ? "good" : node.reachable ? "plain" : "bad", node.role);
+    if (column === "role")
+      return style(node.role === "leader" ? "good" : node.reachable || node.http === null ? "plain" : "bad", node.role);
+    if (column === "reachable" && node.http === null) return style("dim", `not asked: ${node.error ?? ""}`);
     if (column === "reachable") return node.reachable ? "yes" : style("bad", `no: ${node.error ?? ""}`);
     return String(node[column] ?? "-");
   });
@@ -148,10 +155,14 @@ export interface Survey {
   readonly configuration: Configuration | null;
 }
 
-/** Asks every known endpoint for its metrics, then every further member that these metrics name. */
+/**
+ * Asks every known endpoint for its metrics, then every further member that these metrics name.
+ * @throws {AccessError} when a node denies access, and no other node answers.
+ */
 export async function survey(cluster: ClusterClient): Promise<Survey> {
   const answers = new Map<string, { endpoint: string; metrics: RaftMetrics }>();
   const errors = new Map<string, string>();
+  const denials: AccessError[] = [];
   const ask = async (endpoint: string): Promise<void> => {
     try {
       const metrics = await metricsAt(endpoint, cluster);
@@ -159,19 +170,22 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
       const members = Object.values(metrics.membership.effective.nodes).flatMap((info) => httpOf(info) ?? []);
       await Promise.all(cluster.learn(members).map(ask));
     } catch (error) {
-      errors.set(endpoint, (error as { code?: string }).code ?? messageOf(error));
+      if (error instanceof AccessError) denials.push(error);
+      errors.set(endpoint, (error as { code?: string }).code ?? messageOf(error).replace(/\n.*/s, ""));
     }
   };
   await Promise.all(cluster.endpoints.map(ask));
+  if (answers.size === 0 && denials[0] !== undefined) throw denials[0];
   let latest: RaftMetrics["membership"] | null = null;
   for (const { membership } of [...answers.values()].map(({ metrics }) => metrics))
     if (membership.effectiveIndex >= (latest?.effectiveIndex ?? 0)) latest = membership;
   return { answers, errors, configuration: latest?.effective ?? null };
 }
 
-async function metricsAt(endpoint: string, { options }: ClusterClient): Promise<RaftMetrics> {
-  const url = `http://${endpoint}/metrics.json`;
-  const { status, body } = await options.http.send("GET", url, { timeoutMs: PROBE_TIMEOUT_MS });
-  if (status !== 200) throw new Error(`answered with status ${status}`);
-  return JSON.parse(body.toString()) as RaftMetrics;
+async function metricsAt(endpoint: string, cluster: ClusterClient): Promise<RaftMetrics> {
+  const url = cluster.urlOf(endpoint, "/metrics.json");
+  const reply = await cluster.options.http.send("GET", url, { timeoutMs: PROBE_TIMEOUT_MS });
+  const metrics = jsonOf(reply) as Partial<RaftMetrics> | null;
+  if (metrics?.membership === undefined) throw refusalError(reply);
+  return metrics as RaftMetrics;
 }

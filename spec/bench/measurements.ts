@@ -1,7 +1,7 @@
 import { type ChildProcess, execFileSync, fork } from "node:child_process";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { HttpClient } from "../../lib/cli/cluster-client.js";
+import { HttpClient } from "../../lib/cli/http-client.js";
 import {
   findFree,
   type NodePlan,

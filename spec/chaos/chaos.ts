@@ -1,4 +1,5 @@
-import { ClusterClient, HttpClient } from "../../lib/cli/cluster-client.js";
+import { ClusterClient } from "../../lib/cli/cluster-client.js";
+import { HttpClient } from "../../lib/cli/http-client.js";
 import { untilReady, poll, metricsOf } from "../../lib/cli/cluster.js";
 import { messageOf, pause, type Terminal } from "../../lib/cli/terminal.js";
 import type { KeyValueOperation, KeyValueResult } from "../../lib/testing/linearizability-models.js";

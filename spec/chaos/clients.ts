@@ -1,4 +1,4 @@
-import type { HttpReply, HttpClient } from "../../lib/cli/cluster-client.js";
+import type { HttpReply, HttpClient } from "../../lib/cli/http-client.js";
 import type { KvResult } from "../../lib/server/kv-machine.js";
 import type {
   KeyValueExpectation,

@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import type { HttpClient } from "../../lib/cli/cluster-client.js";
+import type { HttpClient } from "../../lib/cli/http-client.js";
 import {
   findFree,
   type NodePlan,

@@ -1,4 +1,4 @@
-import type { HttpReply } from "../../lib/cli/cluster-client.js";
+import type { HttpReply } from "../../lib/cli/http-client.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
 import { Ledger, Registers } from "./checks.js";

@@ -1,4 +1,4 @@
-import { HttpClient } from "../../lib/cli/cluster-client.js";
+import { HttpClient } from "../../lib/cli/http-client.js";
 import type { NodePlan } from "../../lib/cli/cluster.js";
 import { configurationOf } from "../../lib/core/configuration.js";
 import type { MembershipChange } from "../../lib/core/membership.js";

@@ -1,4 +1,5 @@
-import { ClusterClient, type HttpClient } from "../../lib/cli/cluster-client.js";
+import { ClusterClient } from "../../lib/cli/cluster-client.js";
+import type { HttpClient } from "../../lib/cli/http-client.js";
 import { type NodePlan, poll, metricsOf, leaderOf, exitText, type NodeProcess } from "../../lib/cli/cluster.js";
 import type { MembersReport } from "../../lib/ops/member-report.js";
 

@@ -1,4 +1,4 @@
-import type { HttpClient } from "../../lib/cli/cluster-client.js";
+import type { HttpClient } from "../../lib/cli/http-client.js";
 import {
   type NodePlan,
   untilReady,

@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
-import { HttpClient } from "../../lib/cli/cluster-client.js";
+import { HttpClient } from "../../lib/cli/http-client.js";
 import { findFree, planCluster, planJoiner, LocalCluster, tailOf } from "../../lib/cli/cluster.js";
 import { createTerminal, EXIT, messageOf } from "../../lib/cli/terminal.js";
 import { integerFlag, interruptSignal, runTool } from "../support/tool.js";

@@ -1,4 +1,4 @@
-import type { HttpReply, HttpClient } from "../../lib/cli/cluster-client.js";
+import type { HttpReply, HttpClient } from "../../lib/cli/http-client.js";
 import type { NodePlan } from "../../lib/cli/cluster.js";
 
 interface WriterOptions {

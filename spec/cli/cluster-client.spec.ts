@@ -5,7 +5,7 @@ import { stripVTControlCharacters } from "node:util";
 import { table } from "../../lib/cli/client-command.js";
 import { progressLine } from "../../lib/cli/admin-commands.js";
 import { colourStyle } from "../../lib/cli/terminal.js";
-import { HttpClient } from "../../lib/cli/cluster-client.js";
+import { HttpClient } from "../../lib/cli/http-client.js";
 import { HttpService } from "../../lib/server/http.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
@@ -20,6 +20,7 @@ describe("ClusterClient", () => {
   const serve = async (...answers: readonly ([number, unknown] | "broken")[]): Promise<string> => {
     let next = 0;
     const server = createServer((incoming, outgoing) => {
+      if (incoming.url === "/healthz") return void outgoing.end();
       const answer = answers[Math.min(next++, answers.length - 1)] ?? "broken";
       asked.push(`${incoming.method ?? ""} ${incoming.url ?? ""}`);
       if (answer === "broken") return void incoming.socket.destroy();
@@ -48,13 +49,33 @@ describe("ClusterClient", () => {
     expect(asked).toEqual(["POST /transfer"]);
   });
 
+  describe.each<[string, [number, unknown] | "broken"]>([
+    ["a broken connection", "broken"],
+    ["an unknown outcome", [504, refused("indeterminate")]],
+    ["an internal error", [500, refused("internal")]],
+    ["a proxy's 502", [502, "x"]],
+    ["a proxy's 503", [503, "x"]],
+  ])("after %s", (_, answer) => {
+    it.each([
+      ["put", ["k", "v"]],
+      ["del", ["k"]],
+      ["member add", ["d", "h:1"]],
+      ["member remove", ["d"]],
+      ["transfer", []],
+      ["step-down", []],
+    ])("E3: `%s` is sent once, and exits with code 4", async (name, args) => {
+      const { code } = await fixture.run(name, args, [await serve(answer), await serve([200, {}])]);
+      expect({ code, requests: asked.length }).toEqual({ code: 4, requests: 1 });
+    });
+  });
+
   it("repeats reads, and requests that certainly had no effect", async () => {
     const broken = await serve("broken", [200, { fine: true }]);
     expect((await fixture.client([broken]).anyNode("GET", "/kv/a")).status).toBe(200);
     const later = await serve([503, refused("no_leader", { leader: null })], [200, {}]);
     expect((await fixture.client(["127.0.0.1:1", later]).leader("POST", "/transfer", {})).status).toBe(200);
     const unknown = await serve([504, refused("indeterminate")]);
-    expect((await fixture.client([unknown]).anyNode("PUT", "/kv/a", {}, false)).status).toBe(504);
+    expect((await fixture.client([unknown]).anyNode("PUT", "/kv/a")).status).toBe(504);
     expect(asked).toEqual(["GET /kv/a", "GET /kv/a", "POST /transfer", "GET /members", "POST /transfer", "PUT /kv/a"]);
   });
 
@@ -76,7 +97,7 @@ describe("ClusterClient", () => {
     const second = await serve([...later], knows(third));
     const first = await serve([...later], knows(second));
     const client = fixture.client(["127.0.0.1:1", first]);
-    expect((await client.anyNode("DELETE", "/kv/a", {}, false)).status).toBe(200);
+    expect((await client.anyNode("DELETE", "/kv/a")).status).toBe(200);
     expect(asked).toEqual(["DELETE /kv/a", "GET /members", "DELETE /kv/a", "GET /members", "DELETE /kv/a"]);
     expect(client.endpoints).toEqual(["127.0.0.1:1", first, second, third]);
   });
@@ -96,9 +117,9 @@ describe("ClusterClient", () => {
     const lost = await serve("broken");
     const refusing = await serve([503, refused("no_leader")]);
     fixture.now = () => 600_000 * asked.length; // each request takes ten minutes, the whole timeout
-    await expect(fixture.client([lost]).anyNode("PUT", "/kv/a", {}, true)).rejects.toMatchObject({ exitCode: 4 });
+    await expect(fixture.client([lost]).anyNode("PUT", "/kv/a")).rejects.toMatchObject({ exitCode: 4 });
     await expect(fixture.client([lost]).anyNode("GET", "/kv/a")).rejects.toMatchObject({ exitCode: 3 });
-    await expect(fixture.client([refusing]).anyNode("PUT", "/kv/a", {}, true)).rejects.toMatchObject({
+    await expect(fixture.client([refusing]).anyNode("PUT", "/kv/a")).rejects.toMatchObject({
       exitCode: 3,
     });
     fixture.now = () => performance.now();
@@ -140,10 +161,18 @@ describe("ClusterClient", () => {
       expect((await client.anyNode("GET", "/kv/k")).status).toBe(200);
     });
 
-    it("does not shorten the time for a request that it can't repeat", async () => {
+    it("sends no write to them, and does not shorten the time for the write", async () => {
+      const client = fixture.client(["a:1", "b:1", "healthy:1"], 9_000);
+      expect((await client.anyNode("DELETE", "/kv/k")).status).toBe(200);
+      expect(asks).toEqual(["a:1 3000", "b:1 3000", "healthy:1 3000", "healthy:1 11000"]);
+    });
+
+    it("divides its timeout among the nodes when it looks for the leader, or for one node", async () => {
       const client = fixture.client(["a:1", "b:1", "c:1"], 9_000);
-      await expect(client.anyNode("DELETE", "/kv/k")).rejects.toMatchObject({ exitCode: 4 });
-      expect(asks).toEqual(["a:1 11000"]);
+      await expect(client.leader("POST", "/transfer")).rejects.toMatchObject({ exitCode: 3 });
+      expect(asks.splice(0)).toEqual(["a:1 3000", "b:1 3000", "c:1 3000"]);
+      await expect(client.node("c", "POST", "/campaign")).rejects.toThrow("address of node c is unknown");
+      expect(asks).toEqual(["a:1 3000", "b:1 3000", "c:1 3000"]);
     });
   });
 
@@ -164,7 +193,7 @@ describe("ClusterClient", () => {
       fixture.client([other]).json(fixture.client([other]).anyNode("GET", "/members")),
     ).rejects.toMatchObject({
       exitCode: 1,
-      message: "the answer has status 404 and does not come from rxraft",
+      message: "the answer has status 404 and does not come from rxraft; check the port and the path in --endpoint",
     });
   });
 });

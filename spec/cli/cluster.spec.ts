@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/cluster-client.js";
+import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
 import { findFree } from "../../lib/cli/cluster.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
 

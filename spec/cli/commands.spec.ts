@@ -66,7 +66,7 @@ describe("the commands for a running cluster", () => {
         `a   follower  2     b       8       6        3    0         h:1      ${endpoints.a.padEnd(pad)}  yes`,
         `b   leader    2     b       9       9        0    5         h:2      ${endpoints.b.padEnd(pad)}  yes`,
         `c   voter     -     -       -       -        -    -         h:3      ${"127.0.0.1:1".padEnd(pad)}  no: ECONNREFUSED`,
-        `d   learner   -     -       -       -        -    -         h:4      ${"-".padEnd(pad)}  no: its HTTP address is unknown`,
+        `d   learner   -     -       -       -        -    -         h:4      ${"-".padEnd(pad)}  not asked: its HTTP address is unknown`,
         "",
       ].join("\n"),
     ]);
@@ -392,8 +392,8 @@ describe("the commands for a running cluster", () => {
 
   it("if there is no leader in time, the exit code is 3, and the message has the answer of every node", async () => {
     for (const { node } of [a, b]) node.set({ role: "follower", leaderId: null });
-    let time = 0;
-    command.now = () => (time += 600);
+    const send = jest.spyOn(command.http, "send");
+    command.now = () => 200 * send.mock.calls.length;
     expect(await run("transfer", [], { timeoutS: 1 }, ["127.0.0.1:1", endpoints.a])).toMatchObject({
       code: 3,
       error: expect.stringMatching(

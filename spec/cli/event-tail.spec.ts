@@ -131,6 +131,12 @@ describe("SseParser", () => {
     expect(parser.lastEventId).toBe("2");
   });
 
+  it("keeps the id of a heartbeat", () => {
+    const parser = new SseParser("1");
+    parser.push(": heartbeat\nid: 2\n\n");
+    expect(parser.lastEventId).toBe("2");
+  });
+
   it("refuses an endless message", () => {
     const parser = new SseParser();
     const flood = (): void => {

@@ -25,13 +25,13 @@ describe("the table of commands", () => {
     options: codeIn(options),
   }));
   /** Options that the page describes once for all commands. */
-  const COMMON = ["--endpoint", "--timeout-s", "--json", "--help"];
+  const COMMON = ["--endpoint", "--timeout-s", "--json", "--ca", "--token-file", "--help"];
 
   it("has every command", () => {
     expect(rows.map(({ command }) => command).toSorted()).toEqual(
       ["cluster", "serve", "recover", "restore", ...CLIENT_COMMANDS.map(({ name }) => name)].toSorted(),
     );
-    for (const option of COMMON.slice(0, 3)) expect(allText).toMatch(new RegExp(`\`${option}[ \`]`));
+    for (const option of COMMON.slice(0, -1)) expect(allText).toMatch(new RegExp(`\`${option}[ \`]`));
   });
 
   it.each(rows)("has exactly the options of $command", async ({ command, options }) => {

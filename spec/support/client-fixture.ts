@@ -1,4 +1,5 @@
-import { ClusterClient, HttpClient } from "../../lib/cli/cluster-client.js";
+import { ClusterClient } from "../../lib/cli/cluster-client.js";
+import { HttpClient } from "../../lib/cli/http-client.js";
 import { CLIENT_COMMANDS } from "../../lib/cli/program.js";
 import { type ClientContext, type ClientFlags } from "../../lib/cli/client-command.js";
 import { CliError, plainStyle, type Terminal } from "../../lib/cli/terminal.js";

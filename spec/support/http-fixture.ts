@@ -1,5 +1,5 @@
 import { connect, type Socket } from "node:net";
-import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/cluster-client.js";
+import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
 import { type HttpLimits, HttpService } from "../../lib/server/http.js";
 import { FakeKvNode } from "./fake-kv-node.js";
 

@@ -1,0 +1,146 @@
+import http, {
+  type ClientRequest,
+  type IncomingHttpHeaders,
+  type IncomingMessage,
+  type RequestOptions,
+} from "node:http";
+import https from "node:https";
+import { TLSSocket } from "node:tls";
+import { messageOf } from "./terminal.js";
+
+/** No response of rxraft that is read into memory is this long. */
+const MAX_BODY_BYTES = 256 << 20;
+
+export interface HttpReply {
+  readonly status: number;
+  readonly headers: IncomingHttpHeaders;
+  readonly body: Buffer;
+  /** Replaces `body` if the call has `isStreamed` and the status is 200. */
+  readonly stream?: AsyncIterable<Uint8Array>;
+}
+
+export interface HttpCall {
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: string | Uint8Array;
+  /** Shortens the timeout of the client for this call. */
+  readonly timeoutMs?: number;
+  /**
+   * True if the response may be too large for memory. The timeout then limits the wait for each chunk, not the whole
+   * response.
+   */
+  readonly isStreamed?: boolean;
+}
+
+export interface Credentials {
+  /** The authorities that may sign a server's certificate, in PEM. Default: the authorities that Node.js trusts. */
+  readonly ca?: string;
+  /**
+   * A bearer token, and the URLs that the user has chosen for it. Other URLs get the token only if their connections
+   * are at least as private. So an address in the cluster's configuration can't put the token on the network as
+   * plain text.
+   */
+  readonly token?: { readonly secret: string; readonly urls: readonly string[] };
+}
+
+/** The request has certainly not reached the server, so it may be sent again. */
+export class UnsentError extends Error {
+  /** The code of the system error, such as `ECONNREFUSED`. */
+  readonly code: string | undefined;
+
+  constructor(cause: unknown) {
+    const { code } = cause as { code?: string };
+    const isUntrusted = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code ?? "");
+    const hint = isUntrusted ? "; give the certificate of the authority with --ca <file>" : "";
+    // The error for a host with several addresses has a code, but no message.
+    super(`${messageOf(cause) || String(code)}${hint}`, { cause });
+    this.code = isUntrusted ? undefined : code;
+  }
+}
+
+/** An HTTP client that keeps its connections open. A request takes a third of the time that `fetch` needs. */
+export class HttpClient {
+  readonly #plainAgent: http.Agent;
+  readonly #secureAgent: https.Agent;
+
+  /**
+   * @param maxSockets the most connections to each server. Further requests wait until a connection is free.
+   * @param timeoutMs how long a request may take until its response is complete.
+   */
+  constructor(
+    maxSockets: number,
+    private readonly timeoutMs: number,
+    readonly credentials: Credentials = {},
+  ) {
+    this.#plainAgent = new http.Agent({ keepAlive: true, maxSockets, scheduling: "lifo" });
+    this.#secureAgent = new https.Agent({ keepAlive: true, maxSockets, scheduling: "lifo" });
+  }
+
+  /**
+   * Resolves with the response, whatever its status. Never repeats a request, and follows no redirection.
+   * @throws {UnsentError} if no connection was opened. After any other error, the request may have taken effect.
+   */
+  async send(method: string, url: string, call: HttpCall = {}): Promise<HttpReply> {
+    const { body, isStreamed = false } = call;
+    const timeoutMs = Math.min(call.timeoutMs ?? Infinity, this.timeoutMs);
+    const headers = { ...(body === undefined ? {} : { "Content-Length": Buffer.byteLength(body) }), ...call.headers };
+    const agent = url.startsWith("https:") ? this.#secureAgent : this.#plainAgent;
+    const outgoing = openRequest(url, { method, agent, headers }, this.credentials);
+    let isConnected = false;
+    outgoing.on("socket", (socket) => {
+      if (!socket.connecting) isConnected = true;
+      else socket.once(socket instanceof TLSSocket ? "secureConnect" : "connect", () => (isConnected = true));
+    });
+    const timer = setTimeout(() => outgoing.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs);
+    return await new Promise<HttpReply>((resolve, reject) => {
+      outgoing.on("error", (error) => reject(isConnected ? error : new UnsentError(error)));
+      outgoing.on("response", (incoming) => {
+        if (!isStreamed || incoming.statusCode !== 200) return void readReply(incoming).then(resolve, reject);
+        incoming.setTimeout(timeoutMs, () => incoming.destroy(new Error(`no data for ${timeoutMs} ms`)));
+        resolve({ status: 200, headers: incoming.headers, body: Buffer.alloc(0), stream: incoming });
+      });
+      outgoing.end(body);
+    }).finally(() => clearTimeout(timer));
+  }
+
+  close(): void {
+    this.#plainAgent.destroy();
+    this.#secureAgent.destroy();
+  }
+}
+
+/** Begins an HTTP or HTTPS request. @throws {UnsentError} if the URL is invalid, or must not get the token. */
+export function openRequest(url: string, options: RequestOptions, { ca, token }: Credentials): ClientRequest {
+  try {
+    if (token?.urls.every((chosen) => privacyOf(chosen) > privacyOf(url)) === true)
+      throw new Error("the token would travel without TLS; to allow this, add the address to --endpoint");
+    const outgoing = url.startsWith("https:") ? https.request(url, { ...options, ca }) : http.request(url, options);
+    return token === undefined ? outgoing : outgoing.setHeader("Authorization", `Bearer ${token.secret}`);
+  } catch (error) {
+    throw new UnsentError(error);
+  }
+}
+
+const PRIVACY = { network: 0, loopback: 1, encrypted: 2 } as const;
+
+function privacyOf(url: string): number {
+  const { protocol, hostname } = new URL(url);
+  if (protocol === "https:") return PRIVACY.encrypted;
+  return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname) ? PRIVACY.loopback : PRIVACY.network;
+}
+
+/** Reads a response to its end. */
+export function readReply(incoming: IncomingMessage): Promise<HttpReply> {
+  return new Promise((resolve, reject) => {
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    incoming.on("data", (chunk: Buffer) => {
+      chunks.push(chunk);
+      bytes += chunk.length;
+      if (bytes > MAX_BODY_BYTES) incoming.destroy(new Error(`the answer is longer than ${MAX_BODY_BYTES} bytes`));
+    });
+    incoming.on("error", reject);
+    incoming.on("end", () =>
+      resolve({ status: incoming.statusCode ?? 0, headers: incoming.headers, body: Buffer.concat(chunks) }),
+    );
+  });
+}
