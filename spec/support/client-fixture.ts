@@ -1,5 +1,5 @@
 import { ClusterClient } from "../../lib/cli/cluster-client.js";
-import { HttpClient } from "../../lib/cli/http-client.js";
+import { type Credentials, HttpClient } from "../../lib/cli/http-client.js";
 import { CLIENT_COMMANDS } from "../../lib/cli/program.js";
 import { type ClientContext, type ClientFlags } from "../../lib/cli/client-command.js";
 import { CliError, plainStyle, type Terminal } from "../../lib/cli/terminal.js";
@@ -14,7 +14,7 @@ export interface CommandResult {
 
 /** Runs client commands in this process over real sockets. A test can replace the clock `now`. */
 export class ClientFixture {
-  readonly http = new HttpClient(4, 600_000);
+  readonly http: HttpClient;
   readonly interrupt = new AbortController();
   now: () => number = () => performance.now();
   input: Uint8Array = new Uint8Array(0);
@@ -24,6 +24,10 @@ export class ClientFixture {
   onNote: (text: string) => void = () => undefined;
   /** Called with the whole output so far, each time a command prints something. */
   onOutput: (text: string) => void = () => undefined;
+
+  constructor(credentials?: Credentials) {
+    this.http = new HttpClient(4, 600_000, credentials);
+  }
 
   client(endpoints: readonly string[], timeoutMs = 600_000): ClusterClient {
     return new ClusterClient({ http: this.http, endpoints, timeoutMs, now: () => this.now() });
