@@ -23,11 +23,11 @@ export function shellCommandsOf({ blocks }: Document): Command[] {
 }
 
 /**
- * True for a command that the suite doesn't run, because it prepares a clone or a project, or because it takes as long
+ * True for a command that the suite doesn't run, because it prepares a clone or a project, needs containers, or takes as long
  * as the suite itself. `problemWith` checks such commands instead.
  */
 export function isSetUp(line: string): boolean {
-  return /^(npm|git|cd|mkdir|npx (jest|tsx)|\.ci\/run|UPDATE_GOLDEN=1) ?/.test(line);
+  return /^(npm|git|docker|kubectl|cd|mkdir|npx (jest|tsx)|\.ci\/run|UPDATE_GOLDEN=1) ?/.test(line);
 }
 
 /** The error in a set-up command, such as a script that doesn't exist; null if there is none. */

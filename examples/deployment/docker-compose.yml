@@ -1,0 +1,62 @@
+# Three nodes of the key-value service on one machine. See docs/deployment.md.
+name: rxraft
+
+# No `depends_on`: a new cluster needs all its nodes, so no node may wait for another.
+x-node: &node
+  build: { context: ../.., dockerfile: examples/deployment/Dockerfile }
+  restart: unless-stopped
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  secrets: [tokens]
+  stop_grace_period: 10s
+  environment:
+    RXRAFT_ENDPOINT: raft_a:8101,raft_b:8101,raft_c:8101
+  healthcheck:
+    test: [CMD, node, -e, "fetch('http://127.0.0.1:8101/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))"]
+    interval: 5s
+    timeout: 3s
+    start_period: 5m
+
+services:
+  raft_a:
+    <<: *node
+    command:
+      - serve
+      - --id=a
+      - --peers=a=raft_a:7101/8101,b=raft_b:7101/8101,c=raft_c:7101/8101
+      - --listen=0.0.0.0:7101
+      - --http=0.0.0.0:8101
+      - --data=/data/node
+      - --tokens=/run/secrets/tokens
+    ports: ["127.0.0.1:8101:8101"]
+    volumes: ["a:/data"]
+  raft_b:
+    <<: *node
+    command:
+      - serve
+      - --id=b
+      - --peers=a=raft_a:7101/8101,b=raft_b:7101/8101,c=raft_c:7101/8101
+      - --listen=0.0.0.0:7101
+      - --http=0.0.0.0:8101
+      - --data=/data/node
+      - --tokens=/run/secrets/tokens
+    ports: ["127.0.0.1:8102:8101"]
+    volumes: ["b:/data"]
+  raft_c:
+    <<: *node
+    command:
+      - serve
+      - --id=c
+      - --peers=a=raft_a:7101/8101,b=raft_b:7101/8101,c=raft_c:7101/8101
+      - --listen=0.0.0.0:7101
+      - --http=0.0.0.0:8101
+      - --data=/data/node
+      - --tokens=/run/secrets/tokens
+    ports: ["127.0.0.1:8103:8101"]
+    volumes: ["c:/data"]
+
+volumes: { a: {}, b: {}, c: {} }
+
+secrets:
+  tokens: { file: ./secrets/tokens }

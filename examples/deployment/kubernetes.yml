@@ -1,0 +1,131 @@
+# Three nodes of the key-value service. Create the Secret `rxraft-tokens` first: see docs/deployment.md.
+
+# Gives each pod a stable name, such as rxraft-0.rxraft-peers.
+apiVersion: v1
+kind: Service
+metadata: { name: rxraft-peers }
+spec:
+  clusterIP: None
+  # A pod becomes ready only after it has reached its peers, so its name must resolve earlier.
+  publishNotReadyAddresses: true
+  selector: { app: rxraft }
+  ports:
+    - { name: raft, port: 7101 }
+    - { name: http, port: 8101 }
+---
+# Sends clients to the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata: { name: rxraft }
+spec:
+  selector: { app: rxraft }
+  ports:
+    - { name: http, port: 8101 }
+---
+# Keeps a majority running while machines are drained.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: { name: rxraft }
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: rxraft }
+---
+# Without TLS, everybody who reaches the Raft port can pose as a node.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: { name: rxraft }
+spec:
+  podSelector:
+    matchLabels: { app: rxraft }
+  ingress:
+    - ports: [{ port: 7101 }]
+      from: [{ podSelector: { matchLabels: { app: rxraft } } }]
+    - ports: [{ port: 8101 }]
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: { name: rxraft }
+spec:
+  serviceName: rxraft-peers
+  replicas: 3
+  # By default, the second pod starts when the first is ready. But no node is ready without the others.
+  podManagementPolicy: Parallel
+  updateStrategy: { type: RollingUpdate }
+  minReadySeconds: 5
+  selector:
+    matchLabels: { app: rxraft }
+  template:
+    metadata:
+      labels: { app: rxraft }
+    spec:
+      terminationGracePeriodSeconds: 30
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app: rxraft }
+      containers:
+        - name: rxraft
+          image: rxraft:local
+          args:
+            - serve
+            - --id=$(POD_NAME)
+            - --peers=rxraft-0=rxraft-0.rxraft-peers:7101/8101,rxraft-1=rxraft-1.rxraft-peers:7101/8101,rxraft-2=rxraft-2.rxraft-peers:7101/8101
+            # The pod's own name may not resolve yet, or may still have the old IP address.
+            - --listen=0.0.0.0:7101
+            - --http=0.0.0.0:8101
+            - --data=/data/node
+            - --tokens=/etc/rxraft/tokens
+            - --allowed-hosts=rxraft,rxraft.$(NAMESPACE).svc,rxraft.$(NAMESPACE).svc.cluster.local
+          env:
+            - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: RXRAFT_ENDPOINT, value: "$(POD_NAME).rxraft-peers:8101" }
+          ports:
+            - { name: raft, containerPort: 7101 }
+            - { name: http, containerPort: 8101 }
+          # A node with a large state needs time to load its snapshot.
+          startupProbe:
+            httpGet: { path: /healthz, port: http }
+            periodSeconds: 2
+            failureThreshold: 300
+          # /healthz needs no leader. A restart doesn't help a node whose peers are down.
+          livenessProbe:
+            httpGet: { path: /healthz, port: http }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # No CPU limit: a throttled leader sends its heartbeats late.
+          resources:
+            requests: { cpu: 250m, memory: 512Mi }
+            limits: { memory: 1Gi }
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: tokens, mountPath: /etc/rxraft, readOnly: true }
+      volumes:
+        - { name: tokens, secret: { secretName: rxraft-tokens } }
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 4Gi }

@@ -1,0 +1,179 @@
+import { spawn } from "node:child_process";
+import { randomInt, randomUUID } from "node:crypto";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { poll } from "../../lib/cli/cluster.js";
+import { HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
+import type { MembersReport } from "../../lib/ops/member-report.js";
+import { defined } from "../support/defined.js";
+import { RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
+import { composePlans, type ContainerPlan, kubernetesPlans } from "./manifests.js";
+
+// Processes stand in for containers. Each start gets a new IP address in 127.0.0.0/8, which only Linux offers.
+
+const TOKEN = randomUUID();
+/** Every process loads this script first. A host name resolves once a file of this name holds an IP address. */
+const NAME_SERVER = `
+  const dns = require("node:dns"), fs = require("node:fs"), { lookup } = dns;
+  dns.lookup = (host, ...rest) => {
+    const file = __dirname + "/" + host + ".ip";
+    const ip = require("node:net").isIP(host) ? host : fs.existsSync(file) && fs.readFileSync(file, "utf8");
+    if (ip) lookup(ip, ...rest);
+    else setImmediate(rest.at(-1), Object.assign(new Error("ENOTFOUND " + host), { code: "ENOTFOUND" }));
+  };`;
+
+(process.platform === "linux" ? describe : describe.skip).each([
+  ["kubernetes.yml", kubernetesPlans()],
+  ["docker-compose.yml", composePlans()],
+])("the containers of %s", (_, plans) => {
+  const http = new HttpClient(4, 600_000);
+  const ended = new AbortController();
+  const subnet = `127.${randomInt(1, 255)}.${randomInt(255)}`;
+  const containers = new Map<ContainerPlan, { readonly ip: string; readonly command: RunningCommand }>();
+  const commands: RunningCommand[] = [];
+  const acknowledged: string[] = [];
+  const first = defined(plans[0]);
+  let directory: string;
+  let script: string;
+
+  beforeAll(() => {
+    ({ script } = new RxraftCommand());
+    directory = mkdtempSync(join(tmpdir(), "rxraft-containers-"));
+    writeFileSync(join(directory, "names.cjs"), NAME_SERVER);
+    writeFileSync(join(directory, "tokens"), `admin ${TOKEN}\n`);
+  });
+
+  afterAll(async () => {
+    ended.abort();
+    http.close();
+    for (const { child } of commands) child.kill("SIGKILL");
+    await Promise.all(commands.map((command) => command.ended));
+    rmSync(directory, { recursive: true });
+  });
+
+  it("are alive but not ready until their names resolve, and then found a cluster", async () => {
+    await Promise.all(plans.map(start));
+    for (const plan of plans) {
+      await defined(containers.get(plan)).command.printed(/ENOTFOUND/);
+      for (const target of plan.liveness) expect(await probe(plan, target)).toBe(200);
+      expect(await probe(plan, plan.readiness)).toBe(503);
+    }
+    await Promise.all(plans.map(publishAndAwaitReady));
+  });
+
+  it("E10: answer the command under their host names", async () => {
+    const status = run(first, ["status", "--json"]);
+    await status.ended;
+    expect(JSON.parse(status.output)).toMatchObject(plans.map(() => ({ reachable: true })));
+  });
+
+  it("lose no write in a rolling restart that waits for readiness", async () => {
+    const restarted = new AbortController();
+    const writers = plans.map((plan) => writeUntil(plan, AbortSignal.any([restarted.signal, ended.signal])));
+    for (const plan of plans.toReversed()) {
+      await stop(plan);
+      const goal = acknowledged.length + 30;
+      await until("writes without the stopped node", () => acknowledged.length >= goal);
+      await restartAndCheckKeys(plan);
+    }
+    restarted.abort();
+    await Promise.all(writers);
+    for (const plan of plans) expect(await missingAt(plan, acknowledged, "linearizable")).toEqual([]);
+  });
+
+  it("give a node that has lost its volume the data and its vote again", async () => {
+    await stop(first);
+    rmSync(join(directory, first.host), { recursive: true });
+    await restartAndCheckKeys(first);
+    await until("three voters", async () => {
+      const { committed } = JSON.parse(String((await send(first, "GET", "/members")).body)) as MembersReport;
+      return (
+        committed.index > 1 &&
+        !committed.isJoint &&
+        committed.members.filter(({ role }) => role === "voter").length === 3
+      );
+    });
+    await stop(defined(plans[1]));
+    await until("a write that needs the new vote", async () => (await send(first, "PUT", "/kv/last")).status < 300);
+  });
+
+  function run({ endpoint }: ContainerPlan, args: readonly string[]): RunningCommand {
+    const env = {
+      NODE_OPTIONS: `--require ${JSON.stringify(join(directory, "names.cjs"))}`,
+      RXRAFT_ENDPOINT: endpoint,
+      RXRAFT_TOKEN: TOKEN,
+      TMPDIR: "/proc", // not writable, like the root of the container
+    };
+    const command = new RunningCommand(spawn(process.execPath, [script, ...args], { env, cwd: "/proc" }));
+    commands.push(command);
+    return command;
+  }
+
+  async function start(plan: ContainerPlan): Promise<void> {
+    const ip = `${subnet}.${commands.length + 1}`;
+    const volume = join(directory, plan.host);
+    mkdirSync(volume, { recursive: true });
+    const args = plan.args.map((arg) =>
+      arg.replace("0.0.0.0", ip).replace(`=${plan.volume}`, `=${volume}`).replace(`=${plan.secrets}`, `=${directory}`),
+    );
+    const command = run(plan, args);
+    containers.set(plan, { ip, command });
+    await command.printed(/"serving"/);
+  }
+
+  async function stop(plan: ContainerPlan): Promise<void> {
+    const { command } = defined(containers.get(plan));
+    command.child.kill("SIGTERM");
+    const timer = setTimeout(() => command.child.kill("SIGKILL"), plan.graceMs);
+    expect(await command.ended.finally(() => clearTimeout(timer))).toBe(0);
+  }
+
+  async function publishAndAwaitReady(plan: ContainerPlan): Promise<void> {
+    writeFileSync(join(directory, `${plan.host}.ip`), defined(containers.get(plan)).ip);
+    await until(`${plan.host} to be ready`, async () => (await probe(plan, plan.readiness)) === 200);
+  }
+
+  /** A node that is ready must have every write that was acknowledged before its start. */
+  async function restartAndCheckKeys(plan: ContainerPlan): Promise<void> {
+    const keys = [...acknowledged];
+    await start(plan);
+    await publishAndAwaitReady(plan);
+    expect(await missingAt(plan, keys, "stale")).toEqual([]);
+  }
+
+  async function writeUntil(plan: ContainerPlan, signal: AbortSignal): Promise<void> {
+    await until("the end of the restart", async () => {
+      const key = randomUUID();
+      const reply = await send(plan, "PUT", `/kv/${key}`).catch(() => null); // the node may be down
+      if (reply?.status === 201) acknowledged.push(key);
+      return signal.aborted;
+    });
+  }
+
+  async function missingAt(plan: ContainerPlan, keys: readonly string[], consistency: string): Promise<string[]> {
+    const missing: string[] = [];
+    for (const key of keys.toReversed()) {
+      await until(`an answer for ${key}`, async () => {
+        const { status } = await send(plan, "GET", `/kv/${key}?consistency=${consistency}`);
+        if (status !== 200 && status < 500) missing.push(key);
+        return status < 500;
+      });
+    }
+    return missing;
+  }
+
+  /** Asks as the kubelet does: by IP address, and without a token. */
+  async function probe(plan: ContainerPlan, target: string): Promise<number> {
+    return (await http.send("GET", `http://${defined(containers.get(plan)).ip}:${target}`)).status;
+  }
+
+  function send(plan: ContainerPlan, method: string, path: string): Promise<HttpReply> {
+    const url = `http://${defined(containers.get(plan)).ip}:${Number.parseInt(plan.readiness, 10)}${path}`;
+    return http.send(method, url, { headers: { Host: plan.host, Authorization: `Bearer ${TOKEN}` } });
+  }
+
+  async function until(goal: string, isReached: () => boolean | Promise<boolean>): Promise<void> {
+    await poll(async () => (await isReached()) || null, ended.signal, goal);
+  }
+});

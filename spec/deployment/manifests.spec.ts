@@ -1,0 +1,43 @@
+import { StatefulSet } from "kubernetes-models/apps/v1/StatefulSet";
+import { NetworkPolicy } from "kubernetes-models/networking.k8s.io/v1/NetworkPolicy";
+import { PodDisruptionBudget } from "kubernetes-models/policy/v1/PodDisruptionBudget";
+import { Service } from "kubernetes-models/v1/Service";
+import { parsePeers } from "../../lib/cli/addresses.js";
+import { usageError } from "../docs/command-line.js";
+import { defined } from "../support/defined.js";
+import { composePlans, kubernetesObjects, kubernetesPlans } from "./manifests.js";
+
+const MODELS: Record<string, new () => { validate(): void }> = {
+  NetworkPolicy,
+  PodDisruptionBudget,
+  Service,
+  StatefulSet,
+};
+
+describe("kubernetes.yml", () => {
+  const objects = kubernetesObjects();
+
+  it.each(objects)("has a $kind that fits the schema of Kubernetes", (object) => {
+    const Model = defined(MODELS[object.kind]);
+    expect(() => Object.assign(new Model(), object).validate()).not.toThrow();
+    expect(() => Object.assign(new Model(), object, { spec: 1 }).validate()).toThrow("spec");
+  });
+
+  it("starts all pods at once, and publishes their names before they are ready", () => {
+    expect([objects.at(0), objects.at(-1)]).toMatchObject([
+      { metadata: { name: "rxraft-peers" }, spec: { clusterIP: "None", publishNotReadyAddresses: true } },
+      { spec: { serviceName: "rxraft-peers", podManagementPolicy: "Parallel" } },
+    ]);
+  });
+});
+
+describe.each([
+  ["kubernetes.yml", kubernetesPlans()],
+  ["docker-compose.yml", composePlans()],
+])("%s", (_, plans) => {
+  it.each(plans)("gives $host a valid command line, which names every container as a peer", async ({ args }) => {
+    expect(await usageError(args)).toBeNull();
+    const peers = parsePeers(defined(/--peers=(\S+)/.exec(args.join(" "))?.[1]));
+    expect(Object.values(peers).map(({ address }) => address.split(":")[0])).toEqual(plans.map(({ host }) => host));
+  });
+});
