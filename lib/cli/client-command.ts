@@ -3,7 +3,7 @@ import { stripVTControlCharacters } from "node:util";
 import { isEventType } from "../node/event-text.js";
 import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
-import type { Credentials } from "./http-client.js";
+import type { ClientCredentials } from "./http-client.js";
 import { CliError, EXIT, messageOf, type Style, type Terminal } from "./terminal.js";
 
 /** A command that talks to a running cluster. */
@@ -109,7 +109,7 @@ export const DEFAULT_INTERVAL_MS = 1000;
 export function credentialsOf(
   { ca, tokenFile, endpoint = DEFAULT_ENDPOINTS }: ClientFlags,
   env: NodeJS.ProcessEnv,
-): Credentials {
+): ClientCredentials {
   const authority = ca === undefined ? {} : { ca: readOption("--ca", ca) };
   if (authority.ca?.includes("CERTIFICATE-----") === false)
     throw new CliError("the file of --ca has no certificate; give a PEM file", EXIT.usage);

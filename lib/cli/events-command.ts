@@ -4,7 +4,7 @@ import { httpOf } from "../ops/member-report.js";
 import type { ClientCommand, ClientContext } from "./client-command.js";
 import { EventPrinter } from "./event-line.js";
 import { AccessError, refusalError } from "./cluster-client.js";
-import { type Credentials, openRequest, readReply } from "./http-client.js";
+import { type ClientCredentials, openRequest, readReply } from "./http-client.js";
 import { type Survey, survey } from "./status-command.js";
 import { CliError, EXIT, interruptedExit, messageOf, unlessInterrupted } from "./terminal.js";
 import { createParser } from "eventsource-parser";
@@ -223,7 +223,7 @@ interface EventTailOptions {
   readonly retryMs?: number;
   /** The id of the event after which the tail begins. Default: the `since` parameter of the URL decides. */
   readonly lastEventId?: string;
-  readonly credentials?: Credentials;
+  readonly credentials?: ClientCredentials;
 }
 
 /**

@@ -31,7 +31,7 @@ export interface HttpCall {
   readonly isStreamed?: boolean;
 }
 
-export interface Credentials {
+export interface ClientCredentials {
   /** The authorities that may sign a server's certificate, in PEM. Default: the authorities that Node.js trusts. */
   readonly ca?: string;
   /**
@@ -69,7 +69,7 @@ export class HttpClient {
   constructor(
     maxSockets: number,
     private readonly timeoutMs: number,
-    readonly credentials: Credentials = {},
+    readonly credentials: ClientCredentials = {},
   ) {
     this.#plainAgent = new http.Agent({ keepAlive: true, maxSockets, scheduling: "lifo" });
     this.#secureAgent = new https.Agent({ keepAlive: true, maxSockets, scheduling: "lifo" });
@@ -109,7 +109,7 @@ export class HttpClient {
 }
 
 /** Begins an HTTP or HTTPS request. @throws {UnsentError} if the URL is invalid, or must not get the token. */
-export function openRequest(url: string, options: RequestOptions, { ca, token }: Credentials): ClientRequest {
+export function openRequest(url: string, options: RequestOptions, { ca, token }: ClientCredentials): ClientRequest {
   try {
     if (token?.urls.every((chosen) => privacyOf(chosen) > privacyOf(url)) === true)
       throw new Error("the token would travel without TLS; to allow this, add the address to --endpoint");

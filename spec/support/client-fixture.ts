@@ -1,5 +1,5 @@
 import { ClusterClient } from "../../lib/cli/cluster-client.js";
-import { type Credentials, HttpClient } from "../../lib/cli/http-client.js";
+import { type ClientCredentials, HttpClient } from "../../lib/cli/http-client.js";
 import { CLIENT_COMMANDS } from "../../lib/cli/program.js";
 import { type ClientContext, type ClientFlags } from "../../lib/cli/client-command.js";
 import { CliError, plainStyle, type Terminal } from "../../lib/cli/terminal.js";
@@ -25,7 +25,7 @@ export class ClientFixture {
   /** Called with the whole output so far, each time a command prints something. */
   onOutput: (text: string) => void = () => undefined;
 
-  constructor(credentials?: Credentials) {
+  constructor(credentials?: ClientCredentials) {
     this.http = new HttpClient(4, 600_000, credentials);
   }
 

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { spawnSync } from "node:child_process";
 import type { Socket } from "node:net";
-import { TcpTransport, type TcpTransportOptions } from "rxraft/transport/tcp";
+import { TcpTransport, type TcpTransportOptions } from "../../../lib/transport/tcp.js";
 import { Authority } from "../../support/certificates.js";
 import { Child } from "../../support/child.js";
 import { transpile } from "../../support/transpile.js";
