@@ -55,7 +55,7 @@ const NAME_SERVER = `
   it("are alive but not ready until their names resolve, and then found a cluster", async () => {
     await Promise.all(plans.map(start));
     for (const plan of plans) {
-      await defined(containers.get(plan)).command.printed(/ENOTFOUND/);
+      await defined(containers.get(plan)).command.printed(/FoundingDelayed/);
       for (const target of plan.liveness) expect(await probe(plan, target)).toBe(200);
       expect(await probe(plan, plan.readiness)).toBe(503);
     }
