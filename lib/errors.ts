@@ -34,6 +34,8 @@ export class NotLeaderError extends RaftError {
 export class ProposalIndeterminateError extends RaftError {
   override readonly name = "ProposalIndeterminateError";
   readonly code = "RAFT_PROPOSAL_INDETERMINATE";
+  /** After a timeout: why the call made no progress, and what to do. */
+  readonly diagnosis: string | null;
 
   constructor(
     readonly reason:
@@ -45,12 +47,13 @@ export class ProposalIndeterminateError extends RaftError {
       | "leadershipLost"
       | "sessionExpired"
       | "resultLost",
-    options?: ErrorOptions,
+    { diagnosis, ...options }: ErrorOptions & { readonly diagnosis?: string | undefined } = {},
   ) {
     super(
-      `the proposal may or may not take effect (${reason}); look at the state before you retry, or use a session`,
+      `the proposal may or may not take effect (${reason}); look at the state before you retry, or use a session${diagnosis === undefined ? "" : `. Cause: ${diagnosis}`}`,
       options,
     );
+    this.diagnosis = diagnosis ?? null;
   }
 }
 
@@ -178,13 +181,17 @@ export class CommandTooLargeError extends RaftError {
 export class TimeoutError extends RaftError {
   override readonly name = "TimeoutError";
   readonly code = "RAFT_TIMEOUT";
+  /** Why the call made no progress, and what to do; null if the reason is unknown. */
+  readonly diagnosis: string | null;
 
   constructor(
     readonly operation: string,
     readonly timeoutMs: number,
-    options?: ErrorOptions,
+    { diagnosis, ...options }: ErrorOptions & { readonly diagnosis?: string | undefined } = {},
   ) {
-    super(`${operation} did not finish within ${timeoutMs} ms`, options);
+    const reason = diagnosis === undefined ? "" : `: ${diagnosis}`;
+    super(`${operation} did not finish within ${Math.ceil(timeoutMs)} ms${reason}`, options);
+    this.diagnosis = diagnosis ?? null;
   }
 }
 
@@ -198,7 +205,7 @@ export class StoppedError extends RaftError {
 
   constructor(
     readonly state: string,
-    message = `the node is ${state}; only a running node takes commands and reads`,
+    message = `the node is ${state}; only a running node takes commands and reads, so ${state === "not started" || state === "starting" ? "await its start first" : "use another node or open a new one"}`,
   ) {
     super(message);
   }
@@ -253,6 +260,21 @@ export class CorruptLogError extends RaftError {
   ) {
     super(`${where}${index === null ? "" : ` at index ${index}`}: ${message}`);
   }
+}
+
+/**
+ * A transport can't start, for example because its port is in use. If the operating system reported the problem, `cause`
+ * is its error.
+ */
+export class TransportError extends RaftError {
+  override readonly name = "TransportError";
+  readonly code = "RAFT_TRANSPORT";
+}
+
+/** A value is not plain data and so can't be encoded, or bytes can't be decoded. The call had no effect. */
+export class EncodingError extends RaftError {
+  override readonly name = "EncodingError";
+  readonly code = "RAFT_ENCODING";
 }
 
 /** One wrong option. */
@@ -346,6 +368,7 @@ export function unknownOptions(options: unknown, knownNames: readonly string[], 
     return [{ option: path ?? "options", value: options, allowed: `an object with ${listOf(knownNames)}` }];
   return Object.keys(options)
     .filter((name) => !knownNames.includes(name))
+    .slice(0, 20) // the names may come from the network
     .map((name) => {
       const nearest = nearestName(name, knownNames);
       const allowed = nearest === null ? `remove it, or use ${listOf(knownNames)}` : `did you mean ${nearest}?`;
@@ -359,13 +382,25 @@ export function refuseUnknownOptions(options: unknown, knownNames: readonly stri
   if (problems.length > 0) throw new ConfigError(problems);
 }
 
+/** Runs `check`. If it throws a ConfigError, adds the error's problems to `problems` and returns null. */
+export function collectProblems<T>(problems: ConfigProblem[], check: () => T): T | null {
+  try {
+    return check();
+  } catch (error) {
+    if (!(error instanceof ConfigError)) throw error;
+    problems.push(...error.problems);
+    return null;
+  }
+}
+
 /** Returns the known name that `name` most likely misspells, shortens or extends. Returns null if none is similar. */
 export function nearestName(name: string, knownNames: readonly string[]): string | null {
-  const given = name.toLowerCase();
+  const given = name.slice(0, 64).toLowerCase();
   const similar = knownNames.flatMap((knownName) => {
     const known = knownName.toLowerCase();
     const distance = editDistance(given, known);
-    const overlaps = (given.length > 2 && known.includes(given)) || given.startsWith(known) || given.endsWith(known);
+    const isPart = known.startsWith(given) || knownName.includes(name.charAt(0).toUpperCase() + name.slice(1));
+    const overlaps = (given.length > 2 && isPart) || given.startsWith(known) || given.endsWith(known);
     return overlaps || distance <= Math.max(given.length, known.length) * 0.4 ? [{ knownName, distance }] : [];
   });
   return similar.sort((a, b) => a.distance - b.distance)[0]?.knownName ?? null;
@@ -389,7 +424,8 @@ function listOf(names: readonly string[]): string {
   return names.length > 12 ? `${names.slice(0, 6).join(", ")} or another documented option` : names.join(", ");
 }
 
-function describeProblem({ option, value, allowed, isUnknown = false }: ConfigProblem): string {
+/** Returns one line of the message of a ConfigError. */
+export function describeProblem({ option, value, allowed, isUnknown = false }: ConfigProblem): string {
   if (isUnknown) return `${option} is not an option; ${allowed}`;
   const isNumberAsText = typeof value === "string" && /^\d+(\.\d+)?$/.test(value) && allowed.includes("number");
   return `${option} is ${show(value)}; allowed: ${allowed}${isNumberAsText ? "; convert the text with Number()" : ""}`;
@@ -397,6 +433,8 @@ function describeProblem({ option, value, allowed, isUnknown = false }: ConfigPr
 
 function show(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value);
+  if (Array.isArray(value) && value.length <= 4 && value.every((item) => typeof item === "number"))
+    return `[${value.join(", ")}]`;
   if (typeof value === "object" && value !== null)
     return Array.isArray(value) ? `an array of ${value.length}` : "an object";
   return typeof value === "function" ? "a function" : String(value);

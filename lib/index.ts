@@ -27,6 +27,7 @@ export {
   ConfigError,
   type ConfigProblem,
   CorruptLogError,
+  EncodingError,
   FatalError,
   JobError,
   MembershipChangeError,
@@ -42,6 +43,7 @@ export {
   StorageFullError,
   TimeoutError,
   TransferError,
+  TransportError,
 } from "./errors.js";
 export { onSchedule, type ScheduleNode, type ScheduleOptions, type SlotContext } from "./jobs/on-schedule.js";
 export { type Job, type JobContext, type JobOptions, whileLeader } from "./jobs/while-leader.js";

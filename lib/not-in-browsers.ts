@@ -8,4 +8,10 @@ function refuse(): never {
   throw new ConfigError([{ option: "the platform", value: "browser", allowed }]);
 }
 
-export { refuse as FileStorage, refuse as IsolatedNode, refuse as TcpTransport };
+export {
+  refuse as addressProblems,
+  refuse as tcpSettings,
+  refuse as FileStorage,
+  refuse as IsolatedNode,
+  refuse as TcpTransport,
+};

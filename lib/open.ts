@@ -4,6 +4,7 @@ import type { NewNode } from "./core/membership.js";
 import { createNode } from "./node/create-node.js";
 import { memoryShares, type NodeOptions } from "./node/options.js";
 import type { RaftNode } from "./node/raft-node.js";
+import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
 import type { Codec } from "./ports.js";
 import {
   type Reduced,
@@ -25,11 +26,12 @@ export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R,
  * @throws {ConfigError} that lists every wrong option.
  * @example
  * const node = createRaftNode({ id: 'a', peers: { a: '' }, storage: new MemoryStorage(), transport, stateMachine });
- * node.events.pipe(ofType('NewLeader')).subscribe(console.log);
+ * node.events.pipe(ofType('NewLeader')).subscribe({ next: console.log, error: console.error });
  * await node.start();
  */
 export function createRaftNode<C, R, Q = never, A = never>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
-  return createNode({ commandCodec: msgpackCodec<C>(), ...options });
+  checkCreateOptions(options);
+  return createNode({ ...options, commandCodec: options.commandCodec ?? msgpackCodec<C>() });
 }
 
 /** The options of a node that stores its data in files and communicates over TCP. */
@@ -64,17 +66,31 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
 /**
  * Creates and starts a node that stores its data in files and communicates over TCP.
  * @param onCreated receives the node before it starts. Subscriptions that this callback makes get every event.
- * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`.
+ * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
  */
 export async function openRaftNode<C, R, Q = never, A = never>(
   options: OpenNodeOptions<C, R, Q, A>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
+  await checkOpenOptions(options);
   const { isolate = options.clock === undefined && options.turnObserver === undefined } = options;
   const node = await (isolate ? isolatedNode(options) : nodeHere(options));
-  onCreated?.(node);
-  await node.start();
-  return node;
+  return started(node, onCreated);
+}
+
+/** Starts a node. After a failure, waits until the node has released its thread, its directory and its port. */
+async function started<C, R, Q, A>(
+  node: RaftNode<C, R, Q, A>,
+  onCreated?: (node: RaftNode<C, R, Q, A>) => void,
+): Promise<RaftNode<C, R, Q, A>> {
+  try {
+    onCreated?.(node);
+    await node.start();
+    return node;
+  } catch (error) {
+    await node.stop().catch(() => undefined); // the first error explains the failure
+    throw error;
+  }
 }
 
 async function nodeHere<C, R, Q, A>(options: OpenNodeOptions<C, R, Q, A>): Promise<RaftNode<C, R, Q, A>> {
@@ -96,8 +112,8 @@ async function nodeHere<C, R, Q, A>(options: OpenNodeOptions<C, R, Q, A>): Promi
 async function isolatedNode<C, R, Q, A>(options: OpenNodeOptions<C, R, Q, A>): Promise<RaftNode<C, R, Q, A>> {
   const { IsolatedNode } = await import("./isolate/isolated-node.js");
   return new IsolatedNode<C, R, Q, A>({
-    commandCodec: msgpackCodec<C>(),
     ...options,
+    commandCodec: options.commandCodec ?? msgpackCodec<C>(),
     listen: options.listen ?? addressOf(options.peers?.[options.id]),
   });
 }
@@ -133,27 +149,36 @@ export interface OpenReplicatedOptions<S, A> {
    * The limits of the client sessions that `dispatch` uses on this node. Default `DEFAULT_SESSION_LIMITS`.
    */
   readonly sessions?: Partial<SessionLimits>;
+  /** Receives the node before it starts. Subscriptions that this callback makes get every event. */
+  readonly onCreated?: (node: ReplicatedNode<S, A>) => void;
 }
 
 /**
  * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
  * it uses the given `storage` and `transport`. Resolves once the node runs. At this time, the store's state may still
  * be old, because the node has not applied the newest entries yet.
- * @throws {TypeError} if there is no `stateCodec` and `initial` is not plain data.
+ * @param onCreated works like the option `onCreated`. `openRaftNode` has the same parameter.
+ * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.
  */
-export async function openReplicated<S, A>(options: OpenReplicatedOptions<S, A>): Promise<ReplicatedStore<S, A>> {
+export async function openReplicated<S, A>(
+  options: OpenReplicatedOptions<S, A>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A>> {
+  checkStoreOptions(options);
   const { reducer, initial, version = 0, stateCodec } = options;
   const reduced = replicatedMachine(reducer, initial, stateCodec);
   const machine = withSessions(reduced, { ...options.sessions, version, resultCodec: msgpackCodec<Reduced>() });
-  const { clock, requestTimeoutMs, commandCodec = msgpackCodec<A>() } = options.node;
+  const { clock, requestTimeoutMs, maxPendingReads, commandCodec = msgpackCodec<A>() } = options.node;
   const nodeOptions = { ...options.node, stateMachine: machine, commandCodec: sessionCodec(commandCodec, version) };
-  let node: ReplicatedNode<S, A>;
-  if ("dataDir" in nodeOptions) node = await openRaftNode(nodeOptions);
-  else {
-    node = createRaftNode(nodeOptions);
-    await node.start();
-  }
+  const announce = (created: ReplicatedNode<S, A>): void => {
+    options.onCreated?.(created);
+    onCreated?.(created);
+  };
+  const hasAdapters = ("storage" in nodeOptions || "transport" in nodeOptions) && !("dataDir" in nodeOptions);
+  const node = await (hasAdapters
+    ? started(createRaftNode(nodeOptions), announce)
+    : openRaftNode(nodeOptions, announce));
   const { maxPendingBytes } = memoryShares(options.node);
-  return new ReplicatedStore({ node, reduced, machine, clock, requestTimeoutMs, maxPendingBytes });
+  return new ReplicatedStore({ node, reduced, machine, clock, requestTimeoutMs, maxPendingBytes, maxPendingReads });
 }

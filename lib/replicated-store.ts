@@ -3,12 +3,26 @@ import { decodeFrozen, encodeInSlices } from "./codec.js";
 import { concatBytes } from "./codec/decoder.js";
 import { freezeState } from "./codec/plain-data.js";
 import type { LogIndex, Term } from "./core/entry.js";
-import { ActionRefusedError, StorageError } from "./errors.js";
+import {
+  ActionRefusedError,
+  ConfigError,
+  NotLeaderError,
+  OverloadedError,
+  StoppedError,
+  StorageError,
+} from "./errors.js";
 import { CurrentValue } from "./node/metrics.js";
-import { DEFAULT_LIMITS } from "./node/options.js";
-import type { Applied, CallOptions, CommittedOptions, ObservableValue, RaftNode } from "./node/raft-node.js";
+import { DEFAULT_LIMITS, type NodeLimits } from "./node/options.js";
+import type {
+  Applied,
+  CallOptions,
+  CommittedOptions,
+  ObservableValue,
+  RaftNode,
+  ReadOptions,
+} from "./node/raft-node.js";
 import { type Clock, type Codec, type Committed, type StateMachine, systemClock } from "./ports.js";
-import { ReopeningSession } from "./sessions/retrying-proposer.js";
+import { ReopeningSession, RetryingProposer } from "./sessions/retrying-proposer.js";
 import type { SessionCommand, SessionMachine, SessionResult } from "./sessions/session-machine.js";
 import { ByteReader } from "./sessions/session-table.js";
 
@@ -25,6 +39,7 @@ interface ReplicatedStoreParts<S, A> {
   readonly clock?: Clock | undefined;
   readonly requestTimeoutMs?: number | undefined;
   readonly maxPendingBytes: number;
+  readonly maxPendingReads?: number | undefined;
 }
 
 /** A committed action and its position in the log. */
@@ -43,11 +58,11 @@ export type ActionsOptions = CommittedOptions;
  * @example
  * const node = { id: 'a', peers, dataDir: './data' };
  * const counter = await openReplicated({ node, reducer: (sum, by: number) => sum + by, initial: 0 });
- * counter.state.subscribe(console.log);
+ * counter.state.subscribe({ next: console.log, error: console.error });
  * await counter.dispatch(1);
  */
 export class ReplicatedStore<S, A> {
-  /** The store's node. Use it for events and metrics. */
+  /** The store's node. Use it for events, metrics and membership. Its `read` waits for a leader, like `store.read`. */
   readonly node: ReplicatedNode<S, A>;
   /**
    * The state after all actions that this node has applied. Emits the current state at once, then the new state after
@@ -67,7 +82,9 @@ export class ReplicatedStore<S, A> {
     clock = systemClock,
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,
     maxPendingBytes,
+    maxPendingReads = DEFAULT_LIMITS.maxPendingReads,
   }: ReplicatedStoreParts<S, A>) {
+    node.read = waitingRead(node, clock, { requestTimeoutMs, maxPendingReads });
     this.node = node;
     this.machine = machine;
     this.session = new ReopeningSession(node, { clock, requestTimeoutMs, maxPendingBytes });
@@ -97,6 +114,7 @@ export class ReplicatedStore<S, A> {
    * @throws {ActionRefusedError} if the reducer threw, changed the old state, or returned no valid state.
    * @throws {OutdatedError} if this node has an older `version` than the cluster needs: the action has no effect.
    * @throws {ProposalIndeterminateError} if the call ends early and the action may take effect.
+   * @throws {EncodingError} if the action is not plain data: it has no effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.
    * @throws {StorageFullError} this node, or too many voters, have a full disk. The call has no effect.
    * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason: the action has no effect.
@@ -105,6 +123,17 @@ export class ReplicatedStore<S, A> {
     const { index, term, value } = await this.session.propose(action, options);
     if (!value.ok) throw new ActionRefusedError(value.message);
     return { index, term };
+  }
+
+  /**
+   * Returns a state that contains every action that was acknowledged before the call, on any node. `consistency` can
+   * weaken this guarantee. Waits for a leader, and tries again if the leader fails, until `timeoutMs` has passed.
+   *
+   * @throws {TimeoutError} that says why the cluster did not answer.
+   * @throws {OutdatedError | OverloadedError | StoppedError | ConfigError} or the signal's reason.
+   */
+  read(options: ReadOptions = {}): Promise<S> {
+    return this.node.read(undefined, options);
   }
 
   /**
@@ -149,6 +178,44 @@ export class ReplicatedStore<S, A> {
   }
 }
 
+/** Returns a `read` that waits and tries again if the node's own `read` finds no leader. */
+function waitingRead<S, A>(
+  node: ReplicatedNode<S, A>,
+  clock: Clock,
+  { requestTimeoutMs, maxPendingReads }: Pick<NodeLimits, "requestTimeoutMs" | "maxPendingReads">,
+): ReplicatedNode<S, A>["read"] {
+  const readOnce = node.read.bind(node);
+  let waiting = 0;
+  /** Exists only while reads wait, because it subscribes to the metrics. */
+  let retrier: RetryingProposer<A, Reduced> | null = null;
+  return async (query, options = {}) => {
+    const value: unknown = query;
+    if (typeof value === "object" && value !== null)
+      throw new ConfigError([{ option: "query", value, allowed: "none; pass options to store.read(options)" }]);
+    const startedAt = clock.now();
+    try {
+      return await readOnce(query, options);
+    } catch (error) {
+      // A StoppedError may come from the leader.
+      if (!(error instanceof NotLeaderError || error instanceof StoppedError)) throw error;
+    }
+    if (waiting >= maxPendingReads) throw new OverloadedError("maxPendingReads", maxPendingReads);
+    const { timeoutMs = requestTimeoutMs, signal } = options;
+    const limits = { deadline: startedAt + timeoutMs, timeoutMs, signal };
+    retrier ??= new RetryingProposer({ node, clock, attemptTimeoutMs: Infinity, onEnded: () => undefined });
+    waiting += 1;
+    try {
+      return (await retrier.retry("read", (attempt) => readOnce(query, { ...options, ...attempt }), limits)).result;
+    } finally {
+      waiting -= 1;
+      if (waiting === 0) {
+        retrier.close();
+        retrier = null;
+      }
+    }
+  };
+}
+
 /** The longest time that `stop` waits for the session to close. */
 const CLOSE_TIMEOUT_MS = 500;
 
@@ -171,7 +238,7 @@ export interface ReplicatedMachine<S, A> extends StateMachine<A, Reduced, void, 
  * Makes the state machine of a `ReplicatedStore`.
  * @param codec encodes the whole state in one step, which blocks the thread. Without a codec, the state must be plain
  * data. The machine then freezes every state, including `initial`, and writes and reads snapshots in slices.
- * @throws {TypeError} if there is no codec and `initial` is not plain data.
+ * @throws {EncodingError} if there is no codec and `initial` is not plain data.
  */
 export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, codec?: Codec<S>): ReplicatedMachine<S, A> {
   if (codec === undefined) freezeState(initial);

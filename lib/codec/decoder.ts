@@ -1,3 +1,4 @@
+import { EncodingError } from "../errors.js";
 import { EXTENSION } from "./encoder.js";
 
 /** The limits that a decoder enforces. */
@@ -228,7 +229,7 @@ export class Decoder {
   }
 
   #malformed(what: string): Error {
-    return new Error(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
+    return new EncodingError(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
   }
 }
 

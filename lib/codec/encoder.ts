@@ -1,3 +1,4 @@
+import { EncodingError } from "../errors.js";
 import { HOLE, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP } from "./plain-data.js";
 
 /** The extension types that rxraft uses. MessagePack itself defines only the timestamp. */
@@ -39,7 +40,7 @@ export class Encoder {
 
   /**
    * @param reserveBytes leaves this many bytes at the beginning of the result, for the caller to fill.
-   * @throws {TypeError} if the value is not plain data.
+   * @throws {EncodingError} if the value is not plain data.
    */
   encode(value: unknown, reserveBytes = 0): Uint8Array {
     this.#begin(value, reserveBytes);
@@ -110,7 +111,7 @@ export class Encoder {
     if (this.#stack.length >= MAX_DEPTH) throw this.#refusal(TOO_DEEP);
     this.#values += keys === null ? count : 2 * count;
     if (this.#values > this.maxValues)
-      throw new TypeError(`the value has more than ${this.maxValues} parts; split it, or pass it as a Uint8Array`);
+      throw new EncodingError(`the value has more than ${this.maxValues} parts; split it, or pass it as a Uint8Array`);
     if (count < 16) this.#writeByte((keys === null ? 0x90 : 0x80) + count);
     else if (count <= 0xffff) this.#writeHeader(keys === null ? 0xdc : 0xde, 2, count);
     else this.#writeHeader(keys === null ? 0xdd : 0xdf, 4, count);
@@ -226,7 +227,7 @@ export class Encoder {
     return new Uint8Array(this.#pool, this.#pooled - size, size);
   }
 
-  #refusal(problem: string): TypeError {
+  #refusal(problem: string): EncodingError {
     return notPlainData(
       ["value", ...this.#stack.map(({ keys, written }) => keys?.[written - 1] ?? written - 1)],
       problem,

@@ -1,3 +1,5 @@
+import { EncodingError } from "../errors.js";
+
 /** Defines plain data: the values that are the same after they were encoded and decoded. */
 
 /** The most levels of arrays and objects. `1` has no level, `[1]` has one, `[[1]]` has two. */
@@ -38,8 +40,8 @@ function classOf(value: object): string {
 }
 
 /** @param path the name of the whole value, then the keys that lead to the part with the problem. */
-export function notPlainData(path: readonly (string | number)[], problem: string): TypeError {
-  return new TypeError(
+export function notPlainData(path: readonly (string | number)[], problem: string): EncodingError {
+  return new EncodingError(
     `${path.join(".").slice(0, 200)} ${problem}, so it can't be replicated unchanged; ` +
       "use plain objects, arrays, primitives, Date and Uint8Array, or pass a codec of your own",
   );
@@ -49,7 +51,7 @@ export function notPlainData(path: readonly (string | number)[], problem: string
  * Checks that a state is plain data, and freezes all its arrays and objects. A snapshot can then read the state while
  * later actions are applied. JavaScript can't freeze the content of a `Date` or a `Uint8Array`.
  * @param previous a state that has passed this check. Parts that are still in the same array or object are skipped.
- * @throws {TypeError} if a snapshot would not bring the state back unchanged.
+ * @throws {EncodingError} if a snapshot would not bring the state back unchanged.
  */
 export function freezeState<S>(state: S, previous?: S): S {
   if (state !== previous) freeze(state, previous, { path: ["state"], depths: new Map() });

@@ -101,6 +101,15 @@ export class RaftCore {
     return Math.min(roleWakeAt, transfer?.deadline ?? Infinity, founding?.askAt ?? Infinity);
   }
 
+  get id(): NodeId {
+    return this.#raft.id;
+  }
+
+  /** Null unless this server tries to found a cluster. */
+  get founding(): Readonly<RaftState["founding"]> {
+    return this.#raft.founding;
+  }
+
   get term(): Term {
     return this.#raft.term;
   }

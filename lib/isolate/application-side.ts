@@ -8,7 +8,7 @@ import { EventPublisher, type EventPublisherOptions } from "../node/event-publis
 import { MetricsStream } from "../node/metrics.js";
 import type { NodeLimits } from "../node/options.js";
 import { limitError } from "../node/proposals.js";
-import { NO_QUERY } from "../node/reads.js";
+import { missingQueryError, NO_QUERY } from "../node/reads.js";
 import { SlotMap } from "../node/slot-map.js";
 import { MACHINE_PACE_BYTES, paced } from "../node/snapshot-bytes.js";
 import { type CallSignal, type Codec, type Committed, isPromise, type StateMachine, systemClock } from "../ports.js";
@@ -107,7 +107,10 @@ export class WorkerCalls {
     let next = Infinity;
     for (const call of this.answering) {
       if (call.deadline > now) next = Math.min(next, call.deadline);
-      else call.reject(new TimeoutError(call.kind, call.timeoutMs));
+      else
+        call.reject(
+          new TimeoutError(call.kind, call.timeoutMs, { diagnosis: "the state machine's `query` is too slow" }),
+        );
     }
     return next;
   }
@@ -191,8 +194,7 @@ export class MachineHost<C, R, Q, A> {
 
   query(query: Q): A | Promise<A> {
     const { machine } = this.options;
-    if (machine.query === undefined)
-      throw new TypeError("this state machine can't answer queries: it has no query method");
+    if (machine.query === undefined) throw missingQueryError();
     return machine.query(query);
   }
 

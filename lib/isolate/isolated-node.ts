@@ -7,16 +7,19 @@ import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import {
+  collectProblems,
   ConfigError,
   type ConfigProblem,
+  EncodingError,
   FatalError,
   MembershipChangeError,
   ProposalIndeterminateError,
   StoppedError,
+  StorageError,
   TransferError,
 } from "../errors.js";
-import type { CommittedMembership } from "../node/admin-calls.js";
-import { timeoutOf } from "../node/call.js";
+import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../node/admin-calls.js";
+import { CALL_OPTIONS, timeoutOf } from "../node/call.js";
 import { committedEntries } from "../node/committed-entries.js";
 import { reportUnhandled } from "../node/event-publisher.js";
 import type { RaftMetrics } from "../node/metrics.js";
@@ -34,8 +37,9 @@ import type {
   ReplicationMetrics,
   ServerMetrics,
 } from "../node/raft-node.js";
+import { readTimeoutOf } from "../node/reads.js";
 import { takeFreshSnapshot } from "../node/snapshot-keeper.js";
-import { type CallSignal, type Committed, type Storage, systemClock, type Transport } from "../ports.js";
+import { type Committed, type Storage, systemClock, type Transport } from "../ports.js";
 import { openSnapshot } from "../storage/file/snapshots.js";
 import { type Pem, TcpTransport, type TlsOptions, type TlsSource } from "../transport/tcp.js";
 import { readTls } from "../transport/tcp/tls.js";
@@ -164,15 +168,15 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   }
 
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
-    const { signal, traceparent } = options;
     try {
+      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
+      const { signal, traceparent } = options;
       this.assertRunning();
       signal?.throwIfAborted();
       const { commandCodec, stateMachine } = this.options;
       const payload = commandCodec.encode(stateMachine.prepare?.(command) ?? command);
       // The state machine gets this copy. Decoding it now also keeps a command that can't be decoded out of the log.
       const copy = commandCodec.decode(payload);
-      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
       const call = this.calls.add(new WorkerCall("propose", signal, copy, timeoutMs, payload.length));
       // An abort does not reject the call in this thread. Instead, the node is asked to reject the call, because only
       // the node knows if the command may still take effect.
@@ -185,9 +189,10 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   }
 
   read(query: Q, options: ReadOptions = {}): Promise<A> {
-    const { signal, consistency = "linearizable", maxStalenessMs = Infinity } = options;
-    const send = (id: number, timeoutMs: number): void =>
+    const send = (id: number, timeoutMs: number): void => {
+      const { signal, consistency = "linearizable", maxStalenessMs = Infinity } = options;
       this.post({ type: "read", id, timeoutMs, isAbortable: signal !== undefined, consistency, maxStalenessMs });
+    };
     return this.call("read", options, query, send) as Promise<A>;
   }
 
@@ -199,26 +204,23 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     return this.answers.stalenessMs;
   }
 
-  changeMembership(
-    change: MembershipChange,
-    { signal, ...options }: MembershipOptions = {},
-  ): Promise<CommittedMembership> {
-    return this.admin("changeMembership", [change, options], signal) as Promise<CommittedMembership>;
+  changeMembership(change: MembershipChange, options: MembershipOptions = {}): Promise<CommittedMembership> {
+    return this.admin("changeMembership", change, options) as Promise<CommittedMembership>;
   }
 
-  transferLeadership(to: NodeId | null = null, { signal, ...options }: CallOptions = {}): Promise<NodeId> {
-    return this.admin("transferLeadership", [to, options], signal) as Promise<NodeId>;
+  transferLeadership(to: NodeId | null = null, options: CallOptions = {}): Promise<NodeId> {
+    return this.admin("transferLeadership", to, options) as Promise<NodeId>;
   }
 
   takeSnapshot(): Promise<SnapshotMeta> {
-    return this.admin("takeSnapshot", [], undefined) as Promise<SnapshotMeta>;
+    return this.admin("takeSnapshot", null, {}) as Promise<SnapshotMeta>;
   }
 
   /** Reads the file in this thread. That is safe, because the node never changes a snapshot file: it replaces the file. */
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
     await takeFreshSnapshot(this, options);
     const reader = await openSnapshot(this.setup.dataDir);
-    if (reader === null) throw new Error("storage saved a snapshot and now has none");
+    if (reader === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
     return { meta: reader.meta, chunks: reader.chunks(0) };
   }
 
@@ -258,11 +260,15 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     content: unknown,
     send: (id: number, timeoutMs: number) => void,
   ): Promise<unknown> {
-    const { signal } = options;
     try {
+      const { requestTimeoutMs } = this.resolved.limits;
+      const timeoutMs =
+        kind === "read"
+          ? readTimeoutOf(options, requestTimeoutMs)
+          : timeoutOf(options, requestTimeoutMs, kind === "changeMembership" ? MEMBERSHIP_OPTIONS : CALL_OPTIONS);
+      const { signal } = options;
       this.assertRunning();
       signal?.throwIfAborted();
-      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
       const call = this.calls.add(new WorkerCall(kind, signal, content, timeoutMs));
       if (signal !== undefined) {
         call.watch(signal, () => {
@@ -272,8 +278,13 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       }
       try {
         send(call.id, timeoutMs);
-      } catch (error) {
-        call.reject(error); // an argument can't be sent to another thread
+      } catch (cause) {
+        call.reject(
+          new EncodingError(
+            `the arguments of ${kind} can't be sent to the node's thread (${String(cause)}); pass plain data`,
+            { cause },
+          ),
+        );
       }
       return call.promise;
     } catch (error) {
@@ -281,9 +292,11 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     }
   }
 
-  private admin(method: AdminMethod, args: readonly unknown[], signal: CallSignal | undefined): Promise<unknown> {
-    const send = (id: number): void => this.post({ type: "call", id, method, args, isAbortable: signal !== undefined });
-    return this.call(method, signal === undefined ? {} : { signal }, undefined, send);
+  private admin(method: AdminMethod, argument: unknown, options: CallOptions): Promise<unknown> {
+    return this.call(method, options, undefined, (id) => {
+      const { signal, ...plain } = options;
+      this.post({ type: "call", id, method, args: [argument, plain], isAbortable: signal !== undefined });
+    });
   }
 
   private command(method: CommandMethod, ...args: readonly unknown[]): void {
@@ -367,7 +380,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       const cause = error ?? new Error("the node's thread ended unexpectedly");
       this.relay.publishOwn(finalEvents(this.metrics.value, "isolate", cause.message));
       this.fail(new FatalError("isolate", { cause }));
-      this.settleStart?.reject(cause);
+      this.settleStart?.reject(this.fault);
     }
     this.host.close();
     const { fault } = this;
@@ -437,9 +450,7 @@ export function checkOptions<C, R, Q, A>(
   };
 }
 
-/**
- * Returns the options for the node's thread, with all defaults. Leaves out unknown properties that the caller passed.
- */
+/** Returns the options for the node's thread, with all defaults. */
 function plainOptions<C, R, Q, A>(
   { peers }: IsolatedNodeOptions<C, R, Q, A>,
   { core, limits, snapshotPolicy, clusterId, runId }: ResolvedOptions,
@@ -483,16 +494,6 @@ function plainTls({ ca, cert, key, passphrase }: TlsOptions): TlsOptions {
     key: text(key),
     ...(passphrase === undefined ? {} : { passphrase }),
   };
-}
-
-function collectProblems<T>(problems: ConfigProblem[], check: () => T): T | null {
-  try {
-    return check();
-  } catch (error) {
-    if (!(error instanceof ConfigError)) throw error;
-    problems.push(...error.problems);
-    return null;
-  }
 }
 
 /** The thread of a node, and the channel to this thread. */

@@ -10,17 +10,22 @@ import type {
   TurnOutput,
 } from "../core/turn.js";
 import {
+  ConfigError,
+  type ConfigProblem,
+  describeProblem,
   MembershipChangeError,
   ProposalIndeterminateError,
   ProposalRejectedError,
   RaftError,
   TransferError,
+  unknownOptions,
 } from "../errors.js";
 import type { CallSignal } from "../ports.js";
-import { PendingCall } from "./call.js";
+import { CALL_OPTIONS, PendingCall } from "./call.js";
 import type { ClientCalls } from "./client-calls.js";
 import type { NodeContext } from "./engine.js";
 import { ForwardedAdminCall, notLeaderError } from "./forwarding.js";
+import { MEMBER_OPTIONS } from "./options.js";
 import type { MembershipOptions } from "./raft-node.js";
 
 /** A committed configuration and the index of its log entry. */
@@ -28,6 +33,9 @@ export interface CommittedMembership {
   readonly index: LogIndex;
   readonly configuration: Configuration;
 }
+
+/** The names in `MembershipOptions`. */
+export const MEMBERSHIP_OPTIONS = [...CALL_OPTIONS, "expected", "force"];
 
 type AdminRequest = Omit<Required<ChangeMembershipInput>, "id"> | Omit<TransferInput, "id">;
 type ChangeAnswer = Omit<MembershipOutcome, "id">;
@@ -63,6 +71,8 @@ export class AdminCalls {
     { expected, force = false, signal }: MembershipOptions,
     timeoutMs: number,
   ): Promise<CommittedMembership> {
+    if (typeof force !== "boolean")
+      throw new ConfigError([{ option: "force", value: force, allowed: "true or false" }]);
     // A forwarded request is JSON, which turns NaN into null. The leader would then ignore `expected`.
     if (!Number.isFinite(expected ?? 0)) {
       const reason = `\`expected\` is ${String(expected)}; give the index of a configuration`;
@@ -107,10 +117,13 @@ export class AdminCalls {
 
   private ask(request: AdminRequest, signal?: CallSignal): Promise<AdminAnswer> {
     const { clock, core, loop } = this.node;
+    const misspelt = request.type === "changeMembership" ? unknownFields(request.change) : [];
+    if (misspelt[0] !== undefined)
+      return Promise.resolve(this.failure(request, "refused", describeProblem(misspelt[0])));
     const id = this.nextId++;
     const call = new PendingCall<AdminAnswer>(clock.now(), request.timeoutMs + ANSWER_DELAY_MS);
     const cancelTimer = clock.schedule(call.timeoutMs, () =>
-      call.resolve(this.failure(request, "timedOut", NOT_IN_TIME)),
+      call.resolve(this.failure(request, "timedOut", `${NOT_IN_TIME}; ${this.clientCalls.diagnose()}`)),
     );
     call.whenDone(() => {
       cancelTimer();
@@ -150,7 +163,7 @@ export class AdminCalls {
 
   private answer(outcome: MembershipOutcome | TransferOutcome, reason: string | null): void {
     const call = this.pending.get(outcome.id)?.call;
-    if (reason === "notLeader") call?.reject(notLeaderError(this.node.core));
+    if (reason === "notLeader") call?.reject(this.clientCalls.notLeaderError());
     else call?.resolve(outcome);
   }
 
@@ -159,6 +172,15 @@ export class AdminCalls {
     if (request.type === "transfer") return { outcome, to: request.to, reason };
     return { index: 0, configuration: this.node.core.configuration, refusal: reason, hasBegun: outcome !== "refused" };
   }
+}
+
+/** Finds misspelt fields, which would make a change succeed without its effect. The core checks the types. */
+function unknownFields(change: unknown): ConfigProblem[] {
+  const { add, nodes } = (change ?? {}) as { readonly add?: object; readonly nodes?: object };
+  return [
+    ...unknownOptions(change, ["add", "promote", "demote", "remove", "setAddress", "voters", "learners", "nodes"]),
+    ...Object.entries({ ...add, ...nodes }).flatMap(([id, member]) => unknownOptions(member, MEMBER_OPTIONS, id)),
+  ].filter(({ isUnknown }) => isUnknown === true);
 }
 
 function encodeRequest(request: AdminRequest): Uint8Array {
@@ -194,9 +216,14 @@ function decodeAnswer({ type }: AdminRequest, bytes: Uint8Array): AdminAnswer {
   const { outcome, to, reason, index, configuration, refusal, hasBegun } = fromJson(bytes);
   if (type === "transfer") {
     const known = (["transferred", "refused", "aborted", "timedOut"] as const).find((each) => each === outcome);
-    if (known !== undefined && (to === null || typeof to === "string"))
+    if (known !== undefined && (typeof to === "string" || (to === null && known !== "transferred")))
       return { outcome: known, to, reason: String(reason) };
-  } else if (typeof index === "number" && (refusal === null || typeof refusal === "string")) {
+  } else if (
+    typeof index === "number" &&
+    Number.isSafeInteger(index) &&
+    index >= 0 &&
+    (refusal === null || typeof refusal === "string")
+  ) {
     return { index, configuration: decodeConfiguration(toJson(configuration)), refusal, hasBegun: hasBegun !== false };
   }
   throw new Error("the answer has a field of the wrong type");

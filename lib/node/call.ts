@@ -1,5 +1,6 @@
-import { ConfigError, StoppedError, TimeoutError } from "../errors.js";
+import { ConfigError, refuseUnknownOptions, StoppedError, TimeoutError } from "../errors.js";
 import type { CallSignal, Clock } from "../ports.js";
+import type { CallOptions } from "./raft-node.js";
 
 /**
  * A call that settles once: the first `resolve` or `reject` counts, and later ones do nothing. The owner of the call
@@ -108,21 +109,35 @@ export abstract class ClientCall<T> extends PendingCall<T> {
    * Rejects the call early. The error says that the call had no effect. `Proposal` overrides this method, because its
    * command may still take effect.
    * @param cause the reason of the abort signal, or the error that made the node fail.
+   * @param diagnosis says why the call has timed out.
    */
-  interrupt(reason: InterruptReason, cause?: unknown): void {
-    if (reason === "timeout") this.reject(new TimeoutError(this.operation, this.timeoutMs));
+  interrupt(reason: InterruptReason, cause?: unknown, diagnosis?: string): void {
+    if (reason === "timeout") this.reject(new TimeoutError(this.operation, this.timeoutMs, { diagnosis }));
     else if (reason === "aborted") this.reject(cause);
     else this.reject(new StoppedError(reason === "stopped" ? "stopped" : "failed"));
   }
 }
 
+/** The names in `CallOptions`. */
+export const CALL_OPTIONS: readonly string[] = Object.keys({
+  timeoutMs: true,
+  signal: true,
+  traceparent: true,
+} satisfies Record<keyof CallOptions, true>);
+
 /**
- * Returns the time limit of a call: its own `timeoutMs`, or `defaultMs` if that option is missing.
- * @throws {ConfigError} if `timeoutMs` is not above 0.
+ * Checks the options of a call. Returns the call's own `timeoutMs`, or `defaultMs` if that option is missing.
+ * @throws {ConfigError} if an option is unknown, `signal` is not a signal, or `timeoutMs` is not above 0.
  */
-export function timeoutOf({ timeoutMs }: { readonly timeoutMs?: number }, defaultMs: number): number {
+export function timeoutOf(options: CallOptions, defaultMs: number, knownNames = CALL_OPTIONS): number {
+  // Every proposal passes here, so valid options must cause no allocation.
+  if (typeof options !== "object" || (options as unknown) === null) refuseUnknownOptions(options, knownNames);
+  for (const name in options) if (!knownNames.includes(name)) refuseUnknownOptions(options, knownNames);
+  const { timeoutMs, signal } = options;
+  if (signal !== undefined && typeof (signal as CallSignal | null)?.throwIfAborted !== "function")
+    throw new ConfigError([{ option: "signal", value: signal, allowed: "an AbortSignal, such as controller.signal" }]);
   if (timeoutMs === undefined) return defaultMs;
-  if (timeoutMs > 0) return timeoutMs;
+  if (typeof timeoutMs === "number" && timeoutMs > 0) return timeoutMs;
   throw new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: "a number above 0" }]);
 }
 

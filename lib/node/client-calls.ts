@@ -11,7 +11,7 @@ import {
   StoppedError,
   StorageFullError,
 } from "../errors.js";
-import type { CallSignal, ForwardOutcome, ForwardReply, ForwardRequest } from "../ports.js";
+import type { CallSignal, ConnectionChange, ForwardOutcome, ForwardReply, ForwardRequest } from "../ports.js";
 import { AdminCalls } from "./admin-calls.js";
 import { type ClientCall, Deadlines, type InterruptReason } from "./call.js";
 import type { NodeContext } from "./engine.js";
@@ -208,8 +208,18 @@ export class ClientCalls {
     else if (this.seenRequests.isNew(from, message.id)) this.serve(from, message);
   }
 
-  handleConnection(peer: NodeId, up: boolean): void {
-    this.forwarder.handleConnection(peer, up);
+  handleConnection(change: ConnectionChange): void {
+    this.forwarder.handleConnection(change);
+  }
+
+  /** Says why calls make no progress. */
+  diagnose(): string {
+    return this.forwarder.diagnose();
+  }
+
+  /** The error for a call that needs the leader. */
+  notLeaderError(): NotLeaderError {
+    return this.forwarder.notLeaderError();
   }
 
   /** Refuses all further calls from other nodes, because `stop()` was called. */
@@ -293,8 +303,8 @@ export class ClientCalls {
 
   /** Handles a call that another node has forwarded to this node, and sends the outcome back. */
   private serve(from: NodeId, request: ForwardRequest): void {
-    const { clock, commandCodec, core, limits, transport } = this.node;
-    const timeoutMs = Math.min(request.timeoutMs, limits.requestTimeoutMs);
+    const { clock, commandCodec, core, transport } = this.node;
+    const { timeoutMs } = request; // the caller's time limit counts, not this node's `requestTimeoutMs`
     const arrivedAt = clock.now();
     const reply = (outcome: ForwardOutcome): void => {
       if (request.traceparent !== undefined) this.reportTraced(from, request.traceparent, outcome, arrivedAt);
@@ -372,11 +382,12 @@ export class ClientCalls {
    * `ProposalsDropped` event reports how many such commands have lost their callers.
    */
   private interrupt(calls: Iterable<ClientCall<unknown>>, reason: InterruptReason, cause?: unknown): void {
+    const diagnosis = reason === "timeout" ? this.diagnose() : undefined;
     let dropped = 0;
     for (const call of calls) {
       if (call.isDone) continue;
       if (call instanceof Proposal && call.stage === "appended") dropped += 1;
-      call.interrupt(reason, cause);
+      call.interrupt(reason, cause, diagnosis);
     }
     this.interrupted.next();
     if (dropped === 0) return;

@@ -1,6 +1,6 @@
 import { Observable } from "rxjs";
 import type { Entry, LogIndex } from "../core/entry.js";
-import { ConfigError } from "../errors.js";
+import { ConfigError, refuseUnknownOptions } from "../errors.js";
 import type { Codec, Committed } from "../ports.js";
 import type { CommittedOptions } from "./raft-node.js";
 
@@ -26,9 +26,11 @@ const CHUNK_BYTES = 256 * 1024;
 export function committedEntries<C>(
   log: AppliedLog,
   codec: Codec<C>,
-  { from = 1, signal }: CommittedOptions,
+  options: CommittedOptions,
 ): Observable<Committed<C>> {
   return new Observable((subscriber) => {
+    refuseUnknownOptions(options, ["from", "signal"]);
+    const { from = 1, signal } = options;
     if (!Number.isInteger(from))
       throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry" }]);
     let next = from;

@@ -4,7 +4,7 @@ import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange, NewNode } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import { RaftCore } from "../core/raft.js";
-import { ConfigError, CorruptLogError, FatalError, type OutdatedError, StoppedError } from "../errors.js";
+import { ConfigError, CorruptLogError, FatalError, type OutdatedError, StoppedError, StorageError } from "../errors.js";
 import {
   type Clock,
   type Committed,
@@ -14,7 +14,7 @@ import {
   type StorageIdentity,
   systemClock,
 } from "../ports.js";
-import type { CommittedMembership } from "./admin-calls.js";
+import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "./admin-calls.js";
 import { restoreMachine } from "./applier.js";
 import { timeoutOf } from "./call.js";
 import { committedEntries } from "./committed-entries.js";
@@ -36,7 +36,7 @@ import type {
   ReplicationMetrics,
   ServerMetrics,
 } from "./raft-node.js";
-import { PendingRead } from "./reads.js";
+import { PendingRead, readTimeoutOf } from "./reads.js";
 import { MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 import { takeFreshSnapshot } from "./snapshot-keeper.js";
 import { defer, filter, firstValueFrom, merge, Observable, race } from "rxjs";
@@ -143,11 +143,12 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   }
 
   read(query: Q, options: ReadOptions = {}): Promise<A> {
-    const { signal, consistency = "linearizable", maxStalenessMs } = options;
     try {
+      const timeoutMs = readTimeoutOf(options, this.requestTimeoutMs);
+      const { signal, consistency = "linearizable", maxStalenessMs } = options;
       const { calls } = this.runningEngine();
       signal?.throwIfAborted();
-      const read = new PendingRead(query, consistency, this.clock.now(), timeoutOf(options, this.requestTimeoutMs));
+      const read = new PendingRead(query, consistency, this.clock.now(), timeoutMs);
       if (signal !== undefined) calls.abortOn(signal, read);
       calls.read(read, maxStalenessMs);
       return read.promise as Promise<A>; // the state machine returns answers of type `A`
@@ -162,15 +163,17 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
 
   async changeMembership(change: MembershipChange, options: MembershipOptions = {}): Promise<CommittedMembership> {
     const { admin } = this.runningEngine();
+    const timeoutMs = timeoutOf(options, this.requestTimeoutMs, MEMBERSHIP_OPTIONS);
     options.signal?.throwIfAborted();
-    return admin.changeMembership(change, options, timeoutOf(options, this.requestTimeoutMs));
+    return admin.changeMembership(change, options, timeoutMs);
   }
 
   async transferLeadership(to: NodeId | null = null, options: CallOptions = {}): Promise<NodeId> {
+    const timeoutMs = timeoutOf(options, this.resolved.core.electionTimeoutMaxMs);
     const { signal } = options;
     const { admin } = this.runningEngine();
     signal?.throwIfAborted();
-    return admin.transferLeadership(to, timeoutOf(options, this.resolved.core.electionTimeoutMaxMs), signal);
+    return admin.transferLeadership(to, timeoutMs, signal);
   }
 
   stepDown(): void {
@@ -196,7 +199,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
     await takeFreshSnapshot(this, options);
     const snapshot = await this.options.storage.readSnapshot();
-    if (snapshot === null) throw new Error("storage saved a snapshot and now has none");
+    if (snapshot === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
     return snapshot;
   }
 

@@ -133,7 +133,7 @@ export class Engine {
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
     this.subscriptions.add(
       transport.connections.subscribe((change) => {
-        this.calls.handleConnection(change.peer, change.up);
+        this.calls.handleConnection(change);
         this.sender.handleConnection(change.peer, change.up);
         this.progressed.next();
         this.loop.enqueue({ type: "connection", ...change });

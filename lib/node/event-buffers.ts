@@ -12,7 +12,7 @@ import {
   type Subscription,
 } from "rxjs";
 import type { RaftEvent } from "../core/events.js";
-import { ConfigError, OverloadedError } from "../errors.js";
+import { ConfigError, OverloadedError, refuseUnknownOptions } from "../errors.js";
 import { MetricsFold } from "./metrics-fold.js";
 import type { RaftMetrics } from "./metrics.js";
 import type { ObservedNode } from "./operators.js";
@@ -63,14 +63,18 @@ export interface BufferEventsOptions {
  * @example
  * node.events
  *   .pipe(bufferEvents((batch) => database.insertMany(batch), { capacity: 10_000, onOverflow: 'dropOldest' }))
- *   .subscribe();
+ *   .subscribe({ error: console.error });
  */
 export function bufferEvents<E extends StreamItem, R>(
   consume: (batch: readonly (E | EventsMissed)[]) => ObservableInput<R>,
   options: BufferEventsOptions,
 ): OperatorFunction<E, R> {
+  refuseUnknownOptions(options, ["capacity", "onOverflow", "scheduler"]);
   const capacity = checkedCapacity(options.capacity);
   const { onOverflow, scheduler = asapScheduler } = options;
+  const policies = ["dropOldest", "dropNewest", "error"];
+  if (!policies.includes(onOverflow))
+    throw new ConfigError([{ option: "onOverflow", value: onOverflow, allowed: policies.join(", ") }]);
 
   return (source) =>
     new Observable((subscriber) => {
@@ -119,7 +123,8 @@ export function bufferEvents<E extends StreamItem, R>(
  * stream completes when the node stops, and errors if the node fails. Even after the node has ended, new subscribers
  * receive the kept events.
  *
- * `recent` stays subscribed to the node's events until the node ends or `close()` is called.
+ * Recording begins at once, and stops when the last subscriber leaves. A later subscriber starts it again, from the
+ * node's current metrics. To record while clients come and go, keep a subscription of your own.
  *
  * @example
  * const history = recent(node, 1000);
@@ -138,7 +143,7 @@ export function recentWithin(node: ObservedNode, capacity: number, maxBytes: num
 /** The stream that `recent` returns: the kept events of a node, then each new event. */
 export class RecentEvents extends Observable<StreamItem> {
   constructor(private readonly history: EventHistory) {
-    super((subscriber) => history.replay(subscriber, null));
+    super((subscriber) => history.serve(subscriber, null));
   }
 
   /**
@@ -148,7 +153,7 @@ export class RecentEvents extends Observable<StreamItem> {
    */
   since(seq: number, runId?: string): Observable<StreamItem> {
     return new Observable((subscriber) =>
-      this.history.replay(subscriber, this.history.isReached(seq, runId) ? seq : null),
+      this.history.serve(subscriber, this.history.isReached(seq, runId) ? seq : null),
     );
   }
 
@@ -168,11 +173,13 @@ export class RecentEvents extends Observable<StreamItem> {
  */
 class EventHistory {
   private readonly kept: Ring<RaftEvent>;
-  private readonly state: MetricsFold;
+  private state: MetricsFold;
   /** The `seq` of the last event that was folded into `state`. */
   private keptAfter: number;
   private readonly live = new Subject<RaftEvent>();
-  private readonly source: Subscription;
+  private source: Subscription;
+  private subscribers = 0;
+  private isClosed = false;
 
   constructor(
     private readonly node: ObservedNode,
@@ -183,11 +190,18 @@ class EventHistory {
     this.kept = new Ring<RaftEvent>(capacity, maxBytes === Infinity ? undefined : estimatedBytes);
     this.state = new MetricsFold(metrics);
     this.keptAfter = metrics.seq;
-    this.source = node.events.subscribe({
-      next: (event) => this.keep(event),
-      error: (error: unknown) => this.live.error(error),
-      complete: () => this.live.complete(),
+    this.source = this.record();
+  }
+
+  /** Replays the events after `position`, and records new events at least until the subscriber leaves. */
+  serve(subscriber: Subscriber<StreamItem>, position: number | null): Subscription | undefined {
+    if (this.source.closed && !this.isClosed) this.source = this.record();
+    this.subscribers += 1;
+    subscriber.add(() => {
+      this.subscribers -= 1;
+      if (this.subscribers === 0) this.source.unsubscribe();
     });
+    return this.replay(subscriber, position);
   }
 
   /**
@@ -206,7 +220,7 @@ class EventHistory {
    * all kept events, then each new event. Events that are published during the replay are
    * included.
    */
-  replay(subscriber: Subscriber<StreamItem>, position: number | null): Subscription | undefined {
+  private replay(subscriber: Subscriber<StreamItem>, position: number | null): Subscription | undefined {
     let seen = position;
     while (!subscriber.closed) {
       if (seen === null || seen < this.keptAfter) {
@@ -225,8 +239,24 @@ class EventHistory {
   }
 
   close(): void {
+    this.isClosed = true;
     this.source.unsubscribe();
     this.live.complete();
+  }
+
+  /** Subscribes to the node. If events were published without being recorded, forgets the events before this gap. */
+  private record(): Subscription {
+    const metrics = this.node.metrics.value;
+    if (metrics.seq > this.keptAfter + this.kept.length) {
+      this.kept.takeAll();
+      this.state = new MetricsFold(metrics);
+      this.keptAfter = metrics.seq;
+    }
+    return this.node.events.subscribe({
+      next: (event) => this.keep(event),
+      error: (error: unknown) => this.live.error(error),
+      complete: () => this.live.complete(),
+    });
   }
 
   /**
@@ -240,7 +270,7 @@ class EventHistory {
   private keep(event: RaftEvent): void {
     // If this history was created in an event handler, its first metrics already contain the later events of the same
     // turn.
-    if (event.seq <= this.keptAfter) return;
+    if (event.seq <= this.keptAfter + this.kept.length) return;
     const oldest = this.kept.push(event);
     this.fold(oldest);
     while (this.kept.bytes > this.maxBytes) this.fold(this.kept.shift());

@@ -13,8 +13,15 @@ import {
   TimeoutError,
   StorageFullError,
 } from "../errors.js";
-import { type ForwardErrorCode, type ForwardOutcome, type ForwardReply, isTraceparent } from "../ports.js";
+import {
+  type ConnectionChange,
+  type ForwardErrorCode,
+  type ForwardOutcome,
+  type ForwardReply,
+  isTraceparent,
+} from "../ports.js";
 import { ClientCall, type InterruptReason } from "./call.js";
+import { diagnose } from "./diagnosis.js";
 import type { NodeContext } from "./engine.js";
 import { Proposal } from "./proposals.js";
 import type { PendingRead } from "./reads.js";
@@ -93,8 +100,8 @@ export class ForwardedAdminCall extends ClientCall<Uint8Array> {
 export class Forwarder {
   /** The total size of the payloads that have no reply yet. */
   bytes = 0;
-  /** Peers whose connection is down, so that the transport would drop requests to them. */
-  private readonly unreachable = new Set<NodeId>();
+  /** Peers whose connection is down, each with the reason. The transport would drop requests to them. */
+  private readonly unreachable = new Map<NodeId, string>();
   private readonly pending = new SlotMap<ForwardedCall>();
   /** The slots of the calls that are not sent yet, oldest first. */
   private readonly unsent = new Queue<number>();
@@ -126,12 +133,17 @@ export class Forwarder {
     const { core, limits } = this.node;
     const { leaderId } = core;
     if (call.isDone) return;
-    if (leaderId === null || core.isLeader || call.isRemote) return call.reject(notLeaderError(core));
+    if (leaderId === null || core.isLeader || call.isRemote) return call.reject(this.notLeaderError());
     if (this.pending.size >= limits.maxPendingProposals)
       return call.reject(new OverloadedError("maxPendingProposals", limits.maxPendingProposals));
-    if (this.unreachable.has(leaderId))
+    const outage = this.unreachable.get(leaderId);
+    if (outage !== undefined)
       return call.reject(
-        new NotLeaderError(null, null, `the leader ${leaderId} is unreachable from this node; retry shortly`),
+        new NotLeaderError(
+          null,
+          null,
+          `the leader ${leaderId} is unreachable from this node (${outage}); retry shortly`,
+        ),
       );
     if (call instanceof Proposal) call.stage = "queued";
     const payload = call.operation === "read" ? EMPTY_PAYLOAD : call.payload;
@@ -180,10 +192,10 @@ export class Forwarder {
    * Records that the connection to a peer was lost or restored. After a loss, rejects the calls that were forwarded to
    * this peer, because the requests or their replies may be lost.
    */
-  handleConnection(peer: NodeId, up: boolean): void {
+  handleConnection({ peer, up, error }: ConnectionChange): void {
     if (up) this.unreachable.delete(peer);
     else {
-      this.unreachable.add(peer);
+      this.unreachable.set(peer, error);
       this.abandon(({ leaderId }) => leaderId === peer);
     }
   }
@@ -199,6 +211,19 @@ export class Forwarder {
     if (leaderId === this.knownLeader) return;
     this.knownLeader = leaderId;
     if (leaderId !== null) this.abandon((each) => each.leaderId !== leaderId && each.call.operation !== "admin");
+  }
+
+  /** Says why calls make no progress. */
+  diagnose(): string {
+    const { id: nodeId, leaderId, configuration, founding } = this.node.core;
+    return diagnose({ nodeId, leaderId, configuration, founding, unreachable: Object.fromEntries(this.unreachable) });
+  }
+
+  /** Returns an error that names the leader, or says why there is none. */
+  notLeaderError(): NotLeaderError {
+    const { core } = this.node;
+    if (core.leaderId !== null || core.isRemoved) return notLeaderError(core);
+    return new NotLeaderError(null, null, this.diagnose());
   }
 
   /** All forwarded calls that have no reply yet. */
@@ -237,7 +262,7 @@ export class Forwarder {
       case "overloaded":
         return new OverloadedError("the leader", Infinity);
       case "timeout":
-        return new TimeoutError("the forwarded request", call.timeoutMs);
+        return new TimeoutError(call.operation, call.timeoutMs, { diagnosis: this.diagnose() });
       case "stopped":
         return new StoppedError("stopping (the leader)", "the leader is stopping; retry shortly");
       case "indeterminate":

@@ -19,8 +19,9 @@ import {
 } from "rxjs";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
-import { ConfigError, StoppedError, TimeoutError } from "../errors.js";
+import { ConfigError, StoppedError, TimeoutError, unknownOptions } from "../errors.js";
 import type { CallSignal } from "../ports.js";
+import { diagnoseMetrics } from "./diagnosis.js";
 import { reduceLeadership } from "./metrics-rules.js";
 import type { Leadership, MembershipMetrics, RaftMetrics } from "./metrics.js";
 import type { ObservableValue } from "./raft-node.js";
@@ -133,13 +134,15 @@ export function waitFor(
   predicate: (metrics: RaftMetrics) => boolean,
   options: WaitOptions = {},
 ): Promise<RaftMetrics> {
+  const problems = unknownOptions(options, ["timeoutMs", "signal"]);
+  if (problems.length > 0) return Promise.reject(new ConfigError(problems));
   const { timeoutMs, signal } = options;
   const satisfied = node.metrics.pipe(
     filter((metrics) => predicate(metrics)),
     take(1),
     throwIfEmpty(() => new StoppedError(node.metrics.value.runningState)),
   );
-  return firstValueFrom(merge(aborted(signal), satisfied, timedOut(timeoutMs)).pipe(take(1)));
+  return firstValueFrom(merge(aborted(signal), satisfied, timedOut(node, timeoutMs)).pipe(take(1)));
 }
 
 /** Errors with the signal's reason when the signal aborts. */
@@ -153,14 +156,19 @@ export function aborted(signal: CallSignal | undefined): Observable<never> {
   });
 }
 
-function timedOut(timeoutMs: number | undefined): Observable<never> {
+function timedOut(node: Pick<ObservedNode, "metrics">, timeoutMs: number | undefined): Observable<never> {
   if (timeoutMs === undefined) return NEVER;
   if (!(timeoutMs >= 0 && timeoutMs <= MAX_TIMER_MS)) {
     return throwError(
       () => new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: `0 to ${MAX_TIMER_MS}` }]),
     );
   }
-  return timer(timeoutMs).pipe(mergeMap(() => throwError(() => new TimeoutError("waitFor", timeoutMs))));
+  const timeoutError = (): TimeoutError => {
+    const metrics = node.metrics.value;
+    const lacksLeader = metrics.leaderId === null && metrics.runningState === "running";
+    return new TimeoutError("waitFor", timeoutMs, lacksLeader ? { diagnosis: diagnoseMetrics(metrics) } : {});
+  };
+  return timer(timeoutMs).pipe(mergeMap(() => throwError(timeoutError)));
 }
 
 /** This node's leadership while `whileLeader` runs a job. */

@@ -1,7 +1,8 @@
+import type { NodeInfo } from "../core/configuration.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../core/options.js";
-import { ConfigError, type ConfigProblem } from "../errors.js";
+import { ConfigError, type ConfigProblem, nearestName, unknownOptions } from "../errors.js";
 import type { Clock, Codec, RaftReporter, StateMachine, Storage, Transport } from "../ports.js";
 import type { TurnObserver } from "./turn-loop.js";
 
@@ -180,6 +181,25 @@ export const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> 
   storageStallMs: [1, MAX_TIME_MS],
 };
 
+/** The names of all options. */
+export const NODE_OPTIONS: readonly string[] = Object.keys({
+  id: true,
+  peers: true,
+  storage: true,
+  transport: true,
+  stateMachine: true,
+  commandCodec: true,
+  snapshotPolicy: true,
+  clusterId: true,
+  reporter: true,
+  onUnhandledError: true,
+  seed: true,
+  runId: true,
+  clock: true,
+  turnObserver: true,
+  ...RANGES,
+} satisfies Record<keyof NodeOptions<unknown, unknown>, unknown>);
+
 /**
  * Checks the options and fills in the defaults.
  * @throws {ConfigError} if an option is invalid. The error lists every invalid option with its value and the allowed
@@ -229,6 +249,7 @@ function policyOf({
 }
 
 function checkPolicy(policy: Partial<SnapshotPolicy>, problems: ConfigProblem[]): void {
+  problems.push(...unknownOptions(policy, Object.keys(DEFAULT_SNAPSHOT_POLICY), "snapshotPolicy"));
   for (const [name, low] of [
     ["entries", 1],
     ["bytes", 1],
@@ -299,21 +320,49 @@ function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: C
   const check = (option: string, value: unknown, isValid: boolean, allowed: string): void => {
     if (!isValid) problems.push({ option, value, allowed });
   };
-  check("id", id, isId(id), ID_FORM);
+  const idAdvice = id ? "" : "; if the id comes from an environment variable, set this variable";
+  check("id", id, isId(id), `${typeof id === "string" ? "" : "a text of "}${ID_FORM}${idAdvice}`);
   check("clusterId", clusterId, clusterId === undefined || isId(clusterId), ID_FORM);
   check("runId", runId, runId === undefined || isId(runId), ID_FORM);
   check("seed", seed, seed === undefined || Number.isSafeInteger(seed), "a whole number");
   for (const name of ["storage", "transport", "stateMachine", "commandCodec"] as const)
     check(name, options[name], isObject(options[name]), "an object that implements its interface");
   if (peers === undefined) return;
-  if (!isObject(peers)) return check("peers", peers, false, "an object that maps node ids to addresses");
+  if (!isObject(peers) || Symbol.iterator in peers)
+    return check(
+      "peers",
+      peers,
+      false,
+      'a plain object that maps node ids to addresses, such as { a: "10.0.0.1:7101" }',
+    );
   for (const [peer, node] of Object.entries(peers)) {
     const address: unknown = isObject(node) ? (node as { readonly address: unknown }).address : node;
     check("peers", peer, isId(peer), `keys that are node ids (${ID_FORM})`);
-    check(`peers.${peer}`, address, typeof address === "string", "an address as text");
+    check(`peers.${peer}`, address, typeof address === "string", 'an address as text, such as "10.0.0.1:7101"');
+    if (typeof node !== "string" && isObject(node)) problems.push(...memberProblems(node, `peers.${peer}`));
   }
-  check("peers", Object.keys(peers).join(", "), Object.hasOwn(peers, id), `an object that includes this node, ${id}`);
+  if (!isId(id) || Object.hasOwn(peers, id)) return;
+  const ids = Object.keys(peers);
+  if (ids.length === 0) return check("peers", peers, false, `an object that includes this node, ${id}`);
+  const nearest = nearestName(id, ids);
+  const advice = nearest === null ? "correct the id, or add it to peers" : `did you mean "${nearest}"?`;
+  check("id", id, false, `a key of peers (${ids.join(", ")}), because peers must include this node; ${advice}`);
 }
+
+/** Checks the settings of a founder. Wrong settings would make the first entry of the log unreadable. */
+function memberProblems(member: NodeInfo, path: string): ConfigProblem[] {
+  const problems = unknownOptions(member, MEMBER_OPTIONS, path);
+  const { priority = 0, autoPromote = false, metadata = {} } = member;
+  if (!Number.isFinite(priority)) problems.push({ option: `${path}.priority`, value: priority, allowed: "a number" });
+  if (typeof autoPromote !== "boolean")
+    problems.push({ option: `${path}.autoPromote`, value: autoPromote, allowed: "true or false" });
+  if (!isObject(metadata) || Object.values(metadata).some((value) => typeof value !== "string"))
+    problems.push({ option: `${path}.metadata`, value: metadata, allowed: "an object whose values are texts" });
+  return problems;
+}
+
+/** The names in `NodeInfo`. */
+export const MEMBER_OPTIONS: readonly string[] = ["address", "metadata", "autoPromote", "priority"];
 
 function isId(value: unknown): boolean {
   return typeof value === "string" && isValidId(value);

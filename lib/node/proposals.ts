@@ -37,9 +37,9 @@ export class Proposal extends ClientCall<Applied<unknown>> {
    * Rejects the call early. If the command has left the queue, it may still take effect. Then the error is a
    * ProposalIndeterminateError.
    */
-  override interrupt(reason: InterruptReason, cause?: unknown): void {
-    if (this.stage === "queued") super.interrupt(reason, cause);
-    else this.reject(new ProposalIndeterminateError(reason, cause === undefined ? undefined : { cause }));
+  override interrupt(reason: InterruptReason, cause?: unknown, diagnosis?: string): void {
+    if (this.stage === "queued") super.interrupt(reason, cause, diagnosis);
+    else this.reject(new ProposalIndeterminateError(reason, cause === undefined ? { diagnosis } : { cause }));
   }
 }
 

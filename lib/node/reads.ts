@@ -1,14 +1,34 @@
 import type { LogIndex } from "../core/entry.js";
 import type { ReadOutcome } from "../core/turn.js";
-import { OverloadedError } from "../errors.js";
+import { ConfigError, OverloadedError } from "../errors.js";
 import { isPromise } from "../ports.js";
-import { ClientCall } from "./call.js";
+import { CALL_OPTIONS, ClientCall, timeoutOf } from "./call.js";
 import type { NodeContext } from "./engine.js";
 import type { ReadOptions } from "./raft-node.js";
 import { SlotMap } from "./slot-map.js";
 
 /** The query of a read that only waits until the state is new enough. The state machine never sees this query. */
 export const NO_QUERY = Symbol("no query");
+
+/** The error of a read from a state machine without `query`. */
+export function missingQueryError(): ConfigError {
+  const allowed = "a method; without it, the state machine answers no queries";
+  return new ConfigError([{ option: "stateMachine.query", value: undefined, allowed }]);
+}
+
+/** Like `timeoutOf`, for the options of a read. */
+export function readTimeoutOf(options: ReadOptions, defaultMs: number): number {
+  const timeoutMs = timeoutOf(options, defaultMs, READ_OPTIONS);
+  const { consistency = "linearizable", maxStalenessMs = 0 } = options;
+  if (!CONSISTENCIES.includes(consistency))
+    throw new ConfigError([{ option: "consistency", value: consistency, allowed: CONSISTENCIES.join(", ") }]);
+  if (typeof maxStalenessMs !== "number")
+    throw new ConfigError([{ option: "maxStalenessMs", value: maxStalenessMs, allowed: "a number" }]);
+  return timeoutMs;
+}
+
+const READ_OPTIONS = [...CALL_OPTIONS, "consistency", "maxStalenessMs"];
+const CONSISTENCIES = ["linearizable", "lease", "stale"] as const;
 
 /** One `read` call. */
 export class PendingRead extends ClientCall<unknown> {
@@ -119,7 +139,7 @@ export class ReadTable {
       if (read.consistency !== "stale") this.freshAt = Math.max(this.freshAt, read.startedAt);
       this.answer(read);
     }
-    for (const mode of ["linearizable", "lease", "stale"] as const) {
+    for (const mode of CONSISTENCIES) {
       const count = counts[mode];
       if (count > 0) this.node.loop.report({ type: "ReadServed", term: this.node.core.term, mode, count });
     }
@@ -129,8 +149,7 @@ export class ReadTable {
     const { stateMachine } = this.node;
     if (read.query === NO_QUERY) return read.resolve(undefined);
     try {
-      if (stateMachine.query === undefined)
-        throw new TypeError("the state machine answers no queries; give it a `query` method");
+      if (stateMachine.query === undefined) throw missingQueryError();
       const answer = stateMachine.query(read.query);
       if (!isPromise(answer)) return read.resolve(answer);
       answer.then(

@@ -1,6 +1,6 @@
 import { entriesBytes, type Entry, type LogId, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
-import { type OutdatedError, StoppedError } from "../errors.js";
+import { type OutdatedError, StoppedError, StorageError } from "../errors.js";
 import type { Applier } from "./applier.js";
 import type { NodeContext } from "./engine.js";
 import type { SnapshotPolicy } from "./options.js";
@@ -136,7 +136,10 @@ export class SnapshotKeeper {
     const { applied: last, policy } = this;
     if (this.outdated !== null) throw this.outdated;
     if (last.index === 0)
-      throw new Error("nothing is applied yet, so there is nothing to take a snapshot of; propose a command first");
+      throw new StorageError(
+        "takeSnapshot",
+        "nothing is applied yet, so there is nothing to take a snapshot of; propose a command first",
+      );
     if (core.snapshot?.last.index === last.index) return core.snapshot;
     const startedAt = clock.now();
     const { index, configuration } = core.committedMembership;

@@ -12,7 +12,7 @@ import {
 import { type Incarnation, isValidId, type NodeId, type Term } from "../core/entry.js";
 import { type NewNode, planChange } from "../core/membership.js";
 import { withMove } from "../core/move.js";
-import { ConfigError, StorageError } from "../errors.js";
+import { ConfigError, refuseUnknownOptions, StorageError } from "../errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { FileStorage } from "../storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../storage/file/directory.js";
@@ -40,8 +40,10 @@ export interface RecoveryOptions {
 export async function recoverAddresses(
   dataDir: string,
   addresses: Readonly<Record<NodeId, string | Pick<NodeInfo, "address" | "metadata">>>,
-  { confirm = () => true }: RecoveryOptions = {},
+  options: RecoveryOptions = {},
 ): Promise<boolean> {
+  refuseUnknownOptions(options, ["confirm"]);
+  const { confirm = () => true } = options;
   const given = checkedNodes("addresses", addresses);
   const identity = await ownerOf(dataDir);
   return withStorage(dataDir, identity, async (_, state) => {
@@ -93,10 +95,9 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {CorruptLogError} if the data of this node is damaged.
  */
-export async function recoverLostMajority(
-  dataDir: string,
-  { confirm = () => true }: RecoveryOptions = {},
-): Promise<boolean> {
+export async function recoverLostMajority(dataDir: string, options: RecoveryOptions = {}): Promise<boolean> {
+  refuseUnknownOptions(options, ["confirm"]);
+  const { confirm = () => true } = options;
   const identity = await ownerOf(dataDir);
   const { nodeId: id } = identity;
   const isConfirmed = await withStorage(dataDir, identity, async (storage, state) => {
@@ -170,6 +171,7 @@ export interface RestoreOptions extends RecoveryOptions {
  * @throws {ConfigError} if an option is wrong.
  */
 export async function restoreBackup(file: string, options: RestoreOptions): Promise<boolean> {
+  refuseUnknownOptions(options, ["id", "peers", "dataDir", "clusterId", "confirm"]);
   const { id, peers, dataDir, clusterId = "rxraft", confirm = () => true } = options;
   const nodes = checkedNodes("peers", peers);
   const [first = "", ...others] = Object.keys(nodes).sort();

@@ -7,6 +7,7 @@ import {
   StoppedError,
   TimeoutError,
 } from "../errors.js";
+import { CALL_OPTIONS } from "../node/call.js";
 import { DEFAULT_LIMITS } from "../node/options.js";
 import type { Applied, CallOptions } from "../node/raft-node.js";
 import { type Clock, systemClock } from "../ports.js";
@@ -19,7 +20,7 @@ import {
   type SessionNode,
   within,
 } from "./retrying-proposer.js";
-import type { SessionId, SessionRefusal } from "./session-machine.js";
+import type { SessionId, SessionRefusal, SessionResult } from "./session-machine.js";
 
 /** `timeoutMs` and `signal` apply only to `openSession` itself, not to the commands of the session. */
 export interface OpenSessionOptions extends CallOptions {
@@ -71,12 +72,14 @@ export async function openSession<C, R>(
     maxWaiting = 100_000,
     maxPendingBytes = DEFAULT_LIMITS.maxPendingBytes,
   } = options;
-  checkOptions({ requestTimeoutMs, attemptTimeoutMs, maxWaiting, maxPendingBytes });
-  const limits = limitsFrom(options, requestTimeoutMs, clock);
+  const numbers = { requestTimeoutMs, attemptTimeoutMs, maxWaiting, maxPendingBytes };
+  checkOptions(numbers);
+  const limits = limitsFrom(options, requestTimeoutMs, clock, [...CALL_OPTIONS, "clock", ...Object.keys(numbers)]);
   let handleNodeEnd = (): void => undefined;
   const proposer = new RetryingProposer<C, R>({ node, clock, attemptTimeoutMs, onEnded: () => handleNodeEnd() });
   try {
-    const { result } = await proposer.propose(() => ({ type: "openSession", wallTime: clock.wallTime() }), limits);
+    const persisted = await proposer.propose(() => ({ type: "openSession", wallTime: clock.wallTime() }), limits);
+    const result = persisted.result.value;
     if (result.type !== "opened")
       throw new ProposalRejectedError(
         `openSession was answered with '${result.type}'; was the state machine created with withSessions?`,
@@ -101,7 +104,7 @@ export async function openSession<C, R>(
     // Therefore an unknown outcome is reported as a plain failure, not as a ProposalIndeterminateError.
     if (error instanceof ProposalIndeterminateError && error.reason === "aborted") throw error.cause as Error;
     if (error instanceof ProposalIndeterminateError && error.reason === "timeout")
-      throw new TimeoutError("openSession", limits.timeoutMs, { cause: error });
+      throw new TimeoutError("openSession", limits.timeoutMs, { cause: error, diagnosis: proposer.diagnose(error) });
     // The node has stopped or failed after an attempt whose outcome is unknown.
     if (error instanceof ProposalIndeterminateError) throw new StoppedError(node.metrics.value.runningState);
     throw error;
@@ -110,7 +113,7 @@ export async function openSession<C, R>(
 
 function checkOptions(options: Readonly<Record<string, number>>): void {
   const problems = Object.entries(options)
-    .filter(([option, value]) => !(option === "maxWaiting" ? value >= 0 : value > 0))
+    .filter(([option, value]) => typeof value !== "number" || !(option === "maxWaiting" ? value >= 0 : value > 0))
     .map(([option, value]) => ({
       option,
       value,
@@ -231,7 +234,7 @@ export class ClientSession<C, R> {
     const wasOpen = this.currentState === "open";
     if (wasOpen) this.currentState = "closed";
     try {
-      await within(this.window.whenIdle(), limits, clock, "close");
+      await within(this.window.whenIdle(), limits, clock, "close", () => proposer.diagnose());
       if (wasOpen && !this.hasNodeEnded)
         await proposer.propose(() => ({ type: "closeSession", session: id, wallTime: clock.wallTime() }), limits);
     } finally {
@@ -246,7 +249,7 @@ export class ClientSession<C, R> {
     let waiting: ReturnType<SequenceWindow["wait"]> | undefined;
     try {
       waiting = this.window.wait();
-      return await within(waiting.sequence, limits, this.parts.clock, "propose");
+      return await within(waiting.sequence, limits, this.parts.clock, "propose", () => this.parts.proposer.diagnose());
     } catch (error) {
       waiting?.cancel();
       release();
@@ -260,10 +263,10 @@ export class ClientSession<C, R> {
       () => ({ type: "keepAlive", session: id, ackedThrough: this.window.ackedThrough, wallTime: clock.wallTime() }),
       limits,
     );
-    if (result.type === "refused") this.expire();
+    if (result.value.type === "refused") this.expire();
   }
 
-  private appliedFrom({ result, isUncertain }: Persisted<R>): Applied<R> {
+  private appliedFrom({ result: { value: result }, isUncertain }: Persisted<Applied<SessionResult<R>>>): Applied<R> {
     if (result.type === "applied") return { index: result.index, term: result.term, value: result.value };
     if (result.type !== "refused") throw new ProposalRejectedError(`the command was answered with '${result.type}'`);
     throw this.errorOf(result.reason, isUncertain);

@@ -9,6 +9,7 @@ import {
   TimeoutError,
 } from "../errors.js";
 import { Interruption, listen, timeoutOf } from "../node/call.js";
+import { diagnoseMetrics } from "../node/diagnosis.js";
 import { DEFAULT_LIMITS } from "../node/options.js";
 import type { Applied, CallOptions, RaftNode, ServerMetrics } from "../node/raft-node.js";
 import type { CallSignal, Clock } from "../ports.js";
@@ -31,8 +32,8 @@ interface RetryingProposerParts<C, R> {
 }
 
 /** The result of a command. `isUncertain` is true if an earlier attempt may have added the command to the log too. */
-export interface Persisted<R> {
-  readonly result: SessionResult<R>;
+export interface Persisted<T> {
+  readonly result: T;
   readonly isUncertain: boolean;
 }
 
@@ -68,15 +69,28 @@ export class RetryingProposer<C, R> {
    * @throws {ProposalIndeterminateError} if an attempt may have taken effect.
    * @throws the error of the node if a retry would fail again.
    */
-  async propose(build: () => SessionCommand<C>, limits: Limits): Promise<Persisted<R>> {
+  propose(build: () => SessionCommand<C>, limits: Limits): Promise<Persisted<Applied<SessionResult<R>>>> {
+    const proposeOnce = (options: CallOptions): Promise<Applied<SessionResult<R>>> => {
+      const command = build();
+      // A keep-alive has no caller. Its timer would add it to the trace of the call that opened the session.
+      return this.parts.node.propose(
+        command,
+        command.type === "keepAlive" ? { ...options, traceparent: null } : options,
+      );
+    };
+    return this.retry("propose", proposeOnce, limits);
+  }
+
+  /** Like `propose`, for any call of the node that is safe to repeat. */
+  async retry<T>(operation: string, call: (options: CallOptions) => Promise<T>, limits: Limits): Promise<Persisted<T>> {
     let uncertain: ProposalIndeterminateError | null = null;
     let cause: unknown;
     for (let retries = 0; ; retries += 1) {
-      this.checkLimits(limits, uncertain, cause);
+      this.checkLimits(operation, limits, uncertain, cause);
       const { leader } = this;
       try {
         return {
-          result: await this.attempt(build(), this.parts.attemptTimeoutMs * 2 ** retries, limits),
+          result: await this.attempt(call, this.parts.attemptTimeoutMs * 2 ** retries, limits),
           isUncertain: uncertain !== null,
         };
       } catch (error) {
@@ -91,46 +105,54 @@ export class RetryingProposer<C, R> {
     }
   }
 
+  /** Says why calls make no progress. */
+  diagnose(lastError?: unknown): string {
+    return diagnoseMetrics(this.parts.node.metrics.value, lastError);
+  }
+
   /** Unsubscribes from the node and interrupts the current attempts. */
   close(): void {
     this.subscription.unsubscribe();
     this.interruptAll();
   }
 
-  private checkLimits({ deadline, timeoutMs, signal }: Limits, uncertain: Error | null, cause: unknown): void {
+  private checkLimits(
+    operation: string,
+    { deadline, timeoutMs, signal }: Limits,
+    uncertain: Error | null,
+    cause: unknown,
+  ): void {
     if (signal?.aborted === true)
       throw uncertain === null
         ? (signal.reason as Error)
         : new ProposalIndeterminateError("aborted", { cause: signal.reason });
     if (this.parts.clock.now() < deadline) return;
+    const diagnosis = this.diagnose(cause);
     throw uncertain === null
-      ? new TimeoutError("propose", timeoutMs, { cause })
-      : new ProposalIndeterminateError("timeout", { cause });
+      ? new TimeoutError(operation, timeoutMs, { cause, diagnosis })
+      : new ProposalIndeterminateError("timeout", { cause, diagnosis });
   }
 
   /**
-   * Proposes the command once. If the cluster gets a new leader meanwhile, the attempt ends, because the old leader may
+   * Makes the call once. If the cluster gets a new leader meanwhile, the attempt ends, because the old leader may
    * never answer.
    */
-  private async attempt(
-    command: SessionCommand<C>,
+  private async attempt<T>(
+    call: (options: CallOptions) => Promise<T>,
     timeoutMs: number,
     { deadline, signal }: Limits,
-  ): Promise<SessionResult<R>> {
-    const { node, clock } = this.parts;
+  ): Promise<T> {
+    const { clock } = this.parts;
     const interruption = new Interruption();
     const interrupt = (): void => interruption.abort(new NotLeaderError(null, null));
     const abort = (): void => interruption.abort(signal?.reason);
     this.interrupts.add(interrupt);
     const stopListening = listen(signal, abort);
     try {
-      const { value } = await node.propose(command, {
+      return await call({
         timeoutMs: Math.max(1, Math.min(timeoutMs, deadline - clock.now())), // the deadline may have just passed
         signal: interruption,
-        // A keep-alive has no caller. Its timer would add it to the trace of the call that opened the session.
-        ...(command.type === "keepAlive" ? { traceparent: null } : null),
       });
-      return value;
     } finally {
       this.interrupts.delete(interrupt);
       stopListening();
@@ -202,8 +224,13 @@ export interface Limits {
  * @throws {ConfigError} if `timeoutMs` is not above 0.
  * @throws the signal's reason if the signal is aborted.
  */
-export function limitsFrom(options: CallOptions, defaultMs: number, clock: Clock): Limits {
-  const timeoutMs = timeoutOf(options, defaultMs);
+export function limitsFrom(
+  options: CallOptions,
+  defaultMs: number,
+  clock: Clock,
+  knownNames?: readonly string[],
+): Limits {
+  const timeoutMs = timeoutOf(options, defaultMs, knownNames);
   const { signal } = options;
   signal?.throwIfAborted();
   return { deadline: clock.now() + timeoutMs, timeoutMs, signal };
@@ -219,11 +246,12 @@ export function within<T>(
   { deadline, timeoutMs, signal }: Limits,
   clock: Clock,
   operation: string,
+  diagnose: () => string,
 ): Promise<T> {
   return new Promise((resolve, reject) => {
     const abort = (): void => settle(() => reject(signal?.reason as Error));
     const cancelTimer = clock.schedule(deadline - clock.now(), () =>
-      settle(() => reject(new TimeoutError(operation, timeoutMs))),
+      settle(() => reject(new TimeoutError(operation, timeoutMs, { diagnosis: diagnose() }))),
     );
     const settle = (how: () => void): void => {
       cancelTimer();
@@ -287,6 +315,9 @@ export class ReopeningSession<C, R> {
   private readonly requestTimeoutMs: number;
   /** The commands that wait for a session to open. */
   private readonly waiting: PendingBytes;
+  /** The error of the latest attempt to open a session. */
+  private openingError: unknown;
+  private readonly diagnose = (): string => diagnoseMetrics(this.node.metrics.value, this.openingError);
 
   constructor(
     private readonly node: SessionNode<C, R>,
@@ -312,14 +343,18 @@ export class ReopeningSession<C, R> {
       const release = this.waiting.reserve(command);
       const opening = this.session();
       try {
-        const session = await within(opening, limits, clock, "propose").finally(release);
+        const session = await within(opening, limits, clock, "dispatch", this.diagnose).finally(release);
         const remainingMs = limits.deadline - clock.now();
-        if (remainingMs <= 0) throw new TimeoutError("propose", limits.timeoutMs);
+        if (remainingMs <= 0) throw new TimeoutError("dispatch", limits.timeoutMs);
         return await session.propose(command, { timeoutMs: remainingMs, ...(signal === undefined ? {} : { signal }) });
       } catch (error) {
         if (error instanceof SessionExpiredError) this.forget(opening);
+        else if (!(error instanceof TimeoutError)) throw error;
         // `openSession` has its own time limit. If opening timed out but the command still has time, try again.
-        else if (!(error instanceof TimeoutError) || limits.deadline - clock.now() < 1) throw error;
+        else if (limits.deadline - clock.now() < 1) {
+          const diagnosis = diagnoseMetrics(this.node.metrics.value, error);
+          throw new TimeoutError("dispatch", limits.timeoutMs, { diagnosis });
+        }
       }
     }
   }
@@ -334,7 +369,20 @@ export class ReopeningSession<C, R> {
   /** Returns the current session, or opens a new one if there is none. */
   private session(): Promise<ClientSession<C, R>> {
     if (this.current !== null) return this.current;
-    const opening = openSession(this.node, this.options);
+    const { node } = this;
+    const propose: typeof node.propose = (command, options) => {
+      const result = node.propose(command, options);
+      if (command.type === "openSession")
+        result.then(
+          () => (this.openingError = undefined),
+          (error: unknown) => (this.openingError = error),
+        );
+      return result;
+    };
+    const opening = openSession<C, R>(
+      { propose, metrics: node.metrics, serverMetrics: node.serverMetrics },
+      this.options,
+    );
     this.current = opening;
     opening.catch(() => this.forget(opening)); // the commands that wait for this session get the error
     return opening;

@@ -1,6 +1,6 @@
 import { type Observable, Subject } from "rxjs";
 import type { LogIndex, Term } from "../core/entry.js";
-import { ConfigError, type ConfigProblem, OutdatedError } from "../errors.js";
+import { ConfigError, type ConfigProblem, EncodingError, OutdatedError, refuseUnknownOptions } from "../errors.js";
 import { type Codec, type Committed, isPromise, type MachineNotice, type StateMachine } from "../ports.js";
 import { applyToSchedules, isScheduleName, type ScheduleCommand, type ScheduleProgress } from "./schedule-table.js";
 import {
@@ -73,6 +73,7 @@ export function withSessions<C, R, Q = never, A = never>(
   machine: StateMachine<C, R, Q, A>,
   options: SessionMachineOptions<R>,
 ): SessionMachine<C, R, Q, A> {
+  refuseUnknownOptions(options, ["resultCodec", "version", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
   const { resultCodec, version = 0 } = options;
   if (!isCount(version))
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
@@ -476,7 +477,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       const hasPayload = type === "command" || type === "plain";
       const hasName = fields[0] === "slot";
       if (type === undefined || bytes.length < headBytes || (!hasPayload && !hasName && bytes.length > headBytes))
-        throw new Error("the bytes are not a session command");
+        throw new EncodingError("the bytes are not a session command");
       const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
       const command: Record<string, unknown> = { type };
       fields.forEach((field, i) => {
@@ -486,7 +487,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
       const isNewer = Number(command["version"]) > version;
       if (hasPayload) command["command"] = isNewer ? undefined : inner.decode(bytes.subarray(headBytes));
-      if (!isSessionCommand(command)) throw new Error("a number of this session command is out of range");
+      if (!isSessionCommand(command)) throw new EncodingError("a number of this session command is out of range");
       return command as SessionCommand<C>;
     },
   };

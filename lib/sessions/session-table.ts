@@ -1,5 +1,6 @@
 import { concatBytes } from "../codec/decoder.js";
 import type { LogIndex, Term } from "../core/entry.js";
+import { EncodingError } from "../errors.js";
 import type { MachineNotice } from "../ports.js";
 import type { ScheduleProgress } from "./schedule-table.js";
 import type { SessionId } from "./session-machine.js";
@@ -351,10 +352,10 @@ function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<U
 export async function decodeTable(reader: ByteReader): Promise<TableView> {
   await reader.need(8);
   if (reader.u32() !== MAGIC)
-    throw new Error("the snapshot has no session table: it was taken by a state machine without sessions");
+    throw new EncodingError("the snapshot has no session table: it was taken by a state machine without sessions");
   const version = reader.u32();
   if (version !== VERSION && version !== VERSION_WITHOUT_SCHEDULES)
-    throw new Error(
+    throw new EncodingError(
       `the session table of the snapshot has format version ${version}; this build reads version ${VERSION_WITHOUT_SCHEDULES} or ${VERSION}`,
     );
   await reader.need(HEADER_BYTES - 8);
@@ -466,7 +467,7 @@ export class ByteReader {
     if (available >= length) return;
     while (available < length) {
       const next = await this.source.next();
-      if (next.done === true) throw new Error("the snapshot is truncated");
+      if (next.done === true) throw new EncodingError("the snapshot is truncated");
       parts.push(next.value);
       available += next.value.length;
     }
@@ -483,7 +484,7 @@ export class ByteReader {
   /** @throws {Error} if the next number is not a whole number from 0 to 2^53 − 1. */
   count(): number {
     const value = this.f64();
-    if (!Number.isSafeInteger(value) || value < 0) throw new Error("a number in the snapshot is out of range");
+    if (!Number.isSafeInteger(value) || value < 0) throw new EncodingError("a number in the snapshot is out of range");
     return value;
   }
 

@@ -3,7 +3,7 @@ import type { Observable } from "rxjs";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
-import { RaftError, StorageError, StorageFullError } from "../errors.js";
+import { ConfigError, RaftError, refuseUnknownOptions, StorageError, StorageFullError } from "../errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { DirectoryLock, doAll, makeDirectory } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
@@ -93,6 +93,9 @@ export class FileStorage implements Storage {
   readonly #snapshotReaders = new Set<SnapshotReader>();
 
   constructor(options: FileStorageOptions) {
+    refuseUnknownOptions(options, ["path", "aroundWrite"]);
+    if (typeof options.path !== "string" || options.path === "")
+      throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
     this.#directory = resolve(options.path);
     this.#aroundWrite = options.aroundWrite ?? ((write) => write());
   }
@@ -296,7 +299,17 @@ function diskHangs(directory: string): StorageError {
 }
 
 function toRaftError(operation: string, error: unknown): RaftError {
-  return error instanceof RaftError
-    ? error
-    : new StorageError(operation, error instanceof Error ? error.message : String(error), { cause: error });
+  if (error instanceof RaftError) return error;
+  const message = error instanceof Error ? error.message : String(error);
+  const advice = operation === "open" ? adviceOnDirectory(error as NodeJS.ErrnoException) : null;
+  return new StorageError(operation, advice === null ? message : `${message}; ${advice}`, { cause: error });
+}
+
+/** Explains the usual reasons why a data directory can't be opened. */
+function adviceOnDirectory({ code }: NodeJS.ErrnoException): string | null {
+  if (code === "EEXIST" || code === "ENOTDIR")
+    return "the data directory or one of its parents is a file; choose another path as dataDir";
+  if (code === "EACCES" || code === "EPERM" || code === "EROFS")
+    return "the data directory is not writable for this user; change its owner, or choose another path as dataDir";
+  return null;
 }

@@ -2,7 +2,7 @@ import { entriesBytes, type Entry, type Incarnation, type LogId, type LogIndex, 
 import { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
-import { CorruptLogError, StorageError } from "../errors.js";
+import { CorruptLogError, refuseUnknownOptions, StorageError } from "../errors.js";
 import type { Clock, RecoveredState, StorageIdentity } from "../ports.js";
 import { LogSummary } from "./log-summary.js";
 
@@ -62,6 +62,7 @@ export class MemoryDisk {
   readonly #syncLatencyMs: number | (() => number);
 
   constructor(options: MemoryDiskOptions = {}) {
+    refuseUnknownOptions(options, ["clock", "syncLatencyMs", "incarnation"]);
     this.image = new MemoryImage(options.incarnation ?? 1 + Math.floor(Math.random() * 2 ** 47));
     this.#clock = options.clock ?? null;
     this.#syncLatencyMs = options.syncLatencyMs ?? 0;

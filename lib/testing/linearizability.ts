@@ -1,3 +1,4 @@
+import { refuseUnknownOptions } from "../errors.js";
 import { failureText, HistoryShrinker } from "./linearizability-failure.js";
 import { Search, type SearchLimits } from "./linearizability-search.js";
 
@@ -80,6 +81,7 @@ export function checkLinearizable<State, Operation, Result>(
   history: readonly Call<Operation, Result>[],
   options: LinearizabilityOptions = {},
 ): Linearizability<Operation, Result> {
+  refuseUnknownOptions(options, ["maxSteps", "maxMemoryBytes", "maxShrinkSteps"]);
   const limits: SearchLimits = {
     maxSteps: count(options, "maxSteps", 5_000_000),
     maxMemoryBytes: count(options, "maxMemoryBytes", 256 * 1024 * 1024),

@@ -1,3 +1,4 @@
+import { refuseUnknownOptions } from "../errors.js";
 import { InvariantViolation } from "./invariants.js";
 import { simulate, SimulationError, type SimulationOptions } from "./simulate.js";
 import { compactSkip, type Decision, tokenOf } from "./simulation/plan.js";
@@ -42,6 +43,7 @@ export async function shrink<C = unknown, R = unknown, Q = unknown, A = unknown>
   options: SimulationOptions<C, R, Q, A>,
   limits: ShrinkOptions = {},
 ): Promise<ShrunkFailure<C, R, Q, A> | null> {
+  refuseUnknownOptions(limits, ["maxRuns", "onProgress"]);
   const error = await failureOf(options);
   return error === null ? null : new SimulationShrinker({ options, error }, limits).run();
 }

@@ -1,4 +1,5 @@
 import { isJoint, majorityOf } from "../core/configuration.js";
+import { refuseUnknownOptions } from "../errors.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { electWithSlowDisks, expectRunningJob } from "./simulation/leadership.js";
 import type { SimulatedMachine } from "./simulation/machines.js";
@@ -87,6 +88,7 @@ const REST_TIMEOUTS = 4;
 export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknown>(
   options: SimulationOptions<C, R, Q, A>,
 ): Promise<SimulationResult> {
+  refuseUnknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "skip", "tamper"]);
   const { seed, nodes = 5, turns = 2000, skip = [], machine } = options;
   const cluster = new SimulatedCluster({
     seed,

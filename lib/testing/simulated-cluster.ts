@@ -2,6 +2,7 @@ import { msgpackCodec } from "../codec.js";
 import { type Configuration, configurationOf, isMember, membersOf } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
+import { refuseUnknownOptions } from "../errors.js";
 import type { ObservedTurn } from "../node/turn-loop.js";
 import type { PeerMessage } from "../ports.js";
 import { MemoryNetwork } from "../transport/memory.js";
@@ -70,7 +71,9 @@ export class SimulatedCluster {
   readonly #dice: Dice;
   readonly #founding: Configuration;
 
-  constructor({ seed, nodes, plan, machine = WORKLOADS[plan.workload], skip = [] }: SimulatedClusterOptions) {
+  constructor(options: SimulatedClusterOptions) {
+    refuseUnknownOptions(options, ["seed", "nodes", "plan", "machine", "skip"]);
+    const { seed, nodes, plan, machine = WORKLOADS[plan.workload], skip = [] } = options;
     this.seed = seed;
     this.nodes = nodes;
     this.plan = plan;

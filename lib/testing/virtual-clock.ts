@@ -1,3 +1,4 @@
+import { refuseUnknownOptions } from "../errors.js";
 import type { Clock } from "../ports.js";
 
 export interface VirtualClockOptions {
@@ -28,6 +29,7 @@ export class VirtualClock implements Clock {
   #order = 0;
 
   constructor(options: VirtualClockOptions = {}) {
+    refuseUnknownOptions(options, ["wallTimeAtStart", "granularityMs"]);
     this.#wallTimeAtStart = options.wallTimeAtStart ?? FIRST_OF_JANUARY_2026;
     this.#granularityMs = options.granularityMs ?? 0;
   }

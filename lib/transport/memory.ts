@@ -1,6 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import type { NodeId } from "../core/entry.js";
 import { Random } from "../core/random.js";
+import { ConfigError, refuseUnknownOptions, TransportError } from "../errors.js";
 import {
   type Clock,
   type ConnectionChange,
@@ -75,6 +76,7 @@ export class MemoryNetwork {
   readonly #clock: Pick<Clock, "schedule">;
 
   constructor(options: MemoryNetworkOptions = {}) {
+    refuseUnknownOptions(options, ["seed", "clock"]);
     this.#random = new Random(options.seed ?? 1);
     this.#clock = options.clock ?? systemClock;
   }
@@ -153,7 +155,8 @@ export class MemoryNetwork {
   /** For `MemoryTransport`: adds a transport to the network. @throws {Error} when its id is in use @internal */
   join(transport: MemoryTransport): void {
     const key = keyOf(transport);
-    if (this.#transports.has(key)) throw new Error(`${key} is on this network already; stop or detach it first`);
+    if (this.#transports.has(key))
+      throw new TransportError(`${key} is on this network already; stop or detach it first`);
     this.#transports.set(key, transport);
     this.refresh();
   }
@@ -245,14 +248,18 @@ function keyOf(transport: MemoryTransport): string {
   return `${transport.identity?.clusterId ?? ""}/${transport.identity?.nodeId ?? ""}`;
 }
 
-/** @throws {RangeError} when a fault is out of its range */
+/** @throws {ConfigError} when a fault is out of its range */
 function checkFaults(faults: LinkFaults): void {
+  refuseUnknownOptions(faults, ["lossRate", "duplicateRate", "delayMs"]);
   const { lossRate, duplicateRate, delayMs } = faults;
-  if (!(lossRate >= 0 && lossRate <= 1)) throw new RangeError(`lossRate is ${lossRate}; allowed: 0 to 1`);
+  if (!(lossRate >= 0 && lossRate <= 1))
+    throw new ConfigError([{ option: "lossRate", value: lossRate, allowed: "0 to 1" }]);
   if (!(duplicateRate >= 0 && duplicateRate <= 1))
-    throw new RangeError(`duplicateRate is ${duplicateRate}; allowed: 0 to 1`);
+    throw new ConfigError([{ option: "duplicateRate", value: duplicateRate, allowed: "0 to 1" }]);
   if (!(delayMs[0] >= 0 && delayMs[1] >= delayMs[0] && Number.isFinite(delayMs[1]))) {
-    throw new RangeError(`delayMs is [${delayMs.join(", ")}]; allowed: two finite numbers ≥ 0, the smaller one first`);
+    throw new ConfigError([
+      { option: "delayMs", value: delayMs, allowed: "two finite numbers ≥ 0, the smaller one first" },
+    ]);
   }
 }
 
@@ -297,9 +304,9 @@ export class MemoryTransport implements Transport {
   start(identity: TransportIdentity): Promise<void> {
     if (this.#identity !== null)
       return Promise.reject(
-        new Error(`this transport was started before, as node ${this.#identity.nodeId}; make a new one`),
+        new TransportError(`this transport was started before, as node ${this.#identity.nodeId}; make a new one`),
       );
-    if (this.#isStopped) return Promise.reject(new Error("this transport was stopped; make a new one"));
+    if (this.#isStopped) return Promise.reject(new TransportError("this transport was stopped; make a new one"));
     this.#identity = identity;
     try {
       this.network.join(this);

@@ -1,6 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import { wirePacker } from "../codec.js";
 import { isValidId, type NodeId } from "../core/entry.js";
+import { TransportError } from "../errors.js";
 import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../ports.js";
 import { Dialer, Listener, plainSockets, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
@@ -90,12 +91,13 @@ export class TcpTransport implements Transport {
 
   /**
    * Starts to listen and connects to the peers. After a failure, `start` may be called again.
-   * @throws {Error} when the address can't be used, or the certificate does not belong to this node
+   * @throws {TransportError} when the address can't be used, or the certificate does not belong to this node
    */
   async start(identity: TransportIdentity): Promise<void> {
-    if (this.#state.type !== "new") throw new Error("this transport was started or stopped before; make a new one");
+    if (this.#state.type !== "new")
+      throw new TransportError("this transport was started or stopped before; make a new one");
     if (!isValidId(identity.nodeId) || !isValidId(identity.clusterId))
-      throw new Error(`invalid node id or cluster id: ${JSON.stringify(identity)}`);
+      throw new TransportError(`invalid node id or cluster id: ${JSON.stringify(identity)}`);
     const context = this.#contextOf(identity);
     const listener = new Listener(context, (peer) => this.#dialers.get(peer)?.dial());
     this.#state = { type: "starting" };
@@ -107,7 +109,7 @@ export class TcpTransport implements Transport {
     }
     if (this.#isStopped()) {
       await listener.close();
-      throw new Error("the transport was stopped while it started");
+      throw new TransportError("the transport was stopped while it started");
     }
     const pinger = setInterval(() => {
       for (const { link } of this.#dialers.values()) link?.ping();

@@ -127,13 +127,15 @@ describe("the reference", () => {
     expect(Object.keys(scripts).filter((name) => !listed.includes(name) && !internal.includes(name))).toEqual([]);
   });
 
-  it("lists every error that rxraft throws", () => {
-    const classes = Object.keys(errors).filter((name) => name !== "RaftError");
+  it("lists every error that rxraft throws, with its code", () => {
+    const classes = Object.entries(errors).filter(([name]) => name.endsWith("Error") && name !== "RaftError");
+    // Empty arrays satisfy every constructor.
+    const codeOf = (type: unknown): string => new (type as new (...args: unknown[]) => errors.RaftError)([], []).code;
     expect(
-      rowsOf("| thrown | when | did it take effect? |")
-        .flatMap(([name]) => codeIn(name))
+      rowsOf("| thrown | code | when | did it take effect? |")
+        .map(([name, code]) => [...codeIn(name), ...codeIn(code)])
         .toSorted(),
-    ).toEqual(classes.toSorted());
+    ).toEqual(classes.map(([name, type]) => [name, codeOf(type)]).toSorted());
   });
 
   it("shows events as `npm start` prints them", () => {

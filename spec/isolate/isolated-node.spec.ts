@@ -135,7 +135,9 @@ describe("a node in a thread of its own", () => {
     const reason = new Error("enough");
     await expect(node.read("x", { signal: AbortSignal.abort(reason) })).rejects.toBe(reason);
     await expect(node.propose("x", { timeoutMs: 0 })).rejects.toBeInstanceOf(ConfigError);
-    await expect(node.read("x", { timeoutMs: 20, consistency: "stale" })).rejects.toThrow(new TimeoutError("read", 20));
+    await expect(node.read("x", { timeoutMs: 20, consistency: "stale" })).rejects.toThrow(
+      new TimeoutError("read", 20, { diagnosis: "the state machine's `query` is too slow" }),
+    );
     const aborter = new AbortController();
     const read = node.read("x", { signal: aborter.signal });
     const proposal = node.propose("x", { signal: aborter.signal });

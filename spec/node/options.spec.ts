@@ -113,8 +113,7 @@ describe("resolveOptions", () => {
       { option: "clusterId", value: "", allowed: expect.stringContaining("1–64") },
       { option: "storage", value: null, allowed: "an object that implements its interface" },
       { option: "peers", value: "b c", allowed: expect.stringContaining("keys that are node ids (1–64") },
-      { option: "peers.d", value: 7, allowed: "an address as text" },
-      { option: "peers", value: "b c, d", allowed: "an object that includes this node, -nope" },
+      { option: "peers.d", value: 7, allowed: 'an address as text, such as "10.0.0.1:7101"' },
     ]);
     expect(() => resolve(wrong)).toThrow(
       /^invalid options:\n {2}heartbeatIntervalMs is 0; allowed: a number from 1 to 2147483647\n/,

@@ -4,6 +4,7 @@ import type { Subject } from "rxjs";
 import type { WirePacker } from "../../codec.js";
 import type { NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
+import { TransportError } from "../../errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../ports.js";
 import { awaitGreeting, CLOSED_EARLY, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
 import { Link } from "./link.js";
@@ -250,12 +251,12 @@ export class Listener {
     this.#server = createServer({ noDelay: true }, (socket) => this.#accept(socket));
   }
 
-  /** @throws {Error} that says why the address can't be used, and what to do */
+  /** @throws {TransportError} that says why the address can't be used, and what to do */
   listen(): Promise<void> {
     const { host, port } = this.context.settings;
     return new Promise((resolve, reject) => {
       const fail = (error: NodeJS.ErrnoException): void => {
-        reject(new Error(`can't listen on ${formatAddress(host, port)}: ${explain(error)}`, { cause: error }));
+        reject(new TransportError(`can't listen on ${formatAddress(host, port)}: ${explain(error)}`, { cause: error }));
       };
       this.#server.once("error", fail);
       // Without `exclusive`, workers of `node:cluster` share the port, and a peer could reach the node of another
@@ -422,11 +423,12 @@ function explain(error: NodeJS.ErrnoException): string {
     case "EADDRINUSE":
       return "the address is in use; stop the process that holds it, or choose another port";
     case "EADDRNOTAVAIL":
-      return "this machine has no such address; listen on one of its own, or on 0.0.0.0";
+      return "this machine has no such address; listen on one of its own, or on 0.0.0.0 (option `listen`), and check that `id` names this machine";
     case "EACCES":
       return "permission denied; choose a port from 1024 on";
+    case "EAI_AGAIN":
     case "ENOTFOUND":
-      return "the host name is unknown";
+      return "the host name is unknown; correct it, or listen on 0.0.0.0 (option `listen`)";
     default:
       return error.message;
   }

@@ -1,4 +1,4 @@
-import { ConfigError, type ConfigProblem } from "../../errors.js";
+import { ConfigError, type ConfigProblem, refuseUnknownOptions, unknownOptions } from "../../errors.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */
@@ -87,6 +87,7 @@ const RANGES: Readonly<Record<keyof typeof DEFAULT_TCP_OPTIONS, readonly [number
 
 /** Checks the options and fills in the defaults. @throws {ConfigError} that lists all wrong options */
 export function tcpSettings(options: TcpTransportOptions): TcpSettings {
+  refuseUnknownOptions(options, ["listen", "tls", ...Object.keys(RANGES)]);
   const problems: ConfigProblem[] = [];
   const address = parseAddress(options.listen);
   if (address === null)
@@ -114,13 +115,36 @@ export function tcpSettings(options: TcpTransportOptions): TcpSettings {
 
 function tlsProblems(source: TlsSource): ConfigProblem[] {
   try {
-    checkTls(readTls(source));
-    return [];
+    const tls = readTls(source);
+    // The error must not show a text, because it may be the private key.
+    const problems = unknownOptions(typeof tls === "string" ? "…" : tls, ["ca", "cert", "key", "passphrase"], "tls");
+    if (problems.length === 0) checkTls(tls);
+    return problems;
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
     // The error shows the reason in place of the option's value, which contains the private key.
     return [{ option: "tls", value: reason, allowed: "ca, cert and key in PEM that belong together" }];
   }
+}
+
+/** Returns a problem for each address in `peers` that is malformed or used twice. */
+export function addressProblems(peers: readonly (readonly [id: string, address: string])[]): ConfigProblem[] {
+  const owners = new Map<string, string>();
+  return peers.flatMap(([id, value]) => {
+    const option = `peers.${id}`;
+    const address = parseAddress(value);
+    if (address === null) {
+      const advice = value.includes("://")
+        ? "nodes use plain TCP, so leave out the scheme"
+        : "each node needs a TCP port";
+      return [{ option, value, allowed: `host:port or [ipv6]:port, such as "127.0.0.1:7101"; ${advice}` }];
+    }
+    const key = formatAddress(address.host.toLowerCase().replace(/^localhost$/, "127.0.0.1"), address.port);
+    const owner = owners.get(key);
+    owners.set(key, owner ?? id);
+    if (owner === undefined || address.port === 0) return [];
+    return [{ option, value, allowed: `an address of its own; ${owner} has the same address, so choose another port` }];
+  });
 }
 
 /** Splits `host:port` or `[ipv6]:port`. Returns null if the text has neither form or the port is too high. */

@@ -3,6 +3,7 @@ import { Socket } from "node:net";
 import tls from "node:tls";
 import { createSecureContext, type SecureContextOptions } from "node:tls";
 import type { NodeId } from "../../core/entry.js";
+import { TransportError } from "../../errors.js";
 import type { TransportIdentity } from "../../ports.js";
 import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connections.js";
 
@@ -227,7 +228,7 @@ export function checkNodeTls(
   { clusterId, nodeId }: Pick<TransportIdentity, "clusterId" | "nodeId">,
 ): void {
   const problem = nameProblem(checkTls(options).subjectAltName, nodeUri(clusterId, nodeId));
-  if (problem !== "") throw new Error(`the TLS options are not those of this node: ${problem}`);
+  if (problem !== "") throw new TransportError(`the TLS options are not those of this node: ${problem}`);
 }
 
 function authorities(ca: TlsOptions["ca"]): Pem[] {

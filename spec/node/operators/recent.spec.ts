@@ -49,6 +49,7 @@ describe("recent", () => {
     for (const capacity of [1, 2, 7, 100]) {
       const fresh = new FakeNode();
       const history = recent(fresh, capacity);
+      history.subscribe(); // keeps recording
       for (const each of BUSY) {
         fresh.turn(each);
         const items: StreamItem[] = [];
@@ -168,6 +169,20 @@ describe("recent", () => {
     history.close();
     expect(notes).toEqual(["=0", "complete"]);
     expect(node.publisher.isObserved).toBe(false);
+  });
+
+  test("F7: unsubscribes from the node with its last subscriber, and tells a later subscriber of the gap", () => {
+    const history = recent(node, 5);
+    const [first, second] = [history.subscribe(), history.since(0).subscribe()];
+    node.turn(...commits(1));
+    first.unsubscribe();
+    expect(node.publisher.isObserved).toBe(true);
+    second.unsubscribe();
+    expect(node.publisher.isObserved).toBe(false);
+    node.turn(...commits(2));
+    const { notes } = recorded(history.since(1), writtenItem);
+    node.turn(...commits(1));
+    expect(notes).toEqual(["!2-3", "=3", "4"]);
   });
 
   test("a subscriber of a silent node gets only the state", () => {
