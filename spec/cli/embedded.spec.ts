@@ -44,7 +44,7 @@ describe.each([true, false])("commands at a follower's HTTPS URL (members have U
       transport: network.transport(),
       stateMachine: replicatedMachine((sum: number, add: number) => sum + add, 0),
       clock,
-      electionTimeoutMs: id === "a" ? 500 : 2000,
+      ...(id === "a" ? {} : { electionTimeoutMinMs: 2000, electionTimeoutMaxMs: 4000 }), // a wins the election
     });
   }
 
