@@ -1,0 +1,33 @@
+import type { Observable } from "rxjs";
+import type { NodeId, StreamItem } from "../index.js";
+
+/** A cluster that the page shows: real nodes over HTTP, or the nodes of the playground. */
+export interface Source {
+  readonly updates: Observable<Update>;
+  /** The page's time, in ms since 1970. The playground's time can be slow or stand still. */
+  now(): number;
+  /** Resolves with a sentence about the result. Rejects with an error whose message explains the refusal. */
+  perform(action: Action): Promise<string>;
+}
+
+export type Update =
+  /** The next items of a node, in order. A `CurrentState` precedes the events if earlier events are missing. */
+  | { readonly type: "items"; readonly node: NodeId; readonly items: readonly StreamItem[] }
+  /** `clockOffsetMs` is the node's wall clock minus the page's time. */
+  | { readonly type: "connected"; readonly node: NodeId; readonly clockOffsetMs: number }
+  | { readonly type: "disconnected"; readonly node: NodeId; readonly reason: string }
+  /** The rights of the visitor. With `none`, the visitor must give a token. */
+  | { readonly type: "access"; readonly role: "none" | "read" | "admin" }
+  /** A problem to show. It replaces an earlier problem with the same key. A `text` of null removes it. */
+  | { readonly type: "problem"; readonly key: string; readonly text: string | null };
+
+export type Action =
+  | { readonly type: "transfer" | "stepDown" | "pause" | "resume" | "snapshot" | "remove"; readonly node: NodeId }
+  | {
+      readonly type: "add";
+      readonly node: NodeId;
+      readonly address: string;
+      readonly http?: string;
+      readonly isLearner: boolean;
+    }
+  | { readonly type: "signIn"; readonly token: string };
