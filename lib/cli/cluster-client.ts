@@ -196,6 +196,8 @@ export class ClusterClient {
     let hasAnswer = false;
     for (let round = 1; ; round += 1) {
       const known = only === undefined ? [...this.endpoints] : [only]; // grows when the client learns addresses
+      let diskFull: HttpReply | null = null;
+      let mayImprove = false;
       for (const [i, endpoint] of known.entries()) {
         if (reasons.size > 0 && now() >= giveUpAt) break;
         let reply: HttpReply;
@@ -210,11 +212,14 @@ export class ClusterClient {
         if (isWrite && hidesOutcome(reply)) throw lostAnswer(refusalOf(reply).message);
         if (isFinal(reply, isWrite)) return reply;
         hasAnswer = true;
+        if (reply.status === 507) diskFull = reply;
+        else mayImprove = true;
         reasons.set(endpoint, `${endpoint}: ${refusalOf(reply).message}`);
         if (only !== undefined) continue;
         const report = await this.#membersAt(endpoint, this.#endOfShare(giveUpAt, known.length - i));
         if (report !== null) known.push(...this.#learnFrom(report));
       }
+      if (diskFull !== null && !mayImprove) return diskFull; // waiting frees no disk space
       const pauseMs = Math.min(MAX_PAUSE_MS, 25 * round);
       if (now() + pauseMs >= giveUpAt) throw timeoutError(timeoutMs, [...reasons.values()], hasAnswer);
       await new Promise((resolve) => setTimeout(resolve, pauseMs));
@@ -241,9 +246,9 @@ function hidesOutcome(reply: HttpReply): boolean {
   return reply.status >= 500 && ["internal", "unreadable"].includes(refusalOf(reply).code);
 }
 
-/** False if the client should ask again. After 421 (not the leader) or 503 from a node, nothing has happened. */
+/** False if the client should ask again. After 421 (not the leader), 503 or 507 (disk full), nothing has happened. */
 function isFinal({ status }: HttpReply, isWrite: boolean): boolean {
-  return !(isWrite ? [421, 503] : [421, 502, 503, 504]).includes(status);
+  return !(isWrite ? [421, 503, 507] : [421, 502, 503, 504, 507]).includes(status);
 }
 
 function lostAnswer(reason: string): CliError {

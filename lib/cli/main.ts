@@ -80,6 +80,7 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
     await sleep(Math.max(flags.stopTimeoutMs, MIN_KILL_MS));
     log.error("the node did not stop in time, so the process kills itself; check the disk");
     process.kill(process.pid, "SIGKILL"); // `process.exit()` would wait for a disk that hangs
+    process.exit(EXIT.failed); // Linux ignores this SIGKILL in the first process of a container
   });
   const exitCode = await serve(flags, log, (message) => void process.send?.(message), stopped, reloads);
   await Promise.race([new Promise((resolve) => process.stdout.write("", resolve)), sleep(LOG_FLUSH_MS)]);

@@ -1,5 +1,5 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { readFile } from "node:fs/promises";
+import { readFile, stat } from "node:fs/promises";
 import { createSecureContext } from "node:tls";
 import { type AccessRole, type Authorize, bearerTokens, ROLES, TOKEN_PATTERN, TOKEN_RULE } from "../ops/access.js";
 import type { KeyPair } from "../server/http.js";
@@ -95,7 +95,7 @@ class Credential<T> {
   async refresh(nowMs: number): Promise<void> {
     const options = optionsOf(this.files);
     try {
-      const texts = await readAll(this.files);
+      const texts = await readAll(this.files, this.texts);
       if (texts.some((text, i) => text !== this.texts[i])) {
         this.#replace(texts, nowMs);
         this.log.info("reloaded", { options });
@@ -132,13 +132,17 @@ class Credential<T> {
   }
 }
 
-/** @throws {CliError} */
-async function readAll(files: Files): Promise<string[]> {
+/**
+ * A pipe, as in `--tokens <(command)`, can be read only once. So it keeps its `previous` text.
+ * @throws {CliError}
+ */
+async function readAll(files: Files, previous: readonly string[] = []): Promise<string[]> {
   const texts: string[] = [];
   for (const [option, path] of Object.entries(files)) {
     if (path === undefined) throw new CliError(`${option} is missing; TLS needs ${optionsOf(files)}`, EXIT.usage);
     try {
-      texts.push(await readFile(path, "utf8"));
+      const kept = previous[texts.length];
+      texts.push(kept === undefined || (await stat(path)).isFile() ? await readFile(path, "utf8") : kept);
     } catch (error) {
       throw new CliError(`${option}: ${messageOf(error)}`, EXIT.usage);
     }

@@ -1,5 +1,7 @@
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -207,6 +209,13 @@ describe("credentials and log", () => {
       await expect(load({ tokens: file("tokens") })).rejects.toThrow(/^(?!.*0123)--tokens: .*line 2/);
     },
   );
+
+  it("tokens from a pipe are read once, and stay", async () => {
+    execFileSync("mkfifo", [file("pipe")]);
+    const [{ tokens }] = await Promise.all([load({ tokens: file("pipe") }), writeFile(file("pipe"), `admin ${ADMIN}`)]);
+    await tokens?.refresh(Date.now());
+    expect(tokens?.value({ headers: { authorization: `Bearer ${ADMIN}` } } as OpsRequest)).toBe("admin");
+  });
 
   it("the level of an event is its severity", () => {
     log.event({ type: "CommitAdvanced" } as RaftEvent);
