@@ -9,6 +9,11 @@ import { discardRest } from "./exchange.js";
 const REQUEST_BYTES = 8 * 1024;
 /** Node.js stops reading from a connection once about this much of a body waits to be read. */
 const UNREAD_BODY_BYTES = 128 * 1024;
+/**
+ * A pipelined request is abandoned if its connection closes before its turn. After this many in one second, every
+ * connection that pipelines is closed for the rest of that second.
+ */
+const MAX_ABANDONED_PER_SECOND = 1024;
 
 interface Connection {
   /** Aborts when the connection closes. */
@@ -23,7 +28,8 @@ interface Connection {
 
 /**
  * The open connections with their requests. Bounds the memory that clients take up by not reading their responses:
- * above `maxUnreadBytes`, the connection with the oldest unread response is closed.
+ * above `maxUnreadBytes`, the connection with the oldest unread response is closed. Also bounds the time that is spent
+ * on parsing pipelined requests that are never answered.
  */
 export class Connections {
   /** Emits when a response is complete, or when its connection has closed. */
@@ -33,6 +39,8 @@ export class Connections {
   readonly #unread = new Map<ServerResponse, number>();
   #unreadBytes = 0;
   #ticks = 0;
+  /** The number of abandoned requests in the second that ends at `until`. */
+  #abandoned = { count: 0, until: 0 };
 
   constructor(private readonly maxUnreadBytes: number) {}
 
@@ -75,7 +83,7 @@ export class Connections {
    */
   schedule(outgoing: ServerResponse, start: (gone: CallSignal) => void): void {
     const incoming = outgoing.req;
-    const { socket, method } = incoming;
+    const { socket } = incoming;
     if (socket.destroyed) return;
     const connection = this.#open.get(socket) ?? this.add(socket);
     const { gone, responses } = connection;
@@ -89,8 +97,11 @@ export class Connections {
     });
     if (outgoing.socket !== null) return start(gone);
 
+    const { count, until } = this.#abandoned;
+    if (count >= MAX_ABANDONED_PER_SECOND && performance.now() < until) return this.#close(socket);
     this.#hold(outgoing, requestBytes(incoming));
-    if (connection.waiting === 0 && (method === "PUT" || method === "DELETE")) return start(gone);
+    const [current = outgoing] = responses;
+    if (connection.waiting === 0 && isWrite(current) && isWrite(outgoing)) return start(gone);
     connection.waiting += 1;
     outgoing.once("socket", () =>
       // Lets the other connections have their turn first.
@@ -129,10 +140,18 @@ export class Connections {
     this.#open.delete(socket);
     connection.gone.abort(new Error("the connection has closed"));
     for (const outgoing of connection.responses) this.#release(outgoing);
+    if (connection.responses.size > 1) this.#countAbandoned(connection.responses.size - 1);
     this.answered.next();
   }
 
+  #countAbandoned(count: number): void {
+    const now = performance.now();
+    if (now >= this.#abandoned.until) this.#abandoned = { count: 0, until: now + 1000 };
+    this.#abandoned.count += count;
+  }
+
   #close(socket: Socket): void {
+    stopParsing(socket);
     socket.destroy();
     this.forget(socket); // `close` comes later, but the limits need the room now
   }
@@ -159,6 +178,18 @@ export class Connections {
     this.#unreadBytes -= this.#unread.get(outgoing) ?? 0;
     this.#unread.delete(outgoing);
   }
+}
+
+/**
+ * Node.js parses all the data that it has read, even after `destroy()`, and has no public way to stop. That data can
+ * have 2,500 requests. Without this function, 200 such connections block the process for 17 s and take 1 GiB.
+ */
+function stopParsing({ parser }: Socket & { readonly parser?: { onIncoming: () => number } | null }): void {
+  if (parser) parser.onIncoming = () => -1; // the parser takes -1 as an error
+}
+
+function isWrite({ req: { method } }: ServerResponse): boolean {
+  return method === "PUT" || method === "DELETE";
 }
 
 /** True if the client has to send a request, complete its request, or read a response. */

@@ -157,7 +157,8 @@ export class OpsService {
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
     this.readiness = new Readiness(node, limits.readyTimeoutMs);
     this.registry = registry ?? this.#ownRegistry(authorize !== undefined);
-    this.onError = onError;
+    // A failing `onError` must not end the application, whether it throws or rejects.
+    this.onError = (error) => void new Promise((resolve) => resolve(onError(error))).catch(warn);
     this.eventStreams = authorize === undefined ? null : new EventStreams(this);
     this.#basePath = basePath.replace(/\/$/, "");
   }
@@ -183,7 +184,6 @@ export class OpsService {
     return { contentType: METRICS_CONTENT_TYPE, metrics: () => (write ??= start())() };
   }
 
-  /** Rejects only if `onError` throws. */
   async #answer(exchange: Exchange): Promise<void> {
     const { incoming, outgoing, isRead } = exchange;
     try {
@@ -193,7 +193,10 @@ export class OpsService {
       const handler = handlerOf(resource, exchange);
       if (resource.isPublic !== true)
         await this.access.require(isRead ? "read" : (resource.changedBy ?? "admin"), exchange);
-      if (!exchange.gone.aborted) await handler(exchange, this);
+      // Keeps a foreign page from loading the response as a script or an image.
+      if (isRead) exchange.set("Cross-Origin-Resource-Policy", "same-origin");
+      // The application may have responded while `authorize` ran, for example after a timeout of its own.
+      if (!exchange.gone.aborted && !outgoing.headersSent) await handler(exchange, this);
     } catch (error) {
       const problem = problemOf(error);
       exchange.refuse(problem);

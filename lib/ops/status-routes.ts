@@ -1,8 +1,11 @@
-import { TimeoutError } from "../errors.js";
+import { RaftError, TimeoutError } from "../errors.js";
 import { NO_QUERY } from "../node/reads.js";
 import type { OpsNode, Routes } from "./handler.js";
 
-/** The requests for the state of the answering node. */
+/**
+ * The requests for the state of the answering node. A public response never quotes an error, because an error of the
+ * state machine may contain the application's data.
+ */
 export const STATUS_ROUTES: Routes = {
   "/metrics.json": {
     help: "GET: the node's metrics: role, term, leader, log, members and counters",
@@ -14,12 +17,12 @@ export const STATUS_ROUTES: Routes = {
     GET: async (exchange, { registry }) => exchange.text(registry.contentType, await registry.metrics()),
   },
   "/healthz": {
-    help: "GET: 200 while the node works; 503 once it has failed or stopped",
+    help: "GET: 200 while the node works; 503 once it has failed or stopped; /metrics.json has the reason of a failure",
     isPublic: true,
     GET: (exchange, { node }) => {
-      const { runningState, fatalError } = node.metrics.value;
+      const { runningState } = node.metrics.value;
       const isHealthy = runningState === "initial" || runningState === "running";
-      exchange.json({ status: isHealthy ? "ok" : "failing", runningState, fatalError }, isHealthy ? 200 : 503);
+      exchange.json({ status: isHealthy ? "ok" : "failing", runningState }, isHealthy ? 200 : 503);
     },
   },
   "/readyz": {
@@ -69,7 +72,8 @@ export class Readiness {
       await node.read(NO_QUERY as never, { timeoutMs });
       return null;
     } catch (error) {
-      if (!(error instanceof TimeoutError)) return error instanceof Error ? error.message : String(error);
+      if (!(error instanceof RaftError)) throw error;
+      if (!(error instanceof TimeoutError)) return `the node can't serve reads (${error.code})`;
       const { index } = node.metrics.value.applied;
       return `the node did not reach the leader's commit index within ${timeoutMs} ms; it has applied entry ${index}`;
     }

@@ -169,6 +169,7 @@ export class HttpService {
     const { connections } = this.ops;
     const options = {
       noDelay: true,
+      requireHostHeader: false, // `#serve` checks the header
       handshakeTimeout: limits.headersTimeoutMs,
       headersTimeout: limits.headersTimeoutMs,
       requestTimeout: limits.headersTimeoutMs + limits.bodyTimeoutMs + 1000,
@@ -189,13 +190,20 @@ export class HttpService {
       else outgoing.shouldKeepAlive = false;
       this.#serve(incoming, outgoing);
     });
+    server.on("checkExpectation", (_, outgoing: ServerResponse) => this.#refuse(outgoing, 417));
     server.on("clientError", refuseUnreadable);
     return server;
   }
 
   #serve(incoming: IncomingMessage, outgoing: ServerResponse): void {
     if (this.#isDraining) outgoing.shouldKeepAlive = false;
-    this.ops.serve(incoming, outgoing);
+    if (incoming.headers.host === undefined && incoming.httpVersion === "1.1") this.#refuse(outgoing, 400);
+    else this.ops.serve(incoming, outgoing);
+  }
+
+  /** Node.js would send these refusals itself, but their requests would then escape the limits on pipelining. */
+  #refuse(outgoing: ServerResponse, status: 400 | 417): void {
+    this.ops.connections.schedule(outgoing, () => outgoing.writeHead(status, { Connection: "close" }).end());
   }
 
   /** Resolves as soon as the condition holds, or after the deadline. */
@@ -254,7 +262,10 @@ function refuseUnreadable(
   error: Error & { code?: string },
   socket: Socket & { _httpMessage?: ServerResponse | null },
 ): void {
-  if (!socket.writable || socket._httpMessage?.headersSent === true) return void socket.destroy();
+  const current = socket._httpMessage;
+  if (!socket.writable || current?.headersSent === true) return void socket.destroy();
+  // The client would take a refusal as the response to its earlier request, which may be a write that succeeds.
+  if (current?.req.complete === true) return void (current.shouldKeepAlive = false);
   if (error.code === "ERR_HTTP_REQUEST_TIMEOUT")
     socket.end(rawResponse(408, "slow_client", "the request did not arrive in time"));
   else if (error.code === "HPE_HEADER_OVERFLOW")

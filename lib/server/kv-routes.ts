@@ -86,6 +86,7 @@ async function remove(exchange: Exchange, service: HttpService): Promise<void> {
   if (write.expect === "absent")
     throw badPrecondition("If-None-Match: * would delete a key only if the key is absent; leave the header out");
   await service.endOfPass();
+  await Promise.resolve(); // `put` awaits its body here, and a pipelined DELETE must not overtake a PUT
   const { value: result } = await propose(exchange, service, { type: "delete", ...write });
   if (result.type !== "deleted") throw unexpected(result);
   if (!result.existed) throw notFound(write.key);

@@ -76,7 +76,11 @@ export const READINGS: readonly Reading[] = [
     electionsLost: ["elections.lost", "{election}", "Elections that the node has lost."],
     proposalsAccepted: ["proposals.accepted", "{proposal}", "Proposals of this node that entered the leader's log."],
     proposalsForwarded: ["proposals.forwarded", "{proposal}", "Proposals that the node has sent to the leader."],
-    proposalsRejected: ["proposals.rejected", "{proposal}", "Proposals that the node neither appended nor forwarded."],
+    proposalsRejected: [
+      "proposals.rejected",
+      "{proposal}",
+      "Queued proposals that the node neither appended nor forwarded.",
+    ],
     proposalsDropped: ["proposals.dropped", "{proposal}", "Accepted proposals that ended without a result."],
     proposalsCommitted: ["proposals.committed", "{proposal}", "Proposals of this node that got their result."],
     readsServed: ["reads.served", "{read}", "Reads that the node has answered."],

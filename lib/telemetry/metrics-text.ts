@@ -23,6 +23,7 @@ export function metricsText(node: MeasuredNode, until?: AbortSignal): () => stri
     histograms.push(buckets);
     return (seconds) => buckets.record(seconds);
   });
+  if (until?.aborted === true) subscription.unsubscribe();
   until?.addEventListener("abort", () => subscription.unsubscribe());
   return () =>
     [

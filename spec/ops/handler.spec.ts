@@ -72,6 +72,25 @@ describe("access", () => {
     expect(await text(stream)).toContain("retry");
   });
 
+  it("an onError that throws for an event stream does not end the application", async () => {
+    const warn = jest.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+    const authorize = jest.fn().mockResolvedValueOnce("read").mockRejectedValue(new Error("no database"));
+    const onError = (): never => {
+      throw new Error("no logger");
+    };
+    ops = opsHandler(node, { authorize, onError, limits: { heartbeatMs: 5 } });
+    await ask(`${url}/events`);
+    expect(warn).toHaveBeenCalledWith(new Error("no logger"));
+    warn.mockRestore();
+  });
+
+  it("a request has no effect if the application has answered it while authorize ran", async () => {
+    ops = opsHandler(node, everybody);
+    server.once("request", (_, response) => response.writeHead(503).end());
+    expect(await ask(`${url}/step-down`, { method: "POST" })).toMatch(/^503 /);
+    expect(node.orders).toEqual([]);
+  });
+
   it("E6: a foreign host name gets only health and metrics", async () => {
     ops = opsHandler(node, { ...everybody, allowedHosts: ["Raft.example", "*.svc"] });
     const { membership } = node.metrics.value;
@@ -98,6 +117,19 @@ describe("access", () => {
     const response = await begin(`${url}/step-down`, { method: "POST", headers: { host: "localhost:1", ...headers } });
     expect(response.statusCode).toBe(status);
   });
+});
+
+it("a backup that fails halfway is cut off and reported", async () => {
+  const errors: unknown[] = [];
+  ops = opsHandler(node, { ...everybody, onError: (error) => errors.push(error) });
+  async function* chunks(): AsyncGenerator<Uint8Array> {
+    yield Buffer.alloc(1);
+    await Promise.reject(new Error("EIO"));
+  }
+  node.exportSnapshot = () => Promise.resolve({ meta: {}, chunks: chunks() } as never);
+  await expect(ask(`${url}/backup`, { method: "POST" })).rejects.toThrow();
+  await eventually(() => errors.length > 0);
+  expect(errors).toEqual([new Error("EIO")]);
 });
 
 describe("options", () => {

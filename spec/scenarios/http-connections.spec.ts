@@ -113,6 +113,28 @@ describe("slow, idle and abandoned HTTP connections", () => {
     expect(await http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n".repeat(1000)).closed()).toBe("");
   });
 
+  it.each(["Host: x\r\n", "", "Host: x\r\nExpect: x\r\n"])(
+    "E4: after a flood of pipelined requests with the headers %j, the next flood is not parsed",
+    async (headers) => {
+      await open({ maxUnreadBytes: 9 * MIB });
+      http.node.hangs = true;
+      const flood = `GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n${`GET / HTTP/1.1\r\n${headers}\r\n`.repeat(1200)}`;
+      const now = jest.spyOn(performance, "now").mockReturnValue(0);
+      try {
+        await http.raw(flood).closed();
+        const schedule = jest.spyOn(http.service.ops.connections, "schedule");
+        await http.raw(flood).closed();
+        expect(schedule.mock.calls.length).toBe(2);
+        now.mockReturnValue(1000);
+        await http
+          .raw("GET / HTTP/1.1\r\nHost: x\r\n\r\nGET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
+          .saw('"status":"ok"');
+      } finally {
+        now.mockRestore();
+      }
+    },
+  );
+
   it("S78 pipelined reads and writes take effect in their order", async () => {
     await open();
     const put = "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n";

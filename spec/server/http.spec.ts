@@ -52,6 +52,30 @@ describe("the HTTP service", () => {
       expect([missing.headers["x-raft-index"], missing.headers["x-raft-term"]]).toEqual(["4", "1"]); // the command is in the log, although there was nothing to delete
     });
 
+    it("a pipelined DELETE does not overtake a PUT", async () => {
+      const put = "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv";
+      const client = http.raw(`${put}DELETE /kv/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`);
+      expect(await client.closed()).toMatch(/201 Created[^]*204 No Content/);
+    });
+
+    it("a pipelined PUT does not overtake a GET", async () => {
+      http.node.hangs = true;
+      http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\nPUT /kv/a HTTP/1.1\r\nHost: x\r\n\r\n");
+      await eventually(() => http.service.load.requests === 2);
+      await http.send("GET", "/healthz");
+      expect(http.node.pending).toBe(1);
+    });
+
+    it("a write that succeeds is not refused because of invalid bytes after it", async () => {
+      const client = http.raw("PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nxyz");
+      expect(await client.closed()).toMatch(/^HTTP\/1.1 201/);
+    });
+
+    it("E6: a foreign page may not load a value as a script", async () => {
+      await http.send("PUT", "/kv/a", { body: "secret = 1" });
+      expect((await http.send("GET", "/kv/a")).headers["cross-origin-resource-policy"]).toBe("same-origin");
+    });
+
     it("accepts an empty value, and a value of the maximum size", async () => {
       await http.send("PUT", "/kv/empty", { body: "" });
       expect((await http.send("GET", "/kv/empty")).body.length).toBe(0);
@@ -186,13 +210,13 @@ describe("the HTTP service", () => {
     expect(http.node.reads.at(-1)).toMatchObject({ consistency: "stale" });
   });
 
-  it("/healthz has status 503 and the reason once the node has failed", async () => {
+  it("/healthz has status 503 once the node has failed, and keeps the reason private", async () => {
     expect((await http.send("GET", "/healthz")).status).toBe(200);
     http.node.set({ runningState: "failed", fatalError: "fsync: EIO" });
     const reply = await http.send("GET", "/healthz");
     expect([reply.status, JSON.parse(reply.body.toString())]).toEqual([
       503,
-      { status: "failing", runningState: "failed", fatalError: "fsync: EIO" },
+      { status: "failing", runningState: "failed" },
     ]);
   });
 
