@@ -146,8 +146,8 @@ export class RaftState {
   }
 
   /**
-   * False if this server refuses a transfer of leadership (thesis §3.10), because its elections are paused or it has
-   * recently stepped down on request. Also false while its disk is full.
+   * False if this server refuses a transfer of leadership (thesis §3.10), because its elections are paused, its disk is
+   * full, or it has recently stepped down on request.
    */
   get acceptsLeadership(): boolean {
     return !this.electionsPaused && !this.isStorageFull && this.now >= this.noLeadershipBefore;

@@ -114,7 +114,7 @@ export class Segments {
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
     await this.#active.write(bytes, offset);
 
-    if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot"); // the log continues without it
+    if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot"); // the snapshot is no longer needed
     const isFirstOfSegment = this.#latest !== number;
     this.#latest = number;
     this.#position += bytes.length;
@@ -226,7 +226,10 @@ export class Segments {
 
   #createAhead(): Promise<Segment | null> {
     const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
-      if (!isOutOfSpace(error)) throw error;
+      if (!isOutOfSpace(error)) {
+        this.disk.shortages.noteSpace("nextSegment"); // a full node takes no commands, so no append would get the error
+        throw error;
+      }
       this.disk.shortages.noteNoSpace("nextSegment", error);
       this.#retryTimer = setTimeout(() => {
         this.#next = this.#createAhead();

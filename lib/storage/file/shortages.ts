@@ -15,7 +15,7 @@ type Need = "record" | "nextSegment" | "snapshot";
  * the storage opens or closes: `start()` and `stop()` must end.
  */
 export class Shortages {
-  /** The needs that lack space. */
+  /** The work that waits for space. */
   readonly #unmet = new Set<Need>();
   readonly #full = new BehaviorSubject<string | null>(null);
   /** See `Storage.full`. */

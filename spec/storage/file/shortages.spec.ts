@@ -58,6 +58,15 @@ describe("a full disk", () => {
     expect((await reopen()).lastLog.index).toBe(2);
   });
 
+  it("E9: a full disk that then breaks fails an append, instead of staying full for ever", async () => {
+    const fault = fillDisk();
+    await append(1, 150_000);
+    await untilFull(true);
+    fault.mockRejectedValue(systemError("EIO"));
+    await untilFull(false);
+    await expect(append(2, 150_000)).rejects.toThrow("EIO");
+  });
+
   it("E9: a record whose write lacked space is written again as a whole", async () => {
     const write = jest.spyOn(Segment.prototype, "write").mockRejectedValueOnce(systemError("ENOSPC"));
     await append(1, 2_000);
