@@ -6,6 +6,7 @@ import {
   ProposalRejectedError,
   SessionExpiredError,
   StoppedError,
+  StorageFullError,
   TimeoutError,
 } from "../errors.js";
 import { Interruption, listen, timeoutOf } from "../node/call.js";
@@ -96,7 +97,7 @@ export class RetryingProposer<C, R> {
       } catch (error) {
         cause = error;
         if (error instanceof ProposalIndeterminateError) uncertain = error;
-        else if (limits.signal?.aborted !== true && !this.isTemporary(error)) {
+        else if (limits.signal?.aborted !== true && !this.isTemporary(error, uncertain !== null)) {
           const isStopped = error instanceof StoppedError && uncertain?.reason === "timeout";
           throw isStopped ? new ProposalIndeterminateError("stopped", { cause }) : (uncertain ?? error);
         }
@@ -181,7 +182,9 @@ export class RetryingProposer<C, R> {
    * True if a retry may succeed. A StoppedError is temporary while this node is running: the error then comes from the
    * leader, and the cluster will elect a new leader.
    */
-  private isTemporary(error: unknown): boolean {
+  private isTemporary(error: unknown, isUncertain: boolean): boolean {
+    // A StorageFullError tells the caller that the command has no effect, but an earlier attempt may still have one.
+    if (error instanceof StorageFullError) return isUncertain;
     if (error instanceof StoppedError)
       return !this.hasEnded && this.parts.node.metrics.value.runningState === "running";
     return (
