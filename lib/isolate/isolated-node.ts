@@ -91,6 +91,8 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
+  /** See `ScheduleNode`. Only a state machine with sessions has `notices`. */
+  readonly scheduleNames: Set<string> | null;
 
   private readonly resolved: ResolvedOptions;
   private readonly setup: WorkerSetup;
@@ -115,6 +117,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     const { commandCodec, stateMachine: machine, reporter, onUnhandledError = reportUnhandled } = options;
     const { post, errors, streams } = this;
     this.id = options.id;
+    this.scheduleNames = machine.notices === undefined ? null : new Set();
     this.resolved = resolved;
     this.setup = setup;
     this.relay = new EventRelay({

@@ -37,6 +37,11 @@ import {
 /** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
 export interface ScheduleNode extends ObservedNode {
   readonly propose: (command: ScheduleCommand, options?: CallOptions) => Promise<Applied<SessionResult<unknown>>>;
+  /**
+   * The names of this node's schedules; null if its state machine has no sessions.
+   * @internal
+   */
+  readonly scheduleNames?: Set<string> | null;
 }
 
 /** The argument of a scheduled job. */
@@ -62,9 +67,6 @@ export interface ScheduleOptions extends JobOptions {
 
 const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs", "handoverMs"] as const;
 
-/** The names of each node's schedules. Two schedules with one name would take each other's slots. */
-const namesInUse = new WeakMap<ScheduleNode, Set<string>>();
-
 /**
  * Runs a job at the times of a cron expression, once in the whole cluster. Call it on every node. Each of these times
  * is a slot. The leader records the start of a slot in the replicated state, runs the job, and records that the slot is
@@ -75,7 +77,7 @@ const namesInUse = new WeakMap<ScheduleNode, Set<string>>();
  * the job, and a `JobError` when slots are skipped or given up.
  *
  * @param expression five fields from minute to weekday, or six fields that begin with the second.
- * @throws {ConfigError} if an argument is wrong, or if this node already has a schedule with this name.
+ * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.
  * @example
  * onSchedule(store, '0 3 * * *', ({ slot, signal }) => sendReport(slot, signal), { name: 'report' });
  */
@@ -105,20 +107,26 @@ export function onSchedule(
   return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
 }
 
-/** Returns a function that releases the name. */
+/** Two schedules with the same name would both run each slot. Returns a function that releases the name. */
 function reserveName(node: ScheduleNode, name: string): () => void {
-  const names = namesInUse.get(node) ?? new Set();
+  const names = node.scheduleNames ?? null;
+  if (names === null) throw noSessionsError(node);
   if (names.has(name))
     throw new ConfigError([{ option: "name", value: name, allowed: "a name that no other schedule of this node has" }]);
-  namesInUse.set(node, names.add(name));
+  names.add(name);
   return () => void names.delete(name);
+}
+
+function noSessionsError(node: ScheduleNode): ConfigError {
+  const allowed = "a store, or a node whose state machine was created with withSessions";
+  return new ConfigError([{ option: "node", value: node.metrics.value.nodeId, allowed }]);
 }
 
 type Settings = JobSettings & Required<Pick<ScheduleOptions, "name" | "maxAttempts" | "catchUpMs" | "handoverMs">>;
 
 /** A waiting schedule reads the wall clock this often, because the clock can be set while a timer runs. */
 const CLOCK_CHECK_MS = 10_000;
-/** A finished slot that lies further in the future is reported. */
+/** A finished slot that is more than this far in the future is reported as a wrong clock. */
 const MAX_CLOCK_DIFFERENCE_MS = 60_000;
 /** The pause before a command is proposed again. */
 const REPEAT_MS = 100;
@@ -265,8 +273,7 @@ class Schedule {
       if (TEMPORARY_ERRORS.some((kind) => error instanceof kind)) return null;
       throw error;
     }
-    const allowed = "a store, or a node whose state machine was created with withSessions";
-    throw new ConfigError([{ option: "node", value: this.node.metrics.value.nodeId, allowed }]);
+    throw noSessionsError(this.node);
   }
 
   /** @throws the signal's reason. */

@@ -1,5 +1,9 @@
 import {
+  BehaviorSubject,
+  concat,
+  defer,
   EMPTY,
+  filter,
   from,
   Observable,
   type ObservableInput,
@@ -59,8 +63,8 @@ export interface Job {
  * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. Its error ends the stream.
  *   Without a subscriber, the function `job` may be called once, but its Observable is not subscribed.
  *
- * @returns the values of the job. All subscribers share one job, which ends when the last subscriber leaves. The stream
- * completes when the node or the job is stopped, and errors if the node fails.
+ * @returns the values of the job. Each subscriber runs its own Observable job. An async job is shared, and ends when
+ * its last subscriber leaves. The stream completes when the node or the job is stopped, and errors if the node fails.
  * @throws {ConfigError} if an argument is wrong.
  * @example
  * whileLeader(node, async ({ signal, fencingToken }) => {
@@ -84,6 +88,12 @@ export function whileLeader<T>(
 /** A run that delays the next run for this long is reported. */
 const STUCK_MS = 10_000;
 
+/** One subscription to a job, and the runs that it causes. */
+interface Owner<T> {
+  readonly subscription: Subscription;
+  readonly runs: Observable<T>;
+}
+
 /** Starts and ends the runs of one job. */
 export class JobRunner<T> implements Job {
   readonly values: Observable<T>;
@@ -92,29 +102,25 @@ export class JobRunner<T> implements Job {
   private wasSubscribed = false;
   /** Keeps the job alive until it gets a subscriber, or turns out to be an Observable. */
   private readonly ownSubscription = new Subscription();
+  /** The runs that all subscribers share. Null until the job has returned a promise. */
+  private readonly asyncRuns = new BehaviorSubject<Observable<T> | null>(null);
   /** Resolves when the promise of the current run has settled. Null if no promise is pending. */
   private running: Promise<void> | null = null;
 
   constructor(
-    node: ObservedNode,
+    private readonly node: ObservedNode,
     private readonly job: (context: JobContext) => ObservableInput<T>,
     private readonly settings: JobSettings,
   ) {
-    const runs = activeLeadership(node).pipe(
-      switchMap((leadership) =>
-        leadership === null ? EMPTY : new Observable<T>((subscriber) => this.start(leadership, subscriber)),
-      ),
-      takeUntil(this.stopped),
-      share(),
-    );
     this.values = new Observable((subscriber) => {
       this.wasSubscribed = true;
-      runs.subscribe(subscriber);
+      this.runsFor(subscriber).subscribe(subscriber);
       this.ownSubscription.unsubscribe();
     });
     // Only its result tells whether a function is async, so every job starts unless its caller subscribes at once.
     void Promise.resolve().then(() => {
-      if (!this.wasSubscribed) this.ownSubscription.add(runs.subscribe({ error: settings.report }));
+      if (this.wasSubscribed) return;
+      this.ownSubscription.add(this.runsFor(this.ownSubscription).subscribe({ error: settings.report }));
     });
   }
 
@@ -123,21 +129,40 @@ export class JobRunner<T> implements Job {
     await this.running;
   }
 
+  /** Each subscription has its own runs. Once the job turns out to be async, all subscriptions switch to `asyncRuns`. */
+  private runsFor(subscription: Subscription): Observable<T> {
+    const runs: Observable<T> = activeLeadership(this.node).pipe(
+      switchMap((leadership) =>
+        leadership === null
+          ? EMPTY
+          : new Observable<T>((subscriber) => this.start({ subscription, runs }, leadership, subscriber)),
+      ),
+      takeUntil(this.stopped),
+      share(),
+    );
+    const replacement = (): Observable<T> | null => (this.asyncRuns.value === runs ? null : this.asyncRuns.value);
+    const replaced = this.asyncRuns.pipe(filter(() => replacement() !== null));
+    return concat(
+      runs.pipe(takeUntil(replaced)),
+      defer(() => replacement() ?? EMPTY),
+    );
+  }
+
   /** Runs the job once the previous run has ended. `subscriber` closes when the leadership ends. */
-  private start(leadership: ActiveLeadership, subscriber: Subscriber<T>): void {
-    if (this.running === null) return this.run(leadership, subscriber, 0);
+  private start(owner: Owner<T>, leadership: ActiveLeadership, subscriber: Subscriber<T>): void {
+    if (this.running === null) return this.run(owner, leadership, subscriber, 0);
     const warning = this.after(STUCK_MS, subscriber, () => {
       const message = `the job can't start, because its previous run has ignored the abort for ${STUCK_MS} ms; end the job when its signal aborts`;
       this.settings.report(new JobError("stuck", message));
     });
     void this.running.then(() => {
       warning.unsubscribe();
-      this.run(leadership, subscriber, 0);
+      this.run(owner, leadership, subscriber, 0);
     });
   }
 
   /** @param failures the number of runs that have failed in a row. */
-  private run(leadership: ActiveLeadership, subscriber: Subscriber<T>, failures: number): void {
+  private run(owner: Owner<T>, leadership: ActiveLeadership, subscriber: Subscriber<T>, failures: number): void {
     if (subscriber.closed) return;
     const { clock, report, retryDelayMs, maxRetryDelayMs } = this.settings;
     const controller = new AbortController();
@@ -148,7 +173,7 @@ export class JobRunner<T> implements Job {
       if (!isAbort(error, controller.signal)) report(error);
       abort.unsubscribe();
       const inARow = clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1;
-      this.after(retryDelayMs(inARow), subscriber, () => this.run(leadership, subscriber, inARow));
+      this.after(retryDelayMs(inARow), subscriber, () => this.run(owner, leadership, subscriber, inARow));
     };
 
     try {
@@ -158,10 +183,13 @@ export class JobRunner<T> implements Job {
         this.running = Promise.resolve(result)
           .finally(() => (this.running = null))
           .then((value) => subscriber.next(value), retry);
+        if (this.asyncRuns.value === null) this.asyncRuns.next(owner.runs);
         return;
       }
       const values = from(result);
       this.ownSubscription.unsubscribe();
+      // After an error, `share` ends the run too late: the subscriber's `retry()` would start the next run first.
+      if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The leadership may have ended during the call of the job.
       if (this.wasSubscribed && !subscriber.closed) values.subscribe(subscriber);
     } catch (error) {

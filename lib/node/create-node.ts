@@ -64,6 +64,8 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
+  /** See `ScheduleNode`. Only a state machine with sessions has `notices`. */
+  readonly scheduleNames: Set<string> | null;
 
   private readonly clock: Clock;
   private readonly nodeEvents: NodeEvents;
@@ -81,6 +83,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   ) {
     const { id, clock = defaultClock(), reporter, onUnhandledError = reportUnhandled } = options;
     this.id = id;
+    this.scheduleNames = options.stateMachine.notices === undefined ? null : new Set();
     this.clock = clock;
     this.nodeEvents = new NodeEvents({ nodeId: id, runId: resolved.runId, reporter, onUnhandledError }, clock, sink);
     const { events, metrics } = this.nodeEvents;

@@ -35,6 +35,21 @@ describe("whileLeader with an async job", () => {
   });
   afterEach(() => jest.restoreAllMocks());
 
+  test("early and late subscribers share one run, which ends when the last subscriber leaves", async () => {
+    const results = whileLeader(node, job, options);
+    const [first, second] = [recorded(results), recorded(results)];
+    await elect(1);
+    const late = recorded(results);
+    first.subscription.unsubscribe();
+    lastRun().resolve("done");
+    await clock.settle();
+    expect([runs.length, second.notes, late.notes]).toEqual([1, ["done"], ["done"]]);
+    second.subscription.unsubscribe();
+    expect(lastRun().signal.aborted).toBe(false);
+    late.subscription.unsubscribe();
+    expect(lastRun().signal.aborted).toBe(true);
+  });
+
   test("F5: the job starts without a subscriber, and its signal aborts with the leadership, even after it has returned", async () => {
     whileLeader(node, job, options);
     await elect(1);

@@ -9,9 +9,11 @@ import {
   type ScheduleProgress,
   sessionCodec,
   type SlotContext,
+  StorageFullError,
 } from "../../lib/index.js";
 import { Slots } from "../../lib/jobs/slots.js";
 import { applyToSchedules, MAX_SCHEDULES } from "../../lib/sessions/schedule-table.js";
+import { MemoryCluster } from "../support/memory-cluster.js";
 import { SessionCluster, type SessionRun } from "../support/session-cluster.js";
 
 const MIDNIGHT = Date.parse("2030-01-01T00:00Z");
@@ -167,6 +169,22 @@ describe("onSchedule", () => {
     schedule({ name: "other" });
     await goTo(1);
     expect(runs).toEqual(["1/1", "1/1"]);
+  });
+
+  test("E9: a full disk delays the record of a slot's end, and the slot does not run again", async () => {
+    const propose = jest.spyOn((await cluster.leader()).node, "propose");
+    const full = new StorageFullError("the disk is full");
+    schedule({}, () => runs.length > 1 || propose.mockRejectedValueOnce(full));
+    await goTo(1);
+    await goTo(2);
+    expect([runs, errors]).toEqual([["1/1", "2/1"], [String(full)]]);
+  });
+
+  test("a state machine without sessions is refused before it gets a command", async () => {
+    const plain = await MemoryCluster.started();
+    const { node } = await plain.leader();
+    expect(() => onSchedule(node as never, "* * * * *", () => undefined)).toThrow("withSessions");
+    await plain.stop();
   });
 
   test("a job may return an Observable", async () => {

@@ -1,4 +1,4 @@
-import { EMPTY, NEVER, Observable, of, throwError } from "rxjs";
+import { EMPTY, merge, NEVER, Observable, of, retry, Subject, throwError } from "rxjs";
 import type { RaftEvent } from "../../../lib/core/events.js";
 import { CurrentValue, initialMetrics } from "../../../lib/node/metrics.js";
 import { whileLeader } from "../../../lib/index.js";
@@ -169,6 +169,24 @@ describe("whileLeader", () => {
     node.turn(...deposedIn(1), ...electedIn(2));
     node.turn(...deposedIn(2), ...electedIn(3));
     expect(notes).toEqual(["done", "error: job"]);
+  });
+
+  test("F5: with retry, a failed job is torn down before it starts again", () => {
+    const { trace, job } = jobs();
+    let failure = new Subject<never>();
+    whileLeader(node, (leadership) => merge(job(leadership), (failure = new Subject<never>())))
+      .pipe(retry())
+      .subscribe();
+    node.turn(...electedIn(1));
+    failure.error(new Error("job"));
+    expect(trace).toEqual(["start 1", "stop 1", "start 1"]);
+  });
+
+  test("each subscriber runs its own Observable job, so a late subscriber misses no value", () => {
+    const terms = whileLeader(node, ({ term }) => of(`term ${term}`));
+    const early = recorded(terms);
+    node.turn(...electedIn(1));
+    expect([early.notes, recorded(terms).notes]).toEqual([["term 1"], ["term 1"]]);
   });
 
   test("a projection that throws ends the stream", () => {
