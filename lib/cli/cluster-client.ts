@@ -27,7 +27,7 @@ export interface ClusterClientOptions {
  * until a node answers the request. On the way, it learns the addresses of the other members, and it follows
  * redirections to the leader. If no node can answer, it retries until the timeout.
  *
- * Every request but a GET is a write. The client repeats a write only if the write has certainly had no effect.
+ * Every request but a GET or a download is a write. The client repeats a write only if it has certainly had no effect.
  */
 export class ClusterClient {
   /** Every known address, in the order in which the client learned them. */
@@ -60,7 +60,7 @@ export class ClusterClient {
    * @throws {CliError} with exit code 3 when no node answers in time, or 4 when the request may have taken effect.
    */
   anyNode(method: string, path: string, call: HttpCall = {}): Promise<HttpReply> {
-    return this.#retry(method, (endpoint, until) => this.#attempt(endpoint, method, path, call, until));
+    return this.#retry(method !== "GET", (endpoint, until) => this.#attempt(endpoint, method, path, call, until));
   }
 
   /**
@@ -68,7 +68,7 @@ export class ClusterClient {
    * @throws {CliError} like `anyNode`; also with exit code 3 if no leader is found.
    */
   leader(method: string, path: string, body?: unknown): Promise<HttpReply> {
-    return this.#retry(method, async (endpoint, until) => {
+    return this.#retry(method !== "GET", async (endpoint, until) => {
       const reply = await this.#attempt(endpoint, method, path, jsonCall(body), until);
       const leader = reply.status === 421 ? refusalOf(reply).leader : null;
       if (!leader) return reply;
@@ -98,7 +98,8 @@ export class ClusterClient {
     const endpoint = await this.#find(id, this.#deadline());
     if (endpoint === null) throw new CliError(unknownAddress(id));
     const call = { ...given, timeoutMs: this.options.timeoutMs };
-    return this.#retry(method, () => this.#send(endpoint, method, path, call), endpoint);
+    const isWrite = method !== "GET" && call.isStreamed !== true;
+    return this.#retry(isWrite, () => this.#send(endpoint, method, path, call), endpoint);
   }
 
   /** Gets the members as the leader reports them. If no leader answers, returns the report of another node. */
@@ -185,13 +186,12 @@ export class ClusterClient {
    * @throws {CliError} with exit code 3 after the timeout, or at once with exit code 4 if the answer to a write is lost.
    */
   async #retry(
-    method: string,
+    isWrite: boolean,
     ask: (endpoint: string, until: number) => Promise<HttpReply>,
     only?: string,
   ): Promise<HttpReply> {
     const { now, timeoutMs } = this.options;
     const giveUpAt = this.#deadline();
-    const isWrite = method !== "GET";
     const reasons = new Map<string, string>();
     let hasAnswer = false;
     for (let round = 1; ; round += 1) {

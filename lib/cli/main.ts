@@ -76,13 +76,14 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
     log.error("uncaught exception", { error: error.stack ?? error.message });
     process.exit(EXIT.failed); // safe: every acknowledged write is on disk
   });
-  void stopped.then(async () => {
-    await sleep(Math.max(flags.stopTimeoutMs, MIN_KILL_MS));
+  const kill = (): void => {
     log.error("the node did not stop in time, so the process kills itself; check the disk");
     process.kill(process.pid, "SIGKILL"); // `process.exit()` would wait for a disk that hangs
     process.exit(EXIT.failed); // Linux ignores this SIGKILL in the first process of a container
-  });
-  const exitCode = await serve(flags, log, (message) => void process.send?.(message), stopped, reloads);
+  };
+  const killLater = (): void => void setTimeout(kill, Math.max(flags.stopTimeoutMs, MIN_KILL_MS));
+  void stopped.then(killLater);
+  const exitCode = await serve(flags, log, (message) => void process.send?.(message), stopped, reloads, killLater);
   await Promise.race([new Promise((resolve) => process.stdout.write("", resolve)), sleep(LOG_FLUSH_MS)]);
   process.exit(exitCode);
 }

@@ -55,6 +55,7 @@ export interface ReadyMessage {
 /**
  * Runs a node until `stopped` resolves with a reason, or the node fails. Resolves with the exit code.
  * @param reloads emits when certificates and tokens should be read at once.
+ * @param onFailure is called when the node has failed, before the shutdown begins.
  * @throws {CliError} when the node can't start.
  */
 export async function serve(
@@ -63,6 +64,7 @@ export async function serve(
   onReady: (message: ReadyMessage) => void,
   stopped: Promise<string>,
   reloads: Observable<unknown> = NEVER,
+  onFailure: () => void = () => undefined,
 ): Promise<number> {
   const listen = listenAddressOf(flags);
   const credentials = await loadCredentials(flags, log);
@@ -85,6 +87,7 @@ export async function serve(
 
   const end = await Promise.race([failed, stopped]);
   const reason = typeof end === "string" ? end : `the node failed: ${messageOf(end.error)}`;
+  if (typeof end !== "string") onFailure();
   log.info("stopping", { node, reason });
   await server.stop().finally(() => lifetime.unsubscribe());
   log.info("stopped", { node });

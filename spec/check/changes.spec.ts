@@ -88,7 +88,7 @@ describe("Changes", () => {
 
   it("transfers leadership through any node", async () => {
     expect(await changes().transfer([member("b"), member("a")])).toMatchObject({ from: "a", to: "b", attempts: 1 });
-    expect(nodes.b.node.transfers).toEqual([]);
+    expect([nodes.a.node.transfers, nodes.b.node.transfers]).toEqual([[], [null]]); // a real node b forwards the call
   });
 
   it("repeats a failed transfer, and counts the attempts", async () => {

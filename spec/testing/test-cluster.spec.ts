@@ -1,6 +1,6 @@
 import { runInNewContext } from "node:vm";
-import { ConfigError, type StateMachine, StoppedError } from "rxraft";
-import { openTestNodes, openTestStores } from "rxraft/testing";
+import { ConfigError, type StateMachine, StoppedError } from "../../lib/index.js";
+import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
 
 const counter = { reducer: (sum: number, by: number) => sum + by, initial: 0 };
 

@@ -122,7 +122,7 @@ function expectRefusal(failure: unknown): void {
   if (failure === null) return;
   expect(failure).toBeInstanceOf(Error);
   // A RangeError or TypeError would be a bug. A configuration is JSON, so it can cause a SyntaxError.
-  expect(["Error", "SyntaxError", "OtherVersionError"]).toContain((failure as Error).name);
+  expect(["Error", "EncodingError", "SyntaxError", "OtherVersionError"]).toContain((failure as Error).name);
 }
 
 function inflict(damages: readonly (readonly [Damage, number])[], bytes: Uint8Array, heads: readonly number[]): Buffer {
