@@ -19,7 +19,8 @@ const LAYERS = [
   ["open", "not-in-browsers"],
   ["index"],
   ["testing"],
-  ["ops"],
+  ["dashboard"],
+  ["ops", "playground"],
   ["server"],
   ["cli"],
 ];
@@ -80,7 +81,7 @@ export default defineConfig(
   { linterOptions: { reportUnusedDisableDirectives: "error" } },
   js.configs.recommended,
   {
-    files: ["**/*.ts"],
+    files: ["**/*.ts", "**/*.tsx"],
     extends: [tseslint.configs.strictTypeChecked, tseslint.configs.stylisticTypeChecked],
     languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     rules: {
@@ -136,6 +137,11 @@ export default defineConfig(
       ],
       "max-lines": ["error", { max: 550, skipBlankLines: true, skipComments: true }],
     },
+  },
+
+  {
+    files: ["{lib,spec}/{dashboard,playground}/**/*.{ts,tsx}", "spec/support/browser.ts"],
+    languageOptions: { parserOptions: { projectService: false, project: "tsconfig.browser.json" } },
   },
 
   ...LAYERS.flatMap((parts, row) => parts.map((part) => importRules(part, row))),
