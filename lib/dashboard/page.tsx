@@ -1,33 +1,254 @@
-import { type ComponentType, render } from "preact";
-import type { NodeId, RaftMetrics } from "../index.js";
-import type { Source } from "./source.js";
+import { type ComponentChildren, type ComponentType, render, type VNode } from "preact";
+import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { filter, fromEvent, interval, merge } from "rxjs";
+import { Dialog, type Perform, SignIn } from "./actions.js";
+import { ToneSign } from "./badges.js";
+import { Board, type StageProps } from "./board.js";
+import { History } from "./history.js";
+import { openRecording, type Recording } from "./recording.js";
+import type { Source, Update } from "./source.js";
+import { GLOSSARY, messageOf } from "./words.js";
 import "./page.css";
+import "./board.css";
 
-export interface StageProps {
-  readonly timeMs: number;
-  readonly isLive: boolean;
-  /** The last known metrics of each node at `timeMs`, also of nodes that are down. */
-  readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
-}
+export type { StageProps };
 
 export interface PageOptions {
   readonly title?: string;
+  /** A panel above the slider. The page hides it while a recording is open. */
   readonly Stage?: ComponentType<StageProps>;
 }
 
-/**
- * Shows a cluster in `root`. Returns a function that removes the page.
- *
- * Handles for tests: `.headline`, `.incident`, `.problem`, `.notice`, `.node[data-node][data-status]` (leader, follower,
- * candidate, learner, down, unknown); the slider "Time" (Home, End, arrows); the buttons "Live", "Last election",
- * "Previous event", "Next event", "Save recording", "Add member" (dialog: "Name", "Raft address", "HTTP address",
- * button "Add"), "Sign in" (field "Token"); `input[type=file]`.
- */
-export function mountPage(root: HTMLElement, source: Source, { Stage }: PageOptions = {}): () => void {
-  const subscription = source.updates.subscribe();
-  render(<main class="page">{Stage && <Stage timeMs={source.now()} isLive metrics={new Map()} />}</main>, root);
+/** The page is drawn at this pace, however many events arrive. Input is drawn at once. */
+const DRAW_EVERY_MS = 200;
+
+/** Shows a cluster in `root`. Returns a function that removes the page and unsubscribes from the source. */
+export function mountPage(root: HTMLElement, source: Source, options: PageOptions = {}): () => void {
+  const live: Live = { history: new History(), role: null };
+  const draw = (): void => render(<Page source={source} live={live} {...options} />, root);
+  const subscription = source.updates.subscribe({
+    next: (update) => receive(live, update, source.now()),
+    error: (error: unknown) =>
+      live.history.problems.set("source", `The page gets no more events: ${messageOf(error)}. Reload it.`),
+  });
+  const ticks = interval(DRAW_EVERY_MS)
+    .pipe(filter(() => !document.hidden))
+    .subscribe(draw);
+  draw();
   return () => {
+    ticks.unsubscribe();
     subscription.unsubscribe();
     render(null, root);
   };
+}
+
+/** The reports of the source so far. They go on arriving while a recording is open. */
+interface Live {
+  readonly history: History;
+  role: Extract<Update, { type: "access" }>["role"] | null;
+}
+
+function receive(live: Live, update: Update, nowMs: number): void {
+  const { history } = live;
+  switch (update.type) {
+    case "items":
+      for (const item of update.items) history.add(update.node, item, nowMs);
+      return;
+    case "connected":
+      return history.add(update.node, { type: "Connected", clockOffsetMs: update.clockOffsetMs }, nowMs);
+    case "disconnected":
+      return history.add(update.node, { type: "Disconnected", reason: update.reason }, nowMs);
+    case "access":
+      live.role = update.role;
+      return;
+    case "problem":
+      if (update.text === null) history.problems.delete(`source ${update.key}`);
+      else history.problems.set(`source ${update.key}`, update.text);
+  }
+}
+
+interface Notice {
+  readonly tone: "good" | "info" | "error";
+  readonly text: string;
+}
+
+function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source: Source; live: Live }): VNode {
+  const [dialog, setDialog] = useState<"signIn" | "words" | null>(null);
+  const [notice, setNotice] = useState<Notice | null>(null);
+  const { file, open, close } = useFile(setNotice);
+  const picker = useRef<HTMLInputElement>(null);
+  const saver = useRef<() => Promise<Blob>>(null);
+  const shown = file ?? {
+    history: live.history,
+    endMs: Math.max(source.now(), live.history.facts.at(-1)?.timeMs ?? 0),
+    cursor: null,
+  };
+  const isLocked = file === null && live.role === "none";
+
+  const perform: Perform = async (action) => {
+    setNotice(null);
+    try {
+      setNotice({ tone: "good", text: await source.perform(action) });
+      setDialog(null);
+    } catch (error) {
+      // The form shows the refusal, unless the visitor has closed its dialog meanwhile.
+      if (!isLocked && document.querySelector("dialog") === null) setNotice({ tone: "error", text: messageOf(error) });
+      throw error;
+    }
+  };
+  const save = (): void => {
+    saver
+      .current?.()
+      .then(download, (error: unknown) =>
+        setNotice({ tone: "error", text: `Can't save the recording: ${messageOf(error)}.` }),
+      );
+  };
+
+  return (
+    <main class="page">
+      <header class="row masthead">
+        <h1>
+          {title} <span class="muted">{file?.name ?? "Nodes that agree on one log of writes"}</span>
+        </h1>
+        {file && (
+          <button class="primary" onClick={close}>
+            Close recording
+          </button>
+        )}
+        <button onClick={() => setDialog("words")}>Glossary</button>
+        <button disabled={isLocked || shown.history.facts.length === 0} onClick={save}>
+          Save recording
+        </button>
+        <button onClick={() => picker.current?.click()}>Open recording</button>
+        <input
+          type="file"
+          hidden
+          ref={picker}
+          onChange={({ currentTarget: input }) => {
+            open(input.files?.[0]);
+            input.value = "";
+          }}
+        />
+        {file === null && live.role === "read" && <button onClick={() => setDialog("signIn")}>Sign in</button>}
+      </header>
+      <div class="problems" role="status">
+        {[...shown.history.problems].map(([key, text]) => (
+          <p class="problem" key={key}>
+            <ToneSign tone="warn" />
+            {text}
+          </p>
+        ))}
+      </div>
+      {isLocked ? (
+        <section class="panel gate">
+          <h2>This cluster asks who you are</h2>
+          <p class="muted">Get a token from the cluster's operator. Recordings open without a token.</p>
+          <SignIn perform={perform} />
+        </section>
+      ) : (
+        <Guard key={file ?? live}>
+          <Board
+            shown={shown}
+            isFile={file !== null}
+            Stage={file ? undefined : Stage}
+            perform={file === null && live.role === "admin" ? perform : undefined}
+            saver={saver}
+          />
+        </Guard>
+      )}
+      <div class="notices" role="status">
+        {notice && (
+          <div class="panel notice">
+            <ToneSign tone={notice.tone} />
+            <p>{notice.text}</p>
+            {notice.tone !== "info" && <button onClick={() => setNotice(null)}>Dismiss</button>}
+          </div>
+        )}
+      </div>
+      {dialog !== null && (
+        <Dialog
+          title={dialog === "words" ? "The words of Raft" : "Sign in to change the cluster"}
+          onClose={() => setDialog(null)}
+        >
+          {dialog === "signIn" ? (
+            <SignIn perform={perform} />
+          ) : (
+            <dl class="glossary">
+              {Object.entries(GLOSSARY).map(([word, meaning]) => (
+                <>
+                  <dt>{word}</dt>
+                  <dd>{meaning}</dd>
+                </>
+              ))}
+            </dl>
+          )}
+        </Dialog>
+      )}
+    </main>
+  );
+}
+
+type OpenFile = Recording & { readonly name: string };
+
+/** Holds the open recording. Also opens a file that is dropped on the page. A newer file cancels an older one. */
+function useFile(notify: (notice: Notice | null) => void): {
+  file: OpenFile | null;
+  open: (file: File | undefined) => void;
+  close: () => void;
+} {
+  const [file, setFile] = useState<OpenFile | null>(null);
+  const reading = useRef<AbortController | null>(null);
+  const open = (chosen: File | undefined): void => {
+    if (chosen === undefined) return;
+    const { name } = chosen;
+    reading.current?.abort();
+    const { signal } = (reading.current = new AbortController());
+    let shownPercent = -1;
+    openRecording(chosen, (share) => {
+      signal.throwIfAborted();
+      const percent = 5 * Math.floor(20 * share);
+      if (percent > shownPercent) notify({ tone: "info", text: `Reading ${name}: ${percent} %` });
+      shownPercent = percent;
+    }).then(
+      (recording) => {
+        setFile({ ...recording, name });
+        notify(null);
+      },
+      (error: unknown) => {
+        if (!signal.aborted) notify({ tone: "error", text: `Can't open ${name}: ${messageOf(error)}.` });
+      },
+    );
+  };
+  useLayoutEffect(() => {
+    const drags = merge(fromEvent<DragEvent>(window, "dragover"), fromEvent<DragEvent>(window, "drop"))
+      .pipe(filter(({ dataTransfer }) => dataTransfer?.types.includes("Files") === true))
+      .subscribe((event) => {
+        event.preventDefault();
+        if (event.type === "drop") open(event.dataTransfer?.files[0]);
+      });
+    return () => {
+      drags.unsubscribe();
+      reading.current?.abort();
+    };
+  }, []);
+  return { file, open, close: () => setFile(null) };
+}
+
+function download(recording: Blob): void {
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(recording);
+  link.download = `rxraft-${new Date().toISOString().slice(0, 19).replaceAll(":", "-")}.jsonl`;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}
+
+/** Keeps the rest of the page usable if the board can't be drawn. */
+function Guard({ children }: { children: ComponentChildren }): VNode {
+  const [error, retry] = useErrorBoundary((cause) => reportError(cause)) as [unknown, () => void];
+  if (error === undefined) return <>{children}</>;
+  return (
+    <p class="problem" role="alert">
+      The page can't show this history: {messageOf(error)}. <button onClick={retry}>Try again</button>
+    </p>
+  );
 }

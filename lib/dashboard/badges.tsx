@@ -1,0 +1,24 @@
+import type { VNode } from "preact";
+import type { Status, Tone } from "./cluster.js";
+
+export const STATUS_LABELS: Readonly<Record<Status, string>> = {
+  leader: "★ Leader",
+  follower: "● Follower",
+  candidate: "▲ Candidate",
+  learner: "◇ Learner",
+  down: "✕ Down",
+  unknown: "? No data",
+};
+
+const TONES: Readonly<Record<Tone | "debug", readonly [sign: string, name: string]>> = {
+  debug: ["·", "routine"],
+  info: ["i", "change"],
+  good: ["✓", "good"],
+  warn: ["!", "warning"],
+  error: ["✕", "error"],
+};
+
+export function ToneSign({ tone }: { tone: Tone | "debug" }): VNode {
+  const [sign, name] = TONES[tone];
+  return <span class="sign" data-tone={tone} data-sign={sign} role="img" aria-label={name} />;
+}

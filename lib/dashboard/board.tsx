@@ -1,0 +1,284 @@
+import type { ComponentType, RefObject, VNode } from "preact";
+import { useImperativeHandle, useMemo, useState } from "preact/hooks";
+import type { NodeId, RaftMetrics } from "../index.js";
+import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
+import { STATUS_LABELS, ToneSign } from "./badges.js";
+import { Charts } from "./charts.js";
+import { type ClusterView, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
+import { compare, countThrough, endOf, type Moment } from "./history.js";
+import { type Incident, incidentsOf, reignsOf } from "./incidents.js";
+import { Lanes } from "./lanes.js";
+import { CELL_KINDS, NodeCard } from "./node-card.js";
+import { type Recording, saveRecording } from "./recording.js";
+import { type Filter, search, Timeline } from "./timeline.js";
+import { clock, count, duration, exactClock, list } from "./words.js";
+
+export interface StageProps {
+  readonly timeMs: number;
+  readonly isLive: boolean;
+  /** The last known metrics of each node at `timeMs`, also of nodes that are down. */
+  readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
+}
+
+interface BoardProps {
+  readonly shown: Recording;
+  readonly isFile: boolean;
+  readonly Stage: ComponentType<StageProps> | undefined;
+  /** Undefined if the visitor may not change the cluster. */
+  readonly perform: Perform | undefined;
+  /** Gets a function that saves the time on the screen. */
+  readonly saver: RefObject<() => Promise<Blob>>;
+}
+
+const ZOOMS = [
+  [2000, "2 seconds"],
+  [10_000, "10 seconds"],
+  [60_000, "1 minute"],
+  [300_000, "5 minutes"],
+  [Infinity, "All history"],
+] as const;
+
+/** Shows a history at the moment that the visitor has chosen. */
+export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNode {
+  const { history, endMs } = shown;
+  // In the past, the span stands still too. Otherwise the slider's track would move under the pointer.
+  const [past, setPast] = useState(shown.cursor && { cursor: shown.cursor, toMs: endMs });
+  const [zoomMs, setZoomMs] = useState(isFile ? Infinity : 300_000);
+  const [filter, setFilter] = useState<Filter>({ severity: "info", node: "", kind: "" });
+  const { facts, changes, thinnedUntilMs } = history;
+  const frames = useMemo(() => framesOf(history), [changes]);
+  const incidents = useMemo(() => incidentsOf(frames), [frames]);
+  const elections = useMemo(
+    () =>
+      reignsOf(frames)
+        .filter((reign) => reign.isElected)
+        .map((reign) => reign.start),
+    [frames],
+  );
+
+  const startMs = facts[0]?.timeMs ?? endMs;
+  const toMs = Math.max(startMs, past?.toMs ?? endMs);
+  const span = { fromMs: Math.max(startMs, toMs - zoomMs), toMs };
+  const cursor = past !== null && past.cursor.timeMs < startMs ? endOf(startMs) : (past?.cursor ?? null);
+  const moment = cursor ?? endOf(endMs);
+  const { timeMs } = moment;
+  const isLive = cursor === null && !isFile;
+  const metrics = history.metricsAt(moment);
+  const cluster = frames[countThrough(frames, moment) - 1] ?? NO_CLUSTER;
+  const health = healthOf(cluster, metrics);
+  useImperativeHandle(saver, () => () => saveRecording(history, span, cursor));
+
+  const seek = (to: Moment | undefined, lengthMs = zoomMs): void => {
+    if (to === undefined) return;
+    const isInSpan = lengthMs === zoomMs && to.timeMs >= span.fromMs && to.timeMs <= toMs;
+    setPast({ cursor: to, toMs: isInSpan ? toMs : Math.min(endMs, to.timeMs + lengthMs / 2) });
+  };
+  const at = countThrough(facts, moment);
+  const isBefore = (each: Moment): boolean => compare(each, moment) < 0;
+  const when = isFile
+    ? `Recorded ${new Date(timeMs).toDateString()}`
+    : isLive
+      ? "Now"
+      : `${duration(endMs - timeMs)} ago`;
+
+  return (
+    <>
+      <section class="panel summary" data-tone={health.tone} aria-label="Summary">
+        <div class="health">
+          <p class={cursor === null ? "when" : "when past"}>
+            {when} · {cursor === null ? clock(timeMs) : exactClock(timeMs)}
+          </p>
+          <h2 class="headline" aria-live="polite">
+            <ToneSign tone={health.tone} />
+            {health.headline}
+          </h2>
+          <p>{health.detail}</p>
+        </div>
+        <Digest incidents={incidents} moment={moment} startMs={startMs} nowMs={isFile ? null : endMs} onSeek={seek} />
+      </section>
+      {Stage && <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} />}
+      <section class="panel travel" aria-label="History">
+        <header class="row">
+          <h2>
+            Roles over time <span class="muted">Drag to go back</span>
+          </h2>
+          <button
+            disabled={elections.length === 0}
+            onClick={() => seek(elections.findLast(isBefore) ?? elections.at(-1))}
+          >
+            Last election
+          </button>
+          <button aria-label="Previous event" onClick={() => seek(search(facts, filter, at - 1, -1, 2).find(isBefore))}>
+            ‹ Previous
+          </button>
+          <button aria-label="Next event" onClick={() => seek(search(facts, filter, at, 1, 1)[0])}>
+            Next ›
+          </button>
+          <select
+            aria-label="Span"
+            value={zoomMs}
+            onChange={({ currentTarget: { value } }) => {
+              setZoomMs(Number(value));
+              if (cursor !== null) seek(cursor, Number(value));
+            }}
+          >
+            {ZOOMS.map(([ms, name]) => (
+              <option value={ms}>{name}</option>
+            ))}
+          </select>
+          <button aria-pressed={cursor === null} onClick={() => setPast(null)}>
+            {isFile ? "End" : "Live"}
+          </button>
+        </header>
+        <Lanes
+          frames={frames}
+          span={span}
+          timeMs={timeMs}
+          onSeek={(ms) => (ms === null ? setPast(null) : seek(endOf(ms)))}
+        />
+        <footer class="row legend muted">
+          <p class="reach">
+            The history reaches back {duration(endMs - startMs)}, to {clock(startMs)}.
+            {thinnedUntilMs !== null &&
+              thinnedUntilMs > startMs &&
+              ` Routine events before ${clock(thinnedUntilMs)} were dropped to save memory.`}
+          </p>
+          {Object.entries(STATUS_LABELS).map(([status, label]) => (
+            <span>
+              <i class="swatch" data-role={status} />
+              {label.slice(2)}
+            </span>
+          ))}
+        </footer>
+      </section>
+      <Members cluster={cluster} metrics={metrics} perform={perform} isLive={isLive} />
+      <div class="details">
+        <Charts history={history} span={span} timeMs={timeMs} />
+        <Timeline history={history} span={span} cursor={cursor} filter={filter} onFilter={setFilter} onSeek={seek} />
+      </div>
+    </>
+  );
+}
+
+interface DigestProps {
+  readonly incidents: readonly Incident[];
+  readonly moment: Moment;
+  readonly startMs: number;
+  /** Null for a recording. */
+  readonly nowMs: number | null;
+  readonly onSeek: (moment: Moment) => void;
+}
+
+const MAX_INCIDENTS = 40;
+
+function Digest({ incidents, moment, startMs, nowMs, onSeek }: DigestProps): VNode {
+  const shown = incidents
+    .slice(0, countThrough(incidents, moment) + MAX_INCIDENTS / 2)
+    .slice(-MAX_INCIDENTS)
+    .reverse();
+  const recent = incidents.length - (nowMs === null ? 0 : countThrough(incidents, endOf(nowMs - 60_000)));
+  const period =
+    nowMs === null ? "this recording" : `the last ${nowMs - startMs < 60_000 ? duration(nowMs - startMs) : "minute"}`;
+  return (
+    <div class="digest">
+      <h2>
+        What happened{" "}
+        <span class="muted">
+          {recent === 0 ? "Nothing" : count(recent, "incident")} in {period}
+        </span>
+      </h2>
+      {shown.length === 0 && <p class="muted">No election, failure or change of members since {clock(startMs)}.</p>}
+      <ol>
+        {shown.map((incident) => (
+          <li key={`${incident.order} ${incident.text.slice(0, 12)}`}>
+            <button
+              class={compare(incident, moment) > 0 ? "incident later" : "incident"}
+              aria-current={compare(incident, moment) === 0}
+              onClick={() => onSeek(incident)}
+            >
+              <ToneSign tone={incident.tone} />
+              <time class="muted">{clock(incident.timeMs)}</time> <span class="sentence">{incident.text}</span>{" "}
+              {nowMs !== null && (
+                <span class="ago muted">
+                  {duration(1000 * Math.max(1, Math.round((nowMs - incident.timeMs) / 1000)))} ago
+                </span>
+              )}
+            </button>
+          </li>
+        ))}
+      </ol>
+    </div>
+  );
+}
+
+function Members({
+  cluster,
+  metrics,
+  perform,
+  isLive,
+}: {
+  cluster: ClusterView;
+  metrics: StageProps["metrics"];
+  perform: Perform | undefined;
+  isLive: boolean;
+}): VNode {
+  const [dialog, setDialog] = useState<"add" | { id: NodeId } | null>(null);
+  const close = (): void => setDialog(null);
+  const performAndClose: Perform = async (action) => {
+    await perform?.(action);
+    setDialog((open) => (open === dialog ? null : open));
+  };
+  const onlyLive = { disabled: !isLive, title: isLive ? "" : "Press Live first: the past can't be changed" };
+  const { voters, votersOutgoing, learners } = cluster.configuration;
+  const groups = Object.entries({ Voters: voters, "Outgoing voters": votersOutgoing, Learners: learners }).filter(
+    ([, ids]) => ids.length > 0,
+  );
+  return (
+    <section class="members" aria-label="Members">
+      <header class="row">
+        <h2>
+          Nodes <span class="muted">{groups.map(([name, ids]) => `${name}: ${list(ids)}`).join(" · ")}</span>
+        </h2>
+        <p class="row legend muted">
+          Log entries:
+          {CELL_KINDS.map((kind) => (
+            <span>
+              <i class="cell" data-kind={kind} />
+              {kind}
+            </span>
+          ))}
+        </p>
+        {perform && (
+          <button {...onlyLive} onClick={() => setDialog("add")}>
+            Add member
+          </button>
+        )}
+      </header>
+      <div class="nodes">
+        {[...cluster.nodes].map(([id, node]) => (
+          <NodeCard key={id} id={id} node={node} cluster={cluster} metrics={metrics}>
+            {perform && (
+              <button {...onlyLive} aria-label={`Manage ${id}`} onClick={() => setDialog({ id })}>
+                Manage
+              </button>
+            )}
+          </NodeCard>
+        ))}
+      </div>
+      {dialog !== null && (
+        <Dialog title={dialog === "add" ? "Add a member" : `Manage ${dialog.id}`} onClose={close}>
+          {dialog === "add" ? (
+            <AddMember perform={performAndClose} />
+          ) : (
+            <ManageNode
+              id={dialog.id}
+              cluster={cluster}
+              isPaused={metrics.get(dialog.id)?.electionsPaused === true}
+              perform={performAndClose}
+            />
+          )}
+        </Dialog>
+      )}
+    </section>
+  );
+}

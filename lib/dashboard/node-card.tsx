@@ -1,0 +1,116 @@
+import type { ComponentChildren, VNode } from "preact";
+import type { NodeId, RaftMetrics } from "../index.js";
+import { STATUS_LABELS } from "./badges.js";
+import { type ClusterView, type NodeView, ofNode } from "./cluster.js";
+import { count, duration, GLOSSARY, list } from "./words.js";
+
+interface NodeCardProps {
+  readonly id: NodeId;
+  readonly node: NodeView;
+  readonly cluster: ClusterView;
+  readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
+  readonly children: ComponentChildren;
+}
+
+export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps): VNode {
+  const own = metrics.get(id);
+  const leader = cluster.leader === null ? undefined : metrics.get(cluster.leader);
+  const peer = ofNode(leader?.replication, id);
+  const onTheWay = peer?.state === "replicate" ? Math.max(0, peer.next - 1 - peer.matched) : 0;
+  // A new leader knows nothing about the log of a peer that has not answered yet.
+  const matched = peer?.matched === 0 ? own?.committed.index : peer?.matched;
+  const rttMs = node.absence === null ? (peer?.rttMs ?? null) : null;
+  const endIndex = Math.max(...[...metrics.values()].map(({ lastLog }) => lastLog.index));
+  return (
+    <article class="panel node" data-node={id} data-status={node.status} aria-label={`Node ${id}`}>
+      <header class="row">
+        <h3>{id}</h3>
+        <span class="badge" data-role={node.status}>
+          {STATUS_LABELS[node.status]}
+        </span>
+        <span class="muted address">{ofNode(cluster.configuration.nodes, id)?.address}</span>
+        {children}
+      </header>
+      <p class="muted">
+        {[...notesOf(id, node, cluster, own), ...(peer?.state === "snapshot" ? ["Receives a snapshot."] : [])].join(
+          " ",
+        )}
+      </p>
+      {own && (
+        <div class={node.isWitness ? "numbers" : "numbers stale"}>
+          <p class="log-title muted">
+            <span title={GLOSSARY.Log}>End of the log</span>
+            {peer && <span title={GLOSSARY["On the way"]}>{count(onTheWay)} on the way</span>}
+          </p>
+          <LogPicture own={own} endIndex={endIndex} sentIndex={(peer?.matched ?? 0) + onTheWay} />
+          <dl>
+            <Figure name="First" value={own.lastLog.index > own.compacted.index ? own.compacted.index + 1 : null} />
+            <Figure name="Applied" value={own.applied.index} />
+            <Figure name="Committed" value={own.committed.index} />
+            <Figure name="Last" value={own.lastLog.index} />
+            <Figure name="Term" value={own.term} />
+            {node.status === "leader" ? (
+              <Figure
+                name="Lease"
+                value={own.leadership?.leaseValid === true && cluster.leader === id ? "valid" : "none"}
+              />
+            ) : (
+              <Figure
+                name="Lag"
+                value={leader && matched !== undefined ? Math.max(0, leader.lastLog.index - matched) : null}
+              />
+            )}
+            <Figure name="Disk" value={own.latencies.append.count > 0 ? duration(own.latencies.append.lastMs) : null} />
+            <Figure name="Network" value={rttMs === null ? null : duration(rttMs)} />
+          </dl>
+        </div>
+      )}
+    </article>
+  );
+}
+
+function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMetrics | undefined): Iterable<string> {
+  if (node.absence !== null) yield `Is ${node.absence}.`;
+  else if (node.isLost) yield "The page can't reach this node.";
+  if (own === undefined || !node.isWitness) {
+    yield own === undefined ? "The page has none of its events for this time." : "Last known state:";
+    return;
+  }
+  const { voters, nodes } = cluster.configuration;
+  if (voters.length > 0 && ofNode(nodes, id) === undefined) yield "Is not a member.";
+  else if (node.status === "leader")
+    yield cluster.leader === id ? "Orders all writes." : "Still believes that it leads.";
+  else if (node.status === "candidate") yield "Hears no leader, and asks for votes.";
+  else yield own.leaderId === null ? "Knows no leader." : `Follows ${own.leaderId}.`;
+  const unreachable = Object.keys(own.unreachable);
+  if (unreachable.length > 0) yield `Can't reach ${list(unreachable)}.`;
+  if (own.electionsPaused) yield "Its elections are paused.";
+  if (own.isStorageFull) yield "Its disk is full.";
+  if (own.isOutdated) yield "Needs a newer version.";
+}
+
+function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | number | null }): VNode {
+  return (
+    <div title={GLOSSARY[name]}>
+      <dt>{name}</dt>
+      <dd>{typeof value === "number" ? count(value) : (value ?? "–")}</dd>
+    </div>
+  );
+}
+
+const CELLS = 24;
+export const CELL_KINDS = ["in a snapshot", "applied", "committed", "not committed", "on the way"] as const;
+
+/** The newest entries of the cluster, one cell each. All cards show the same entries, so that the logs can be compared. */
+function LogPicture({ own, endIndex, sentIndex }: { own: RaftMetrics; endIndex: number; sentIndex: number }): VNode {
+  const first = Math.max(1, endIndex - CELLS + 1);
+  const ends = [own.compacted.index, own.applied.index, own.committed.index, own.lastLog.index, sentIndex];
+  return (
+    <div class="log" aria-hidden="true">
+      {Array.from({ length: CELLS }, (_, i) => {
+        const kind = CELL_KINDS[ends.findIndex((end) => first + i <= end)] ?? "missing";
+        return <i class="cell" data-kind={kind} title={`Entry ${first + i}: ${kind}`} />;
+      })}
+    </div>
+  );
+}

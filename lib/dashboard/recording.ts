@@ -1,0 +1,164 @@
+/**
+ * A recording is a file of JSON lines: a header, then one fact a line. A line has the node's metrics if they can't be
+ * folded from the lines before it.
+ */
+import { EVENT_SCHEMA_VERSION, type NodeId } from "../index.js";
+import {
+  countThrough,
+  endOf,
+  History,
+  isEvent,
+  isLink,
+  type Item,
+  MAX_ITEM_CHARACTERS,
+  type Moment,
+  stateItem,
+} from "./history.js";
+import { isMetrics, isName, isObject, isTime } from "./shapes.js";
+import { count } from "./words.js";
+
+export interface Span {
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+export interface Recording {
+  readonly history: History;
+  readonly endMs: number;
+  /** The moment that the sender was looking at; null for the end. */
+  readonly cursor: Moment | null;
+}
+
+const FORMAT = "rxraft-recording";
+const VERSION = 1;
+const MAX_FILE_BYTES = 256 * 1024 * 1024;
+/** The browser can draw between two slices. */
+const SLICE_BYTES = 128 * 1024;
+const SLICE_LINES = 2000;
+const MAX_BROKEN_LINES = 1000;
+const ADVICE = 'open a file from "Save recording" or from `rxraft events --json`';
+
+/** Returns the facts of `span` as a file, which begins with the state of each node. */
+export async function saveRecording(history: History, { fromMs, toMs }: Span, cursor: Moment | null): Promise<Blob> {
+  const start = { timeMs: fromMs, order: -Infinity };
+  const facts = history.facts.slice(countThrough(history.facts, start), countThrough(history.facts, endOf(toMs)));
+  const links = history.changes.filter(({ item, timeMs }) => isLink(item) && timeMs < fromMs);
+  const beginning = [
+    ...[...history.metricsAt(start)].map(([node, metrics]) => ({ node, item: stateItem(metrics) })),
+    ...new Map(links.map((fact) => [fact.node, fact])).values(),
+  ].map(({ node, item }) => ({ timeMs: fromMs, node, item }));
+  const header = {
+    format: FORMAT,
+    version: VERSION,
+    eventSchema: EVENT_SCHEMA_VERSION,
+    lines: beginning.length + facts.length,
+    endMs: toMs,
+    thinnedUntilMs: history.thinnedUntilMs,
+    cursor: cursor && { timeMs: cursor.timeMs, order: beginning.length + countThrough(facts, cursor) - 1 },
+  };
+  const parts = [linesOf([header, ...beginning])];
+  const seqs = new Map<NodeId, number>();
+  for (let i = 0; i < facts.length; i += SLICE_LINES) {
+    const lines = [];
+    for (const { timeMs, node, item, metrics } of facts.slice(i, i + SLICE_LINES)) {
+      const isFoldable = isEvent(item) ? item.seq === (seqs.get(node) ?? 0) + 1 : item.type !== "EventsMissed";
+      if (isEvent(item)) seqs.set(node, item.seq);
+      lines.push({ timeMs, node, item, metrics: isFoldable ? undefined : metrics });
+    }
+    parts.push(linesOf(lines));
+    await new Promise((resolve) => setTimeout(resolve));
+  }
+  return new Blob(parts, { type: "application/x-ndjson" });
+}
+
+function linesOf(values: readonly object[]): Blob {
+  return new Blob([values.map((value) => `${JSON.stringify(value)}\n`).join("")]);
+}
+
+/**
+ * Reads a recording, or the output of `rxraft events --json`. Skips broken lines, and names them in the history.
+ * @param onProgress gets the share of the file that is read, from 0 to 1. It can throw to end the reading.
+ * @throws {Error} if the file is too large, of another version, or no recording.
+ */
+export async function openRecording(file: Blob, onProgress?: (share: number) => void): Promise<Recording> {
+  if (file.size > MAX_FILE_BYTES)
+    throw new Error(
+      `it has ${count(Math.ceil(file.size / 2 ** 20))} MiB, and the limit is ${MAX_FILE_BYTES / 2 ** 20} MiB; record a shorter time`,
+    );
+  const history = new History();
+  let header: Readonly<Record<string, unknown>> = {};
+  let number = 0;
+  for await (const lines of slicesOf(file, onProgress)) {
+    for (const line of lines) {
+      number += 1;
+      if (line.trim() === "") continue;
+      try {
+        const value = parse(line);
+        if (number === 1 && value["format"] === FORMAT) header = value;
+        else addLine(history, value);
+      } catch (error) {
+        history.skip(`line ${number}`, error);
+      }
+      if (
+        number === 1 &&
+        "format" in header &&
+        (header["version"] !== VERSION || header["eventSchema"] !== EVENT_SCHEMA_VERSION)
+      )
+        throw new Error("another version of rxraft has made it; open it in the dashboard of that version");
+      if (history.skipped > MAX_BROKEN_LINES)
+        throw new Error(`more than ${count(MAX_BROKEN_LINES)} of its lines are broken; ${ADVICE}`);
+    }
+  }
+  const last = history.facts.at(-1);
+  if (last === undefined) throw new Error(`it has no events of rxraft; ${ADVICE}`);
+  const { lines, endMs, cursor, thinnedUntilMs } = header;
+  if (isTime(thinnedUntilMs)) history.thinnedUntilMs ??= thinnedUntilMs;
+  if (typeof lines === "number" && number <= lines) {
+    history.problems.set(
+      "cut",
+      `The recording is cut off after ${count(number - 1)} of ${count(lines, "line")}. Ask for the file again.`,
+    );
+    return { history, endMs: last.timeMs, cursor: null };
+  }
+  const { timeMs, order } = isObject(cursor) ? cursor : {};
+  return {
+    history,
+    endMs: Math.max(last.timeMs, isTime(endMs) ? endMs : 0),
+    cursor: isTime(timeMs) && typeof order === "number" ? { timeMs, order } : null,
+  };
+}
+
+async function* slicesOf(file: Blob, onProgress?: (share: number) => void): AsyncIterable<string[]> {
+  const decoder = new TextDecoder();
+  let rest = "";
+  for (let offset = 0; offset < file.size; offset += SLICE_BYTES) {
+    const bytes = await file.slice(offset, offset + SLICE_BYTES).arrayBuffer();
+    onProgress?.(offset / file.size);
+    const lines = (rest + decoder.decode(bytes, { stream: true })).split("\n");
+    rest = lines.pop() ?? "";
+    if (rest.length > 2 * MAX_ITEM_CHARACTERS)
+      throw new Error(`it has a line that is too long for an event; ${ADVICE}`);
+    yield lines;
+  }
+  if (rest !== "") yield [rest];
+}
+
+function parse(line: string): Readonly<Record<string, unknown>> {
+  let cause: unknown;
+  try {
+    const value: unknown = JSON.parse(line);
+    if (isObject(value)) return value;
+  } catch (error) {
+    cause = error;
+  }
+  throw new Error("it is not a JSON object", { cause });
+}
+
+/** `History` checks the item itself. */
+function addLine(history: History, line: Readonly<Record<string, unknown>>): void {
+  const { nodeId, node, item, timeMs, metrics } = line;
+  if (isName(nodeId)) history.add(nodeId, line as unknown as Item, null);
+  else if (isName(node) && isTime(timeMs) && (metrics === undefined || isMetrics(metrics)))
+    history.add(node, item as Item, null, { timeMs, metrics });
+  else throw new Error("it is not an event of rxraft");
+}

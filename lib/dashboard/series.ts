@@ -1,0 +1,43 @@
+import type { RaftMetrics } from "../index.js";
+import { endOf, type History } from "./history.js";
+import type { Span } from "./recording.js";
+
+/** The values of the charts. Each value covers the step that ends at its time; null if nothing was measured. */
+export interface Series extends Readonly<Record<"writes" | "reads" | "commitMs" | "diskMs", (number | null)[]>> {
+  readonly timesMs: number[];
+}
+
+const MAX_POINTS = 150;
+
+/** Samples at whole seconds, where the history has checkpoints. Writes and reads are per second. */
+export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
+  const seconds = Math.max(1, Math.ceil((toMs - fromMs) / MAX_POINTS / 1000));
+  const stepMs = seconds * 1000;
+  const series: Series = { timesMs: [], writes: [], reads: [], commitMs: [], diskMs: [] };
+  const startMs = Math.floor(fromMs / stepMs) * stepMs;
+  let before = history.metricsAt(endOf(startMs));
+  for (let timeMs = startMs + stepMs; timeMs <= toMs; timeMs += stepMs) {
+    const after = history.metricsAt(endOf(timeMs));
+    // Counters begin at 0 in each run.
+    const pairs = [...after].flatMap(([id, now]) => {
+      const then = before.get(id);
+      return then?.runId === now.runId ? [{ then, now }] : [];
+    });
+    const growth = (read: (metrics: RaftMetrics) => number): number =>
+      pairs.reduce((sum, { then, now }) => sum + read(now) - read(then), 0);
+    const mean = (name: "commit" | "append"): number | null => {
+      const samples = growth(({ latencies }) => latencies[name].count);
+      return samples > 0 ? growth(({ latencies }) => latencies[name].sumMs) / samples : null;
+    };
+    // A node that catches up commits old entries. So only the growth of the highest commit index counts.
+    const committed = Math.max(0, ...[...before.values()].map((then) => then.committed.index));
+    const writes = Math.max(0, ...pairs.map(({ now }) => now.committed.index - committed));
+    series.timesMs.push(timeMs);
+    series.writes.push(committed > 0 ? writes / seconds : null);
+    series.reads.push(pairs.length > 0 ? growth(({ counters }) => counters.readsServed) / seconds : null);
+    series.commitMs.push(mean("commit"));
+    series.diskMs.push(mean("append"));
+    before = after;
+  }
+  return series;
+}

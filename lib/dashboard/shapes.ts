@@ -1,0 +1,93 @@
+/** Checks of the data that the page gets from files and nodes. A file may come from anybody. */
+import { initialMetrics, type RaftMetrics } from "../index.js";
+
+export const MAX_NODES = 32;
+
+/** `checked` is a value that has passed the same check. Parts that `value` shares with it are not checked again. */
+type Check = (value: unknown, checked?: unknown) => boolean;
+
+export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+export function isName(value: unknown): value is string {
+  return typeof value === "string" && value.length > 0 && value.length <= 128;
+}
+
+/** True for ms since 1970 that a `Date` can show. */
+export function isTime(value: unknown): value is number {
+  return typeof value === "number" && value >= 0 && value < 1e14;
+}
+
+/** Checks the fields that all events share. `History` checks the other fields by describing and folding the event. */
+export function hasItemShape(value: unknown): boolean {
+  if (!isObject(value)) return false;
+  const { type } = value;
+  return isName(type) && (OTHER_ITEMS.get(type) ?? envelope)(value);
+}
+
+export function isMetrics(value: unknown, checked?: RaftMetrics): value is RaftMetrics {
+  return metrics(value, checked);
+}
+
+function fields(checks: Readonly<Record<string, Check>>): Check {
+  const list = Object.entries(checks);
+  return (value, checked) =>
+    isObject(value) &&
+    list.every(([name, check]) =>
+      isObject(checked) ? value[name] === checked[name] || check(value[name], checked[name]) : check(value[name]),
+    );
+}
+
+/** Requires the types that the fields of `example` have, but for the fields in `exceptions`. */
+function like(example: unknown, exceptions: Readonly<Record<string, Check>> = {}): Check {
+  if (typeof example === "number") return number;
+  if (!isObject(example)) return (value) => typeof value === typeof example;
+  const checks = Object.fromEntries(Object.entries(example).map(([name, field]) => [name, like(field)]));
+  return fields({ ...checks, ...exceptions });
+}
+
+function orNull(check: Check): Check {
+  return (value) => value === null || check(value);
+}
+
+function byNode(check: Check): Check {
+  return (value) => isObject(value) && names(Object.keys(value)) && Object.values(value).every((each) => check(each));
+}
+
+const number: Check = (value) => typeof value === "number" && Math.abs(value) <= Number.MAX_SAFE_INTEGER;
+const text = like("");
+const names: Check = (value) => Array.isArray(value) && value.length <= MAX_NODES && value.every(isName);
+const configuration = fields({
+  voters: names,
+  votersOutgoing: names,
+  learners: names,
+  nodes: byNode(fields({ address: text })),
+});
+const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "leader", "learner"];
+
+const metrics = like(initialMetrics(), {
+  role: (value) => ROLES.includes(value),
+  fatalError: orNull(text),
+  votedFor: orNull(isName),
+  leaderId: orNull(isName),
+  leadership: orNull(like({ established: true, leaseValid: true })),
+  membership: fields({
+    effective: configuration,
+    effectiveIndex: number,
+    committed: configuration,
+    committedIndex: number,
+  }),
+  replication: byNode(fields({ state: text, matched: number, next: number, rttMs: orNull(number) })),
+  unreachable: byNode(text),
+  lastQuorumAckAt: orNull(number),
+});
+
+const envelope = fields({ seq: number, runId: isName, nodeId: isName, at: number, wallTime: isTime, term: number });
+
+const OTHER_ITEMS: ReadonlyMap<string, Check> = new Map([
+  ["CurrentState", fields({ metrics })],
+  ["EventsMissed", fields({ from: number, to: number })],
+  ["Connected", fields({ clockOffsetMs: number })],
+  ["Disconnected", fields({ reason: text })],
+]);

@@ -1,0 +1,63 @@
+/** How the page writes times, numbers and the words of Raft. */
+
+/** The local time as "12:03:07". */
+export function clock(timeMs: number): string {
+  const date = new Date(timeMs);
+  return [date.getHours(), date.getMinutes(), date.getSeconds()].map((part) => String(part).padStart(2, "0")).join(":");
+}
+
+/** The local time as "12:03:07.250". */
+export function exactClock(timeMs: number): string {
+  return `${clock(timeMs)}.${String(new Date(timeMs).getMilliseconds()).padStart(3, "0")}`;
+}
+
+export function duration(ms: number): string {
+  const short = (value: number): number => Number(value.toFixed(value < 10 ? 1 : 0));
+  if (ms < 500) return `${short(ms)} ms`;
+  if (ms < 120_000) return `${short(ms / 1000)} s`;
+  if (ms < 7_200_000) return `${Math.round(ms / 60_000)} min`;
+  return ms < 172_800_000 ? `${short(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} days`;
+}
+
+const NUMBERS = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
+const LISTS = new Intl.ListFormat("en-GB");
+
+export function count(value: number, singular?: string, plural = `${singular ?? ""}s`): string {
+  return NUMBERS.format(value) + (singular === undefined ? "" : ` ${value === 1 ? singular : plural}`);
+}
+
+export function list(names: Iterable<string>): string {
+  return LISTS.format(names);
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** Replaces the usual errors of sockets with plain words. */
+export function plainError(error: string): string {
+  if (error.includes("ECONNREFUSED")) return "connection refused";
+  if (/ECONNRESET|EPIPE/.test(error)) return "connection broken";
+  if (error.includes("ETIMEDOUT")) return "no answer in time";
+  return error.slice(0, 200);
+}
+
+export const GLOSSARY = {
+  Leader: "The one node that orders all writes and copies them to the others.",
+  Follower: "A node that copies the leader's log. It votes when the leader is gone.",
+  Candidate: "A node that hears no leader and asks the others to elect it.",
+  Learner: "A node that copies the log but has no vote. New members begin as learners.",
+  Majority: "More than half of the voters. Every election and every write needs a majority.",
+  Term: "The number of an election. Each term has at most one leader.",
+  Lease: "A short time in which no other node can be elected. Heartbeats renew it.",
+  Log: "The numbered list of all writes. Each write is an entry.",
+  First: "The oldest entry that the node still has. A snapshot replaces older entries.",
+  Applied: "The node's state includes the log up to this entry.",
+  Committed: "A majority has saved the log up to this entry, so this part is final.",
+  Last: "The newest entry in the node's log.",
+  "On the way": "Entries that the leader has sent and the node has not confirmed yet.",
+  Lag: "Entries of the leader's log that the node has not confirmed yet.",
+  Disk: "The duration of the node's latest write to its disk.",
+  Network: "The time of the latest heartbeat from the leader to the node and back.",
+  Snapshot: "A saved copy of the state. It lets a node delete old entries.",
+};
