@@ -1,0 +1,238 @@
+import { Subject } from "rxjs";
+import type { Action, Update } from "../dashboard/source.js";
+import { MemoryNetwork, type NodeId, type PeerMessage } from "../index.js";
+import { VirtualClock } from "../testing/virtual-clock.js";
+import {
+  type Flight,
+  leaderOf,
+  linkName,
+  type LinkState,
+  linkState,
+  type NodeView,
+  type Scene,
+  SceneHistory,
+} from "./scene.js";
+import { Server, type Surroundings } from "./server.js";
+
+export const MIN_NODES = 3;
+export const MAX_NODES = 7;
+
+/** A message to a neighbour in the ring takes `NEAR_MS`. A message across the ring takes `FAR_MS`. */
+const NEAR_MS = 25;
+const FAR_MS = 35;
+const SLOW_LINK_MS = 120;
+const FOUNDING_MS = 1300;
+
+export interface ClusterOptions {
+  /** The number of founders. Their ids are A, B, C and so on. */
+  readonly size: number;
+  /** Decides the random election timeouts. Default 0. */
+  readonly seed?: number;
+  /** With 1, each append carries a single entry. Default 64 KiB. */
+  readonly maxAppendBytes?: number;
+}
+
+/** Real nodes with memory adapters on a virtual clock. The same calls at the same virtual times give the same run. */
+export class Cluster implements Surroundings {
+  readonly clock = new VirtualClock({ wallTimeAtStart: Date.now() });
+  readonly network = new MemoryNetwork({ clock: this.clock });
+  readonly updates = new Subject<Update>();
+  readonly history = new SceneHistory();
+  readonly founders: readonly NodeId[];
+  readonly maxAppendBytes: number;
+  /** Picks single messages that the network loses. */
+  loses: ((from: NodeId, to: NodeId, message: PeerMessage) => boolean) | null = null;
+  links: Scene["links"] = new Map();
+  readonly #servers = new Map<NodeId, Server>();
+  #flights: readonly Flight[] = [];
+  #seed: number;
+
+  constructor({ size, seed = 0, maxAppendBytes = 64 << 10 }: ClusterOptions) {
+    this.#seed = seed;
+    this.founders = ["A", "B", "C", "D", "E", "F", "G"].slice(0, size);
+    this.maxAppendBytes = maxAppendBytes;
+    this.network.intercept((from, to, message) => {
+      const isLost = this.loses?.(from, to, message) ?? false;
+      this.#addFlight(from, to, message, isLost);
+      return isLost ? "drop" : { delayMs: this.#delayMs(from, to) };
+    });
+  }
+
+  /** Starts the founders, and runs until A leads and a round of heartbeats has just been answered. */
+  async start(): Promise<void> {
+    this.updates.next({ type: "access", role: "admin" });
+    for (const id of this.founders) this.addServer(id);
+    this.record();
+    await this.run(FOUNDING_MS);
+    await this.run(FOUNDING_MS, () => !this.isAtRest);
+    if (!(await this.run(FOUNDING_MS, () => this.isAtRest))) throw new Error("the nodes did not found a cluster");
+  }
+
+  /**
+   * Lets `ms` of virtual time pass. Stops early and returns true once `until` holds. Calls must not overlap. The run of
+   * the nodes does not depend on how the time is divided into calls.
+   */
+  async run(ms: number, until: () => boolean = () => false): Promise<boolean> {
+    const { clock } = this;
+    const endMs = clock.now() + ms;
+    await settled();
+    for (;;) {
+      if (clock.nextAt > clock.now() && until()) return true;
+      if (clock.nextAt > endMs) break;
+      clock.runNext();
+      await settled();
+      this.record();
+    }
+    clock.schedule(endMs - clock.now(), () => undefined);
+    clock.runNext();
+    return false;
+  }
+
+  /** Adds the present scene to the history. */
+  record(): void {
+    this.history.add(this.scene);
+  }
+
+  get scene(): Scene {
+    const timeMs = this.clock.wallTime();
+    // Sums of wall times are rounded, so a message that has just arrived can seem to be a microsecond away.
+    this.#flights = this.#flights.filter(({ arrivesMs }) => arrivesMs > timeMs + 0.001);
+    const nodes = [...this.#servers.values()].map(({ view }) => view);
+    return { timeMs, nodes, links: this.links, flights: this.#flights };
+  }
+
+  get leader(): NodeView | undefined {
+    return leaderOf(this.scene.nodes);
+  }
+
+  /** True if every running node has stored and committed the leader's whole log, and no message is on its way. */
+  get isAtRest(): boolean {
+    const { nodes, flights } = this.scene;
+    const last = leaderOf(nodes)?.log.at(-1)?.index;
+    const isDone = ({ committed, log }: NodeView): boolean =>
+      committed === last && log.every((entry) => entry.isDurable);
+    return flights.length === 0 && nodes.every((node) => node.role === "down" || isDone(node));
+  }
+
+  server(id: NodeId): Server {
+    const server = this.#servers.get(id);
+    if (server === undefined) throw new Error(`there is no node "${id}"; add it first`);
+    return server;
+  }
+
+  view(id: NodeId): NodeView {
+    return this.server(id).view;
+  }
+
+  /** Starts a node with an empty disk. Unless the node is a founder, it waits until the cluster adds it. */
+  addServer(id: NodeId): void {
+    if (this.#servers.size >= MAX_NODES)
+      throw new Error(`the playground has room for ${MAX_NODES} nodes; remove a member first`);
+    this.#servers.set(id, new Server(id, this));
+  }
+
+  /** Sets both directions of the links between `id` and `peers`. Default: all links of the node. */
+  setLinks(id: NodeId, state: LinkState, peers: readonly NodeId[] = [...this.#servers.keys()]): void {
+    const links = new Map(this.links);
+    for (const peer of peers.filter((each) => each !== id)) {
+      if (state === "fast") links.delete(linkName(id, peer));
+      else links.set(linkName(id, peer), state);
+      const change = state === "cut" ? "block" : "unblock";
+      this.network[change](id, peer);
+      this.network[change](peer, id);
+    }
+    this.links = links;
+  }
+
+  /** Ends every fault. */
+  repair(): void {
+    for (const server of this.#servers.values()) {
+      this.setLinks(server.id, "fast");
+      server.setDiskSlow(false);
+      server.restart();
+    }
+  }
+
+  /** Sends a write to the leader. Resolves with a sentence once the write is committed. */
+  async write(key: string, value: string): Promise<string> {
+    const { index } = await this.#leadingServer().call((node) => node.propose([key, value]));
+    return `${key}=${value} is committed as entry ${index}.`;
+  }
+
+  /** Carries out an action of the dashboard. See `Source.perform`. */
+  async perform(action: Action): Promise<string> {
+    if (action.type === "signIn") return "The playground needs no token.";
+    const id = action.node;
+    switch (action.type) {
+      case "transfer":
+        return `${await this.#leadingServer().call((node) => node.transferLeadership(id))} leads now.`;
+      case "stepDown":
+        await this.server(id).call((node) => node.stepDown());
+        return `${id} does not lead now.`;
+      case "pause":
+        await this.server(id).call((node) => node.pauseElections());
+        return `${id} leaves elections to the other voters.`;
+      case "resume":
+        await this.server(id).call((node) => node.resumeElections());
+        return `${id} takes part in elections again.`;
+      case "snapshot": {
+        const { last } = await this.server(id).call((node) => node.takeSnapshot());
+        return `${id} has saved a snapshot through entry ${last.index}.`;
+      }
+      case "add": {
+        const leader = this.#leadingServer();
+        if (!this.#servers.has(id)) this.addServer(id);
+        const add = { [id]: { address: `memory:${id}`, autoPromote: !action.isLearner } };
+        await leader.call((node) => node.changeMembership({ add }));
+        return `${id} has joined as a learner${action.isLearner ? "" : ", and votes once it has caught up"}.`;
+      }
+      case "remove":
+        if (this.#servers.size <= MIN_NODES)
+          throw new Error(`the playground needs ${MIN_NODES} nodes; add a member first`);
+        await this.#leadingServer().call((node) => node.changeMembership({ remove: [id] }));
+        this.server(id).kill("it was removed");
+        this.setLinks(id, "fast");
+        this.#servers.delete(id);
+        return `${id} is no longer a member.`;
+    }
+  }
+
+  nextSeed(): number {
+    return ++this.#seed;
+  }
+
+  noticeSent(from: NodeId, to: NodeId, message: PeerMessage): void {
+    // The network's hook sees no message on a link that is cut.
+    if (linkState(this, from, to) === "cut") this.#addFlight(from, to, message, true);
+  }
+
+  #leadingServer(): Server {
+    const { leader } = this;
+    if (leader === undefined) throw new Error("there is no leader; try again after the election");
+    return this.server(leader.id);
+  }
+
+  #addFlight(from: NodeId, to: NodeId, message: PeerMessage, isLost: boolean): void {
+    const sentMs = this.clock.wallTime();
+    const arrivesMs = sentMs + this.#delayMs(from, to);
+    this.#flights = [...this.#flights, { from, to, message, sentMs, arrivesMs, isLost }];
+  }
+
+  #delayMs(from: NodeId, to: NodeId): number {
+    if (linkState(this, from, to) === "slow") return SLOW_LINK_MS;
+    const ids = [...this.#servers.keys()];
+    const distance = Math.abs(ids.indexOf(from) - ids.indexOf(to));
+    return distance === 1 || distance === ids.length - 1 ? NEAR_MS : FAR_MS;
+  }
+}
+
+/** The nodes' chains of promises are shorter than this. A longer chain would only end at a later virtual time. */
+const MICROTASKS = 100;
+
+/**
+ * Lets the nodes' promises settle. Browsers have no `setImmediate`, and any other task could let the browser draw
+ * a frame between two callbacks of the same instant.
+ */
+async function settled(): Promise<void> {
+  for (let count = 0; count < MICROTASKS; count++) await Promise.resolve();
+}

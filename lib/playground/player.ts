@@ -1,0 +1,187 @@
+import { Subject } from "rxjs";
+import type { Action, Source } from "../dashboard/source.js";
+import { Cluster, MAX_NODES, MIN_NODES } from "./cluster.js";
+import { type Step, STORIES, type Story } from "./stories.js";
+
+/** A step of a story that takes longer than this virtual time is stuck. */
+const MAX_STEP_MS = 10_000;
+/** A story runs this much faster while the nodes only wait for their election timers. */
+const SILENCE_SPEED_UP = 3;
+const WRITE_INTERVAL_MS = 300;
+/** Free play begins after this virtual time, so that logs and charts have something to show. */
+const WARM_UP_MS = 890;
+
+/** A step of a story that has begun. */
+interface Progress {
+  readonly step: Step;
+  /** Counted from 1. */
+  readonly number: number;
+  readonly sinceMs: number;
+  /** `ending` once the step's condition has held. */
+  phase: "running" | "ending" | "over";
+}
+
+/**
+ * Plays one cluster, freely or along a story. The player has no timer of its own: only `tick` moves the virtual clock.
+ * Subscribe to `updates` before `start()`.
+ */
+export class Player implements Source {
+  readonly cluster: Cluster;
+  readonly updates: Source["updates"];
+  /** Emits when the stage must be drawn again. */
+  readonly changes = new Subject<void>();
+  /** Undefined in free play. */
+  story: Story | undefined;
+  /** The steps that have begun. */
+  readonly progress: Progress[] = [];
+  settings = { speed: 1 / 20, isStopped: false, keepsWriting: false };
+  /** The answer to the latest call of a client. */
+  answer = "";
+  /** The error of the latest regular write; empty if the write succeeded. */
+  backgroundFailure = "";
+  isReady = false;
+  readonly #firstStep: number;
+  /** The visitor's requests that move the clock. The next tick carries them out, so that runs never overlap. */
+  #requests: (() => Promise<unknown>)[] = [];
+
+  /** @param place `figure-8/3` for a step of a story, or `nodes/7` for free play. Anything else means `nodes/5`. */
+  constructor(place: string) {
+    const [name, digits = ""] = place.split("/");
+    const number = (min: number, max: number, otherwise: number): number =>
+      /^\d+$/.test(digits) ? Math.max(min, Math.min(max, Number(digits))) : otherwise;
+    this.story = STORIES.find(({ id }) => id === name);
+    this.#firstStep = number(1, this.story?.steps.length ?? 1, 1);
+    this.cluster = new Cluster(this.story ?? { size: name === "nodes" ? number(MIN_NODES, MAX_NODES, 5) : 5 });
+    this.updates = this.cluster.updates;
+  }
+
+  /** The place to which a link leads back; see the constructor. */
+  get place(): string {
+    if (this.story === undefined) return `nodes/${this.cluster.founders.length}`;
+    return `${this.story.id}/${Math.max(this.#firstStep, this.progress.length)}`;
+  }
+
+  /** True if a step of a story is over. The clock then stands still. */
+  get isWaiting(): boolean {
+    return this.story !== undefined && this.progress.at(-1)?.phase === "over";
+  }
+
+  /** Founds the cluster, and runs at full speed to the player's place. */
+  async start(): Promise<void> {
+    await this.cluster.start();
+    this.#writeRegularly(1);
+    if (this.story === undefined) {
+      this.set({ keepsWriting: true });
+      await this.cluster.run(WARM_UP_MS);
+    }
+    while (this.story !== undefined && this.progress.length < this.#firstStep) await this.#beginNextStep();
+    this.isReady = true;
+    this.changes.next();
+  }
+
+  /** Lets `realMs` pass at the chosen speed. Calls must not overlap. Rejects if a story is stuck. */
+  async tick(realMs: number): Promise<void> {
+    const requests = this.#requests.splice(0);
+    for (const request of requests) await request();
+    const isSilent = this.story && !this.cluster.leader && this.cluster.scene.flights.every(({ isLost }) => isLost);
+    const speed = this.settings.speed * (isSilent ? SILENCE_SPEED_UP : 1);
+    if (!this.settings.isStopped && !this.isWaiting) await this.#run(realMs * speed);
+    else if (requests.length === 0) return;
+    this.changes.next();
+  }
+
+  set(settings: Partial<Player["settings"]>): void {
+    this.settings = { ...this.settings, ...settings };
+    this.changes.next();
+  }
+
+  /** Finishes the story's step at once, and begins the next. After the last step, free play begins. */
+  next(): void {
+    this.set({ isStopped: false });
+    this.#requests.push(() => this.#beginNextStep());
+  }
+
+  /** Stops the clock, and moves it to the next moment at which a node does something. */
+  stepClock(): void {
+    this.set({ isStopped: true });
+    this.#requests.push(async () => {
+      if (this.isWaiting) await this.#beginNextStep();
+      const before = this.cluster.scene.nodes;
+      await this.#run(MAX_STEP_MS, () => this.cluster.scene.nodes.some((node, place) => node !== before[place]));
+    });
+  }
+
+  /** Lets the visitor change the cluster. This ends a story, because its sentences might no longer be true. */
+  intervene(act: Step["act"]): void {
+    this.#requests.push(async () => {
+      this.#leaveStory();
+      await this.#act(act);
+    });
+  }
+
+  now(): number {
+    return this.cluster.clock.wallTime();
+  }
+
+  /** Also starts the clock, because an action takes virtual time. */
+  perform(action: Action): Promise<string> {
+    this.set({ isStopped: false });
+    return new Promise((resolve) => this.intervene((cluster) => resolve(cluster.perform(action))));
+  }
+
+  async #beginNextStep(): Promise<void> {
+    if (this.story === undefined) return;
+    const number = this.progress.length + 1;
+    if (number > 1 && !(await this.#run(MAX_STEP_MS))) throw new Error(`the story is stuck at ${this.place}`);
+    const step = this.story.steps[number - 1];
+    if (step === undefined) return this.#leaveStory();
+    this.progress.push({ step, number, sinceMs: this.now(), phase: "running" });
+    await this.#act(step.act);
+  }
+
+  #leaveStory(): void {
+    this.story = undefined;
+    this.cluster.loses = null;
+  }
+
+  async #act(act: Step["act"]): Promise<void> {
+    this.answer = "";
+    const call = act?.(this.cluster);
+    if (call instanceof Promise) {
+      this.answer = "The client waits for an answer…";
+      void call.catch(describeFailure).then((answer) => (this.answer = answer));
+    }
+    await this.cluster.run(0);
+    this.cluster.record();
+  }
+
+  /** Runs the cluster, but not beyond the end of the story's step. Returns true if it stopped early. */
+  #run(ms: number, until = (): boolean => false): Promise<boolean> {
+    const { cluster } = this;
+    const progress = this.story && this.progress.at(-1);
+    return cluster.run(ms, () => {
+      if (progress?.phase === "running" && (progress.step.until?.(cluster) ?? true)) {
+        progress.phase = "ending";
+        cluster.clock.schedule(progress.step.thenMs ?? 0, () => (progress.phase = "over"));
+      }
+      return this.isWaiting || until();
+    });
+  }
+
+  #writeRegularly(count: number): void {
+    this.cluster.clock.schedule(WRITE_INTERVAL_MS, () => {
+      const isDue = this.settings.keepsWriting && this.cluster.leader !== undefined;
+      if (isDue) {
+        this.cluster.write("n", String(count % 100)).then(
+          () => (this.backgroundFailure = ""),
+          (error: unknown) => (this.backgroundFailure = describeFailure(error)),
+        );
+      }
+      this.#writeRegularly(isDue ? count + 1 : count);
+    });
+  }
+}
+
+function describeFailure(error: unknown): string {
+  return `A client got an error: ${error instanceof Error ? error.message : String(error)}`;
+}

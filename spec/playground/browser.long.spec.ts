@@ -1,0 +1,52 @@
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { pathToFileURL } from "node:url";
+import { STORIES } from "../../lib/playground/stories.js";
+import { describeInBrowser } from "../support/browser.js";
+
+describeInBrowser("the playground, opened from a file", (openTab) => {
+  let folder: string;
+  let url: string;
+  beforeAll(() => {
+    folder = mkdtempSync(join(tmpdir(), "rxraft-playground-"));
+    execFileSync(process.execPath, [".ci/playground.mjs", "--out", folder], { cwd: resolve(__dirname, "../..") });
+    url = pathToFileURL(join(folder, "index.html")).href;
+  });
+  afterAll(() => rmSync(folder, { recursive: true }));
+
+  it("runs every story to its end, without a request", async () => {
+    const page = await openTab();
+    await page.goto(url);
+    const requests: string[] = [];
+    page.on("request", (request) => requests.push(request.url()));
+    await page.getByLabel("Speed").selectOption("real time");
+    for (const { id, title, steps } of STORIES) {
+      await page.getByRole("button", { name: title, exact: true }).press("Enter");
+      for (const [place, { text }] of steps.entries()) {
+        if (place > 0) await page.getByRole("button", { name: "Next step" }).press("Enter");
+        await page.locator(`.stage[data-place="${id}/${place + 1}"][data-waiting=true]`).waitFor();
+        expect(await page.locator(".stage-narration").textContent()).toContain(text);
+      }
+      expect(await page.evaluate(() => location.hash)).toBe(`#${id}/${steps.length}`);
+    }
+    expect(requests).toEqual([]);
+  });
+
+  it("replaces a killed leader and shows it again in the past, by keyboard at 360 px", async () => {
+    const page = await openTab({ viewport: { width: 360, height: 740 } });
+    await page.goto(`${url}#nodes/7`);
+    await page.getByLabel("Speed").selectOption("real time");
+    await page.getByRole("button", { name: "Kill A" }).press("Enter");
+    await page.locator(".ring-node[data-role=leader]:not([data-id=A])").waitFor();
+    expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360);
+
+    const slider = page.getByRole("slider", { name: "Time" });
+    await slider.press("Home");
+    await page.getByText("This is the past").waitFor();
+    while (!(await page.locator(".ring-node[data-role=leader][data-id=A]").isVisible()))
+      await slider.press("ArrowRight");
+    expect(await page.getByRole("button", { name: "Kill A" }).isDisabled()).toBe(true);
+  });
+});
