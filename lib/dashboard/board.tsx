@@ -81,22 +81,26 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
       ? "Now"
       : `${duration(endMs - timeMs)} ago`;
 
+  const summary = (
+    <section class="panel summary" data-tone={health.tone} aria-label="Summary">
+      <div class="health">
+        <p class={cursor === null ? "when" : "when past"}>
+          {when} · {cursor === null ? clock(timeMs) : exactClock(timeMs)}
+        </p>
+        <h2 class="headline" aria-live="polite">
+          <ToneSign tone={health.tone} />
+          {health.headline}
+        </h2>
+        <p>{health.detail}</p>
+      </div>
+      <Digest incidents={incidents} moment={moment} startMs={startMs} nowMs={isFile ? null : endMs} onSeek={seek} />
+    </section>
+  );
+
+  // A stage takes the first place, and the slider stays right below it.
   return (
     <>
-      <section class="panel summary" data-tone={health.tone} aria-label="Summary">
-        <div class="health">
-          <p class={cursor === null ? "when" : "when past"}>
-            {when} · {cursor === null ? clock(timeMs) : exactClock(timeMs)}
-          </p>
-          <h2 class="headline" aria-live="polite">
-            <ToneSign tone={health.tone} />
-            {health.headline}
-          </h2>
-          <p>{health.detail}</p>
-        </div>
-        <Digest incidents={incidents} moment={moment} startMs={startMs} nowMs={isFile ? null : endMs} onSeek={seek} />
-      </section>
-      {Stage && <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} />}
+      {Stage ? <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} /> : summary}
       <section class="panel travel" aria-label="History">
         <header class="row">
           <h2>
@@ -151,6 +155,7 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
           ))}
         </footer>
       </section>
+      {Stage && summary}
       <Members cluster={cluster} metrics={metrics} perform={perform} isLive={isLive} />
       <div class="details">
         <Charts history={history} span={span} timeMs={timeMs} />
