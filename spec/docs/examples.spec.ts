@@ -1,7 +1,9 @@
 import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
+import { defined } from "../support/defined.js";
 import { isInstalled, isSetUp, problemWith, shellCommandsOf } from "./commands.js";
 import { EXAMPLE_CLIENTS } from "./example-clients.js";
+import { followGettingStarted } from "./getting-started.js";
 import { ROOT, patternOf, programsOf, readDocuments, type Program } from "./markdown.js";
 import { Terminal } from "./terminal.js";
 import { openUserProject, type UserProject } from "./user-project.js";
@@ -11,8 +13,11 @@ const documents = readDocuments().map((document) => ({
   programs: programsOf(document),
   commands: shellCommandsOf(document),
 }));
-const programs = [...documents.flatMap((document) => document.programs), ...readExamples()];
-const sessions = documents
+/** The commands of this page use its program, so it has a test of its own. */
+const gettingStarted = defined(documents.find(({ path }) => path === "docs/getting-started.md"));
+const otherDocuments = documents.filter((document) => document !== gettingStarted);
+const programs = [...otherDocuments.flatMap((document) => document.programs), ...readExamples()];
+const sessions = otherDocuments
   .map(({ path, commands }) => ({ path, commands: commands.filter(({ line }) => !isSetUp(line)) }))
   .filter(({ commands }) => commands.length > 0);
 /** How many programs run at a time. Most of them wait for an election, so they need little processor time. */
@@ -28,7 +33,7 @@ describe("the examples of the documentation", () => {
   let project: UserProject;
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {
-    project = await openUserProject(programs);
+    project = await openUserProject([...programs, ...gettingStarted.programs]);
     outputs = startAll(programs, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
   });
   afterAll(() => project.dispose());
@@ -39,6 +44,11 @@ describe("the examples of the documentation", () => {
 
   it.each(programs)("print the documented output: $name", async (program) => {
     for (const printed of (await outputs.get(program)) ?? []) expect(printed).toMatch(patternOf(program.output ?? "…"));
+  });
+
+  it("lead a new user to three processes whose job survives the leader", async () => {
+    expect(gettingStarted.programs).toHaveLength(1);
+    await followGettingStarted(project, defined(gettingStarted.programs[0]), gettingStarted.commands);
   });
 
   it.each(sessions.filter(({ commands }) => commands.every(isInstalled)))(

@@ -20,6 +20,8 @@ export interface UserProject {
    * a service, `use` gets the output and sends requests before the service is stopped.
    */
   execute(program: Program, use?: (outputs: readonly string[]) => Promise<void>): Promise<readonly string[]>;
+  /** The compiled file of a program. */
+  scriptOf(program: Program): string;
   /** An empty working directory. */
   emptyDirectory(): string;
   dispose(): void;
@@ -49,11 +51,13 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
     (failure: unknown) => errorsIn(failure, programs),
   );
 
+  const scriptOf = (program: Program): string => join(project, "out", `${fileNameOf(program)}.js`);
   const emptyDirectory = (): string => mkdtempSync(join(project, "run-"));
   return {
     compilerErrors,
     rxraft,
-    execute: (program, use) => execute(program, join(project, "out", `${fileNameOf(program)}.js`), emptyDirectory, use),
+    execute: (program, use) => execute(program, scriptOf(program), emptyDirectory, use),
+    scriptOf,
     emptyDirectory,
     dispose: () => rmSync(project, { recursive: true, force: true }),
   };
