@@ -1,4 +1,4 @@
-import { refuseUnknownOptions } from "../errors.js";
+import { ConfigError, refuseUnknownOptions } from "../errors.js";
 import { failureText, HistoryShrinker } from "./linearizability-failure.js";
 import { Search, type SearchLimits } from "./linearizability-search.js";
 
@@ -74,7 +74,7 @@ export class LinearizabilityError extends Error {
  * checkLinearizable(keyValueModel, calls).type; // "not linearizable": the get must see the put, which ended before
  * ```
  *
- * @throws {RangeError} when a call ends before it begins, or an option is out of range.
+ * @throws {ConfigError} when a call ends before it begins, or an option is out of range.
  */
 export function checkLinearizable<State, Operation, Result>(
   model: Model<State, Operation, Result>,
@@ -133,7 +133,9 @@ function partsOf<Operation, Result>(
     const { client, start } = call;
     const end = endOf(call);
     if (!(start <= end))
-      throw new RangeError(`a call of ${client} starts at ${start} and ends at ${end}; it can't end before it starts`);
+      throw new ConfigError([
+        { option: `the end of a call of ${client}`, value: end, allowed: `its start (${start}) or later` },
+      ]);
     const part = model.partition?.(call.operation) ?? "";
     const calls = parts.get(part);
     if (calls === undefined) parts.set(part, [call]);
@@ -158,7 +160,7 @@ function nameOf(part: string): string {
 function count(options: LinearizabilityOptions, name: keyof LinearizabilityOptions, fallback: number): number {
   const value = options[name] ?? fallback;
   if (!Number.isSafeInteger(value) || value < 0)
-    throw new RangeError(`${name} is ${value}; it must be a whole number from 0 to ${Number.MAX_SAFE_INTEGER}`);
+    throw new ConfigError([{ option: name, value, allowed: `a whole number from 0 to ${Number.MAX_SAFE_INTEGER}` }]);
   return value;
 }
 

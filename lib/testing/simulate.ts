@@ -1,9 +1,11 @@
 import { isJoint, majorityOf } from "../core/configuration.js";
-import { refuseUnknownOptions } from "../errors.js";
+import { ConfigError, type ConfigProblem, unknownOptions } from "../errors.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
+import { FAULT_NAMES } from "./simulation/faults.js";
 import { electWithSlowDisks, expectRunningJob } from "./simulation/leadership.js";
 import type { SimulatedMachine } from "./simulation/machines.js";
 import { canSpareAServer } from "./simulation/mistakes.js";
+import { OPERATION_NAMES } from "./simulation/operators.js";
 import { type Decision, Dice, planOf, type SimulationPlan } from "./simulation/plan.js";
 import type { SimulatedServer } from "./simulation/server.js";
 import { atText, type SimulationCounts } from "./simulation/transcript.js";
@@ -75,6 +77,7 @@ const REST_TIMEOUTS = 4;
  * Runs a whole cluster in virtual time: first with faults and with clients on every node, then without faults until all
  * members agree. The invariants are checked after every turn of every node.
  *
+ * @throws {ConfigError} if an option is wrong or unknown.
  * @throws {SimulationError} if an invariant is broken, or if the cluster does not recover after the faults.
  * @example
  * const { turns, digest } = await simulate({ seed: 1 });
@@ -88,7 +91,7 @@ const REST_TIMEOUTS = 4;
 export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknown>(
   options: SimulationOptions<C, R, Q, A>,
 ): Promise<SimulationResult> {
-  refuseUnknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "skip", "tamper"]);
+  checkOptions(options);
   const { seed, nodes = 5, turns = 2000, skip = [], machine } = options;
   const cluster = new SimulatedCluster({
     seed,
@@ -132,6 +135,30 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
     committed: invariants.log.commitIndex,
     counts,
   };
+}
+
+/** A wrong option must not look like a failure of the simulated cluster. */
+function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" | "turns" | "plan">> = {}): void {
+  const { seed, nodes, turns, plan = {} } = options;
+  const problems: ConfigProblem[] = [
+    ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "skip", "tamper"]),
+    ...unknownOptions(plan, Object.keys(planOf(1)), "plan"),
+  ];
+  const refuse = (option: string, value: unknown, allowed: string): void =>
+    void problems.push({ option, value, allowed });
+  if (!Number.isInteger(seed)) refuse("seed", seed, "a whole number");
+  if (nodes !== undefined && !(Number.isInteger(nodes) && nodes >= 1)) refuse("nodes", nodes, "a whole number from 1");
+  if (turns !== undefined && !(turns >= 0)) refuse("turns", turns, "a number from 0");
+  for (const fault of plan.faults ?? [])
+    if (!FAULT_NAMES.includes(fault)) refuse("plan.faults", fault, FAULT_NAMES.join(", "));
+  for (const name of plan.operations ?? [])
+    if (!OPERATION_NAMES.includes(name)) refuse("plan.operations", name, OPERATION_NAMES.join(", "));
+  for (const { fault, everyMs } of plan.schedule ?? []) {
+    if (!FAULT_NAMES.includes(fault)) refuse("plan.schedule.fault", fault, FAULT_NAMES.join(", "));
+    if (everyMs !== undefined && everyMs[1] <= 0)
+      refuse("plan.schedule.everyMs", everyMs, "a range whose second number is above 0");
+  }
+  if (problems.length > 0) throw new ConfigError(problems);
 }
 
 /** In half of the runs, switches off voters until only a bare majority is left. */

@@ -28,7 +28,7 @@ describe("the command that replays a failure", () => {
     expect(() => parseFlags(["--faults", "crahs"])).toThrow(
       '--faults: "crahs" is not a fault; the faults are partition, ',
     );
-    expect(() => parseFlags(["--skip", "f1,crahs"])).toThrow('--skip: skip is "crahs"; it must be a fault');
+    expect(() => parseFlags(["--skip", "f1,crahs"])).toThrow(/--skip: .*skip is "crahs"; allowed: a fault/s);
   });
 });
 

@@ -50,13 +50,6 @@ describe("a schedule of faults", () => {
     expect(one.counts.faults["crash"]).toBeGreaterThan(2);
     expect(one.digest).toBe(other.digest);
   });
-
-  test("is refused when a fault would repeat without a pause", async () => {
-    const schedule = [{ fault: "crash", everyMs: [0, 0] }] as const;
-    await expect(simulate({ seed: 1, plan: { schedule } })).rejects.toThrow(
-      "schedule: crash comes every [0, 0] ms; the second number must be above 0",
-    );
-  });
 });
 
 test("the cluster works the same when reporters throw, and when subscribers of events leave and come back", async () => {

@@ -124,10 +124,6 @@ export class Faults {
   #schedule(): void {
     const { plan, seed, clock } = this.cluster;
     plan.schedule.forEach(({ fault, fromMs = 0, everyMs, untilMs = Infinity }, place) => {
-      if (everyMs !== undefined && everyMs[1] <= 0)
-        throw new RangeError(
-          `schedule: ${fault} comes every [${everyMs.join(", ")}] ms; the second number must be above 0`,
-        );
       const gaps = new Dice(seed, `schedule ${place}`);
       const come = (): void => {
         if (clock.now() > untilMs) return;

@@ -1,4 +1,5 @@
 import { Random } from "../../core/random.js";
+import { ConfigError } from "../../errors.js";
 import type { NodeOptions, SnapshotPolicy } from "../../node/options.js";
 import type { SessionLimits } from "../../sessions/session-table.js";
 import type { LinkFaults } from "../../transport/memory.js";
@@ -244,7 +245,7 @@ export class Decisions {
   readonly #skipped: ReadonlySet<string>;
   readonly #counts: Record<DecisionFamily, number> = { fault: 0, operation: 0, call: 0 };
 
-  /** @param skip see `SimulationOptions.skip`. @throws {RangeError} when `skip` contains an unknown name. */
+  /** @param skip see `SimulationOptions.skip`. @throws {ConfigError} when `skip` contains an unknown name. */
   constructor(
     private readonly seed: number,
     skip: readonly string[],
@@ -303,9 +304,8 @@ function expanded(token: string): string[] {
   }
   const kinds: readonly string[] = [...FAULT_NAMES, ...OPERATION_NAMES, "calls", "roaming client"];
   if (!isNumbered(token) && !kinds.includes(token)) {
-    throw new RangeError(
-      `skip is ${JSON.stringify(token)}; it must be a fault, an operation, calls, roaming client, or numbers such as f3, o7-12 or c5`,
-    );
+    const allowed = "a fault, an operation, calls, roaming client, or numbers such as f3, o7-12 or c5";
+    throw new ConfigError([{ option: "skip", value: token, allowed }]);
   }
   return [token];
 }
@@ -348,10 +348,11 @@ export class Dice {
     return low + Math.floor(this.#random.next() * (high - low + 1));
   }
 
-  /** @throws {RangeError} when there is nothing to pick from. */
+  /** @throws {ConfigError} when there is nothing to pick from. */
   pick<T>(items: readonly T[]): T {
     const item = items[Math.floor(this.#random.next() * items.length)];
-    if (item === undefined) throw new RangeError("nothing to pick from");
+    if (item === undefined)
+      throw new ConfigError([{ option: "items", value: items, allowed: "at least one item to pick from" }]);
     return item;
   }
 

@@ -116,10 +116,10 @@ describe("checkLinearizable", () => {
   it("refuses calls that end before they begin, and options out of range", () => {
     const [call] = parseHistory("a: [w1]");
     expect(() => checkLinearizable(keyValueModel, call === undefined ? [] : [{ ...call, start: 10 }])).toThrow(
-      "a call of a starts at 10 and ends at 4; it can't end before it starts",
+      "the end of a call of a is 4; allowed: its start (10) or later",
     );
     expect(() => checkLinearizable(keyValueModel, [], { maxSteps: -1 })).toThrow(
-      `maxSteps is -1; it must be a whole number from 0 to ${Number.MAX_SAFE_INTEGER}`,
+      `maxSteps is -1; allowed: a whole number from 0 to ${Number.MAX_SAFE_INTEGER}`,
     );
   });
 
