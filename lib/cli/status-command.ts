@@ -39,9 +39,23 @@ export const statusCommand: ClientCommand = {
     const { watch, interval } = context.flags;
     if (watch === true) return watchStatus(context, interval ?? DEFAULT_INTERVAL_MS);
     if (interval !== undefined) throw new CliError("--interval needs --watch", EXIT.usage);
-    return show(context, statusOf(await survey(context.cluster)));
+    const nodes = statusOf(await survey(context.cluster));
+    const exitCode = show(context, nodes);
+    const advice = adviceOn(nodes);
+    if (advice !== null && context.flags.json !== true) context.notes.line(advice);
+    return exitCode;
   },
 };
+
+/** Says what to do if the command may lack the right addresses. */
+function adviceOn(nodes: readonly NodeStatus[]): string | null {
+  if (!nodes.some((node) => node.reachable))
+    return "No node answered. Check that the nodes run, and that --endpoint names an HTTP port, not a Raft port.";
+  const member = nodes.find(({ http }) => http === null);
+  if (member === undefined) return null;
+  const command = `rxraft member set-address ${member.id} ${member.address ?? "<address>"} --http <host:port>`;
+  return `To ask every member, list all HTTP addresses in --endpoint, or store each one: ${command}`;
+}
 
 async function watchStatus(context: ClientContext, intervalMs: number): Promise<number> {
   const interrupt = context.interrupt();

@@ -89,10 +89,10 @@ export class Access {
     if (!exchange.isRead) refuseForeignPage(exchange);
     const role = (await this.authorize(exchange.request)) ?? false;
     if (role === false) throw unauthorized(exchange);
-    if (!ROLES.includes(role))
-      throw new TypeError(
-        `authorize returned a ${typeof role} that is no role; return "read", "write", "admin" or null`,
-      );
+    if (!ROLES.includes(role)) {
+      const allowed = `a function that returns "read", "write", "admin" or null; it returned a ${typeof role} that is no role`;
+      throw new ConfigError([{ option: "authorize", value: this.authorize, allowed }]);
+    }
     if (ROLES.indexOf(role) < ROLES.indexOf(needed))
       throw forbidden(`the role ${role} may not make this request; use credentials with the role ${needed}`);
   }
@@ -147,7 +147,7 @@ function unauthorized(exchange: Exchange): HttpProblem {
   const message =
     exchange.header("authorization") === undefined
       ? "the request has no accepted credentials; send a token as `Authorization: Bearer <token>`"
-      : "this node does not accept the Authorization header; check the token";
+      : "this node does not accept the Authorization header; check the token, and that the node was given the same token";
   return new HttpProblem(401, "unauthorized", message, { "WWW-Authenticate": 'Bearer realm="rxraft"' });
 }
 

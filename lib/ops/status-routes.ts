@@ -1,3 +1,4 @@
+import { isMember } from "../core/configuration.js";
 import { RaftError, TimeoutError } from "../errors.js";
 import { NO_QUERY } from "../node/reads.js";
 import type { OpsNode, Routes } from "./handler.js";
@@ -54,10 +55,13 @@ export class Readiness {
 
   /** Resolves with the reason why the node is not ready; with null if it is ready. */
   async obstacle(): Promise<string | null> {
-    const { runningState, leaderId } = this.node.metrics.value;
+    const { runningState, leaderId, membership } = this.node.metrics.value;
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is ${runningState}`;
-    if (leaderId === null) return "no leader is known";
+    if (leaderId === null)
+      return isMember(membership.effective, this.node.id)
+        ? "no leader is known; an election needs a majority of the voters"
+        : "no leader is known, because this node is in no cluster; start all peers of a new cluster, or add this node as a member";
     this.#reading ??= this.#read().finally(() => (this.#reading = null));
     return this.#reading;
   }

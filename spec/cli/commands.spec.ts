@@ -78,6 +78,11 @@ describe("the commands for a running cluster", () => {
     ]);
   });
 
+  it("status says what to do about unknown and wrong HTTP addresses", async () => {
+    expect((await run("status")).notes.join()).toContain("rxraft member set-address d h:4 --http");
+    expect((await run("status", [], {}, ["127.0.0.1:1"])).notes.join()).toContain("an HTTP port, not a Raft port");
+  });
+
   it("status says that another node answers at the HTTP address of a member", async () => {
     const { membership } = b.node.metrics.value;
     const nodes = { ...membership.effective.nodes, c: at("h:3", endpoints.a) };

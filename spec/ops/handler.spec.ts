@@ -30,6 +30,14 @@ beforeEach(async () => {
 });
 afterEach(() => server.close().closeAllConnections());
 
+it("/readyz tells a node without a cluster to start all peers", async () => {
+  const { membership } = node.metrics.value;
+  const effective = { ...membership.effective, voters: [], learners: [], nodes: {} };
+  node.set({ leaderId: null, membership: { ...membership, effective } });
+  ops = opsHandler(node);
+  expect(await ask(`${url}/readyz`)).toMatch(/^503 .*start all peers/);
+});
+
 describe("access", () => {
   it("without authorize, only health and metrics answer, and no events are kept", async () => {
     const subscribe = jest.spyOn(node.events, "subscribe");
