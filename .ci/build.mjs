@@ -11,7 +11,7 @@ import { build } from "esbuild";
 import { chmodSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, posix } from "node:path";
 import ts from "typescript";
-import { workerModule } from "./worker-module.mjs";
+import { embeddedModules } from "./embedded-modules.mjs";
 
 const [directory = "dist"] = process.argv.slice(2);
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
@@ -27,9 +27,11 @@ rmSync(directory, { recursive: true, force: true });
 for (const [file, code] of modules) write(file, code);
 chmodSync(join(directory, command), 0o755);
 
-// The code of the node's thread is one long string, so both formats share one file.
-write("isolate/worker-code.js", 'export { workerCode } from "../cjs/isolate/worker-code.js";\n');
-modules.set("isolate/worker-code.js", workerModule());
+// Each of these modules is one long string, so both formats share one file.
+for (const { file, name, code } of await embeddedModules()) {
+  write(file, `export { ${name} } from "../cjs/${file}";\n`);
+  modules.set(file, code);
+}
 
 write("cjs/package.json", '{ "type": "commonjs" }\n');
 for (const [file, code] of reachable((file) => modules.get(file))) write(`cjs/${file}`, commonJsOf(code));
@@ -60,7 +62,7 @@ async function bundle(files) {
     platform: "node",
     target: "node20",
     packages: "external",
-    external: ["*/worker-code.js"],
+    external: ["*/worker-code.js", "*/dashboard/html.js"],
     write: false,
   });
   return new Map(

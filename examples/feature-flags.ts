@@ -6,7 +6,7 @@
  *   curl -X PUT http://127.0.0.1:8401/flags/dark-mode --json '{"isOn":true}'
  *   curl http://127.0.0.1:8401/raft/readyz
  *
- * With RXRAFT_TOKEN set, the `rxraft` command works against http://127.0.0.1:8401/raft.
+ * With RXRAFT_TOKEN set, http://127.0.0.1:8401/raft has the dashboard, and the `rxraft` command works against it.
  *
  * Prints:
  *   the flags are at http://…
@@ -34,7 +34,7 @@ app.addHook("onClose", () => store.stop());
 
 const token = process.env.RXRAFT_TOKEN;
 const ops = opsHandler(store.node, { basePath: "/raft", ...(token && { authorize: bearerTokens({ admin: token }) }) });
-app.all("/raft/*", ops);
+app.all("/raft", ops).all("/raft/*", ops);
 
 const schema = {
   params: { type: "object", properties: { name: { enum: Object.keys(initial) } } },

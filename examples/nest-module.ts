@@ -6,6 +6,8 @@
  *   curl -X POST http://127.0.0.1:8501/visits
  *   curl http://127.0.0.1:8501/raft/metrics
  *
+ * With RXRAFT_TOKEN set, you can sign in to the dashboard at http://127.0.0.1:8501/raft.
+ *
  * Prints:
  *   counting visits at http://…
  */
@@ -24,13 +26,14 @@ import {
 } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { type Job, onSchedule, openReplicated, ReplicatedStore } from "rxraft";
-import { opsHandler } from "rxraft/ops";
+import { bearerTokens, opsHandler } from "rxraft/ops";
 
 type VisitStore = ReplicatedStore<number, "visit" | "reset">;
 
 function openStore(): Promise<VisitStore> {
+  const peers = { a: { address: "127.0.0.1:7501", metadata: { http: "http://127.0.0.1:8501/raft" } } };
   return openReplicated({
-    node: { id: "a", peers: { a: "127.0.0.1:7501" }, clusterId: "visits", dataDir: "./data/visits" },
+    node: { id: "a", peers, clusterId: "visits", dataDir: "./data/visits" },
     reducer: (visits: number, action: "visit" | "reset") => (action === "visit" ? visits + 1 : 0),
     initial: 0,
   });
@@ -64,7 +67,8 @@ class VisitsModule implements NestModule, OnApplicationBootstrap, OnApplicationS
   constructor(@Inject(ReplicatedStore) private readonly store: VisitStore) {}
 
   configure(consumer: MiddlewareConsumer): void {
-    consumer.apply(opsHandler(this.store.node)).forRoutes("raft"); // add `authorize` for the `rxraft` command
+    const authorize = bearerTokens({ admin: process.env.RXRAFT_TOKEN });
+    consumer.apply(opsHandler(this.store.node, { authorize })).forRoutes("raft");
   }
 
   onApplicationBootstrap(): void {

@@ -54,6 +54,7 @@ export {
   type EventsMissed,
   recent,
   type RecentEvents,
+  type RecentOptions,
   type StreamItem,
 } from "./node/event-buffers.js";
 export { describeEvent, EVENT_TYPES, isEventType, type Severity, severityOf } from "./node/event-text.js";

@@ -61,6 +61,7 @@ export async function runCluster(options: ClusterOptions, context: CommandContex
     if (!interrupt.aborted) noteExit(printer, process, exit);
     if (cluster.running.length === 0) allEnded.abort();
   });
+  terminal.line(`Dashboard: ${terminal.style("bold", `${members[0]?.url ?? ""}/`)}`);
   terminal.line(`Starting three nodes with their data in ${options.dataDir} …`);
   await cluster.start();
   const tails = members.map((member) => printEvents(member, options.showsAll, printer, interrupt));

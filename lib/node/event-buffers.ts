@@ -11,7 +11,7 @@ import {
   type Subscriber,
   type Subscription,
 } from "rxjs";
-import type { RaftEvent } from "../core/events.js";
+import type { EventType, RaftEvent } from "../core/events.js";
 import { ConfigError, OverloadedError, refuseUnknownOptions } from "../errors.js";
 import { MetricsFold } from "./metrics-fold.js";
 import type { RaftMetrics } from "./metrics.js";
@@ -131,13 +131,18 @@ export function bufferEvents<E extends StreamItem, R>(
  * history.subscribe((item) => (item.type === 'CurrentState' ? draw(item.metrics) : update(item)));
  * response.writeEvents(history.since(lastEventId)); // resumes a stream of server-sent events
  */
-export function recent(node: ObservedNode, capacity: number): RecentEvents {
-  return new RecentEvents(new EventHistory(node, checkedCapacity(capacity)));
+export function recent(node: ObservedNode, capacity: number, options: RecentOptions = {}): RecentEvents {
+  const limits = ["maxBytes", "maxSummaryBytes"] as const;
+  refuseUnknownOptions(options, limits);
+  for (const name of limits) if (options[name] !== undefined) checkedCapacity(options[name], name);
+  return new RecentEvents(new EventHistory(node, checkedCapacity(capacity), options.maxBytes, options.maxSummaryBytes));
 }
 
-/** Like `recent`, but also drops the oldest events while the estimated size of all is above `maxBytes`. */
-export function recentWithin(node: ObservedNode, capacity: number, maxBytes: number): RecentEvents {
-  return new RecentEvents(new EventHistory(node, capacity, maxBytes));
+export interface RecentOptions {
+  /** The oldest events are also dropped while the estimated size of all is above this. Default: no limit. */
+  readonly maxBytes?: number;
+  /** The greatest estimated size of the summary of dropped events; see `summarizedSince`. Default: no summary. */
+  readonly maxSummaryBytes?: number;
 }
 
 /** The stream that `recent` returns: the kept events of a node, then each new event. */
@@ -157,6 +162,18 @@ export class RecentEvents extends Observable<StreamItem> {
     );
   }
 
+  /**
+   * Like `since`, but fills in for dropped events from the summary, if `maxSummaryBytes` is set. The summary has all
+   * events of elections, members, snapshots and faults, but only one routine event for each second. An `EventsMissed`
+   * and a `CurrentState` take the place of the other routine events, so the fold of the stream stays exact.
+   * @param seq null begins with the oldest `CurrentState`.
+   */
+  summarizedSince(seq: number | null, runId?: string): Observable<StreamItem> {
+    return new Observable((subscriber) =>
+      this.history.serve(subscriber, seq !== null && this.history.isReached(seq, runId) ? seq : null, true),
+    );
+  }
+
   /** Completes the stream and unsubscribes from the node. */
   close(): void {
     this.history.close();
@@ -173,6 +190,7 @@ export class RecentEvents extends Observable<StreamItem> {
  */
 class EventHistory {
   private readonly kept: Ring<RaftEvent>;
+  private readonly summary: Summary | null;
   private state: MetricsFold;
   /** The `seq` of the last event that was folded into `state`. */
   private keptAfter: number;
@@ -185,7 +203,9 @@ class EventHistory {
     private readonly node: ObservedNode,
     capacity: number,
     private readonly maxBytes = Infinity,
+    maxSummaryBytes?: number,
   ) {
+    this.summary = maxSummaryBytes === undefined ? null : new Summary(maxSummaryBytes);
     const metrics = node.metrics.value;
     this.kept = new Ring<RaftEvent>(capacity, maxBytes === Infinity ? undefined : estimatedBytes);
     this.state = new MetricsFold(metrics);
@@ -194,14 +214,14 @@ class EventHistory {
   }
 
   /** Replays the events after `position`, and records new events at least until the subscriber leaves. */
-  serve(subscriber: Subscriber<StreamItem>, position: number | null): Subscription | undefined {
+  serve(subscriber: Subscriber<StreamItem>, position: number | null, usesSummary = false): Subscription | undefined {
     if (this.source.closed && !this.isClosed) this.source = this.record();
     this.subscribers += 1;
     subscriber.add(() => {
       this.subscribers -= 1;
       if (this.subscribers === 0) this.source.unsubscribe();
     });
-    return this.replay(subscriber, position);
+    return this.replay(subscriber, position, usesSummary ? this.summary : null);
   }
 
   /**
@@ -220,11 +240,21 @@ class EventHistory {
    * all kept events, then each new event. Events that are published during the replay are
    * included.
    */
-  private replay(subscriber: Subscriber<StreamItem>, position: number | null): Subscription | undefined {
+  private replay(
+    subscriber: Subscriber<StreamItem>,
+    position: number | null,
+    summary: Summary | null,
+  ): Subscription | undefined {
     let seen = position;
     while (!subscriber.closed) {
+      const older = summary?.firstAfter(seen ?? 0);
+      if (older !== undefined && older.event.seq - 1 === seen) {
+        subscriber.next(older.event);
+        seen = older.event.seq;
+        continue;
+      }
       if (seen === null || seen < this.keptAfter) {
-        const metrics = this.state.snapshot();
+        const metrics = older?.before ?? this.state.snapshot();
         if (seen !== null) subscriber.next({ type: "EventsMissed", from: seen + 1, to: metrics.seq });
         subscriber.next({ type: "CurrentState", seq: metrics.seq, metrics });
         seen = metrics.seq;
@@ -279,8 +309,71 @@ class EventHistory {
 
   private fold(dropped: RaftEvent | undefined): void {
     if (dropped === undefined) return;
+    this.summary?.offer(dropped, this.state);
     this.state.apply(dropped, dropped.at, dropped.seq);
     this.keptAfter = dropped.seq;
+  }
+}
+
+/** The kinds of event that come with every heartbeat or with the calls of clients. */
+const ROUTINE_EVENTS: ReadonlySet<EventType> = new Set([
+  "LatestLog",
+  "EntriesPersisted",
+  "CommitAdvanced",
+  "EntriesApplied",
+  "ReplicationProgressed",
+  "PeerContacted",
+  "QuorumAcknowledged",
+  "ProposalsAccepted",
+  "ProposalsCommitted",
+  "ProposalForwarded",
+  "TracedProposalAnswered",
+  "ProposalRejected",
+  "ReadServed",
+  "SessionOpened",
+  "SessionClosed",
+  "SnapshotReceived",
+  "MessagesDropped",
+]);
+const SAMPLE_EVERY_MS = 1000;
+/** No event has a smaller estimated size. */
+const MIN_EVENT_BYTES = 128;
+
+interface SummaryEntry {
+  /** The metrics before the event. Never null in the oldest entry, or in the first entry after a gap. */
+  readonly before: RaftMetrics | null;
+  readonly event: RaftEvent;
+}
+
+/** The dropped events that are worth keeping longer. Without them, a busy node would forget an election in seconds. */
+class Summary {
+  private readonly entries: Ring<SummaryEntry>;
+  private nextSampleAtMs = -Infinity;
+
+  constructor(private readonly maxBytes: number) {
+    this.entries = new Ring<SummaryEntry>(Math.ceil(maxBytes / MIN_EVENT_BYTES), estimatedBytes);
+  }
+
+  /** @param state the fold of all events before `event`. */
+  offer(event: RaftEvent, state: MetricsFold): void {
+    const isSample = event.at >= this.nextSampleAtMs;
+    if (!isSample && ROUTINE_EVENTS.has(event.type)) return;
+    if (isSample) this.nextSampleAtMs = event.at + SAMPLE_EVERY_MS;
+    const { entries } = this;
+    const followsGap = entries.at(entries.length - 1)?.event.seq !== event.seq - 1;
+    entries.push({ before: isSample || followsGap ? state.snapshot() : null, event });
+    while (entries.bytes > this.maxBytes || entries.at(0)?.before === null) entries.shift();
+  }
+
+  firstAfter(seq: number): SummaryEntry | undefined {
+    let low = 0;
+    let high = this.entries.length;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((this.entries.at(middle)?.event.seq ?? Infinity) > seq) high = middle;
+      else low = middle + 1;
+    }
+    return this.entries.at(low);
   }
 }
 
@@ -399,7 +492,7 @@ export class Ring<T extends object> {
 }
 
 /** @throws {ConfigError} if `capacity` is not an integer of at least 1. */
-function checkedCapacity(capacity: number): number {
+function checkedCapacity(capacity: number, option = "capacity"): number {
   if (Number.isSafeInteger(capacity) && capacity >= 1) return capacity;
-  throw new ConfigError([{ option: "capacity", value: capacity, allowed: "an integer of at least 1" }]);
+  throw new ConfigError([{ option, value: capacity, allowed: "an integer of at least 1" }]);
 }

@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import { ConfigError, type ConfigProblem, refuseUnknownOptions } from "../errors.js";
 import { type Exchange, HttpProblem, type OpsRequest } from "./exchange.js";
 import type { OpsNode } from "./handler.js";
-import { httpOf } from "./member-report.js";
+import { httpOf, httpUrlOf } from "./member-report.js";
 
 /**
  * Each role includes the roles before it.
@@ -66,7 +66,8 @@ export function isHostPattern(value: unknown): boolean {
 
 /**
  * Decides whether a request may use a resource. `authorize` may trust a cookie or the client's address, and a browser
- * lends both to every page that it shows. So this class also refuses the requests of foreign pages.
+ * lends both to every page that it shows. So this class also refuses the requests of foreign pages. A page is
+ * foreign unless it comes from this handler or from the HTTP address of a member.
  */
 export class Access {
   readonly #allowedHosts: readonly string[];
@@ -81,12 +82,15 @@ export class Access {
     this.#allowedHosts = ["localhost", ...allowedHosts].map(normalized);
   }
 
-  /** @throws {HttpProblem} 400, 401 or 403. Also rejects with the exception of `authorize`. */
-  async require(needed: AccessRole, exchange: Exchange): Promise<void> {
+  /**
+   * Resolves with the client's role.
+   * @throws {HttpProblem} 400, 401 or 403. Also rejects with the exception of `authorize`.
+   */
+  async require(needed: AccessRole, exchange: Exchange): Promise<AccessRole> {
     if (this.authorize === undefined)
       throw forbidden("this node serves only /healthz, /readyz and /metrics; give opsHandler the option `authorize`");
-    this.#refuseForeignHost(exchange.header("host") ?? "");
-    if (!exchange.isRead) refuseForeignPage(exchange);
+    this.refuseForeignHost(exchange);
+    if (!exchange.isRead && !this.#isFromMemberPage(exchange)) refuseForeignPage(exchange);
     const role = (await this.authorize(exchange.request)) ?? false;
     if (role === false) throw unauthorized(exchange);
     if (!ROLES.includes(role)) {
@@ -95,10 +99,49 @@ export class Access {
     }
     if (ROLES.indexOf(role) < ROLES.indexOf(needed))
       throw forbidden(`the role ${role} may not make this request; use credentials with the role ${needed}`);
+    return role;
+  }
+
+  /**
+   * Lets the dashboard of another member read the response (CORS). Returns true if the request was the preflight of such
+   * a page, which is then answered.
+   */
+  shareWithMembers(exchange: Exchange): boolean {
+    if (this.authorize === undefined || !this.#isFromMemberPage(exchange)) return false;
+    const { incoming, outgoing } = exchange;
+    outgoing.setHeader("Access-Control-Allow-Origin", exchange.header("origin") ?? "");
+    outgoing.setHeader("Access-Control-Allow-Credentials", "true");
+    outgoing.appendHeader("Vary", "Origin");
+    if (incoming.method !== "OPTIONS") return false;
+    exchange.set("Access-Control-Allow-Headers", "Authorization, Content-Type, Last-Event-ID");
+    exchange.set("Access-Control-Max-Age", "600");
+    exchange.empty(204);
+    return true;
+  }
+
+  /** The URL of each member. An address without a scheme gets the scheme of this node's own server. */
+  memberUrls({ incoming }: Exchange): Record<string, string | null> {
+    const scheme = "encrypted" in incoming.socket ? "https" : "http";
+    const { nodes } = this.node.metrics.value.membership.effective;
+    return Object.fromEntries(Object.entries(nodes).map(([id, info]) => [id, httpUrlOf(info, scheme)]));
+  }
+
+  memberOrigins(exchange: Exchange): string[] {
+    return Object.values(this.memberUrls(exchange)).flatMap((url) => (url === null ? [] : new URL(url).origin));
+  }
+
+  #isFromMemberPage(exchange: Exchange): boolean {
+    const origin = exchange.header("origin");
+    if (origin === undefined) return false;
+    // A page on loopback comes from the visitor's machine. It can be a member's page only if this node is there, too.
+    if (isLoopback(origin.split("://")[1]) && !isLoopback(exchange.header("host"))) return false;
+    const numeric = (text: string): string => text.replace(/\/\/localhost(?=:|$)/, "//127.0.0.1");
+    return this.memberOrigins(exchange).map(numeric).includes(numeric(origin));
   }
 
   /** Stops DNS rebinding: a page can point its own name at this node, but its Host header still has this name. */
-  #refuseForeignHost(host: string): void {
+  refuseForeignHost(exchange: Exchange): void {
+    const host = exchange.header("host") ?? "";
     if (host === this.#lastHost || host === "") return; // browsers always send the header
     const name = hostNameOf(host);
     if (name === null) throw new HttpProblem(400, "bad_host", `the Host header is ${JSON.stringify(host)}, not a host`);
@@ -124,6 +167,10 @@ export class Access {
 function hostNameOf(host: string): string | null {
   const match = /^(?:([\w.~!$&'()*+,;=%-]+)|\[([\w.:%~-]+)\])(?::\d*)?$/.exec(host);
   return match === null ? null : normalized(match[1] ?? match[2] ?? "");
+}
+
+function isLoopback(host = ""): boolean {
+  return /^(localhost|127(\.\d+){3}|::1)$/.test(hostNameOf(host) ?? "");
 }
 
 function normalized(hostName: string): string {

@@ -1,5 +1,5 @@
 import type { EventType } from "../core/events.js";
-import { recentWithin, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
+import { recent, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
 import { isEventType } from "../node/event-text.js";
 import { badParameter, choiceParam, type Exchange, paramsOf, HttpProblem } from "./exchange.js";
 import type { OpsService } from "./handler.js";
@@ -28,14 +28,15 @@ const RETRY_MS = 500;
 /** How often a stream checks whether its server or its node has ended. A server has no event for `close()`. */
 const END_CHECK_MS = 500;
 
-type SentItem = Exclude<StreamItem, { type: "CurrentState" }>;
-
 /**
  * `GET /events`: the node's events as server-sent events.
  *
  * Each client reads the shared history at its own pace, so a slow client needs no queue. If the history has dropped the
  * next events of a client, the client gets an `EventsMissed` with their range. A client that stops reading is
  * disconnected.
+ *
+ * With `?metrics=true`, the fold of the stream gives the node's metrics: a `CurrentState` begins the stream and follows
+ * each gap. Such a stream also has the summary of the dropped events.
  */
 export class EventStreams {
   readonly #history: RecentEvents;
@@ -48,7 +49,10 @@ export class EventStreams {
 
   constructor(private readonly service: Pick<OpsService, "node" | "limits" | "access" | "onError">) {
     const { node, limits } = service;
-    this.#history = recentWithin(node, limits.maxBufferedEvents, limits.maxBufferedEventBytes);
+    this.#history = recent(node, limits.maxBufferedEvents, {
+      maxBytes: limits.maxBufferedEventBytes,
+      maxSummaryBytes: limits.maxEventSummaryBytes,
+    });
     this.#recording = this.#history.pipe(catchError(() => EMPTY)).subscribe();
     const { nodeId, runId } = node.metrics.value;
     this.#nodeId = nodeId;
@@ -73,12 +77,16 @@ export class EventStreams {
   /** Starts a stream for a client. @throws {HttpProblem} when the request is wrong or too many streams are open. */
   open(exchange: Exchange): void {
     const { incoming, outgoing, query } = exchange;
-    const { limits, access, onError } = this.service;
+    const { node, limits, access, onError } = this.service;
     const { maxEventStreams, heartbeatMs, streamStallMs } = limits;
-    const params = paramsOf(query, ["type", "since"]);
+    const params = paramsOf(query, ["type", "since", "metrics"]);
     const types = typesOf(params.get("type"));
     const since = choiceParam(params, "since", ["start", "now"], "now");
-    let position = this.#positionOf(incoming.headers["last-event-id"]?.toString() ?? "", since);
+    const hasMetrics = choiceParam(params, "metrics", ["true", "false"], "false") === "true";
+    if (hasMetrics && types !== null)
+      throw badParameter("metrics=true needs all kinds of event; remove the parameter type");
+    const lastEventId = exchange.header("last-event-id") ?? "";
+    let position = this.#positionOf(lastEventId, since);
     if (this.#open.size >= maxEventStreams)
       throw new HttpProblem(503, "overloaded", `${maxEventStreams} event streams are already open; retry later`, {
         "Retry-After": "5",
@@ -95,14 +103,24 @@ export class EventStreams {
     });
     outgoing.write(`retry: ${RETRY_MS}\n\n`);
 
+    const send = (item: StreamItem): void => {
+      // With metrics, only the `CurrentState` ends a gap. So a client that resumes can't miss this state.
+      if (item.type !== "EventsMissed") position = item.seq;
+      else if (!hasMetrics) position = item.to;
+      const isWanted =
+        item.type === "CurrentState" ? hasMetrics : item.type === "EventsMissed" || (types?.has(item.type) ?? true);
+      if (isWanted) outgoing.write(this.#frame(item, position));
+    };
+    const metrics = node.metrics.value;
+    if (lastEventId === "" && since === "now") send({ type: "CurrentState", seq: metrics.seq, metrics });
+
     // Writes events until the socket is full, and continues from `position` once it has drained.
-    const events = defer(() => this.#history.since(position)).pipe(
+    const events = defer(() =>
+      hasMetrics ? this.#history.summarizedSince(position) : this.#history.since(position ?? 0),
+    ).pipe(
       catchError(() => EMPTY), // the node has failed, and its last events say why
-      filter((item): item is SentItem => item.type !== "CurrentState"),
-      tap((item) => (position = item.type === "EventsMissed" ? item.to : item.seq)),
-      filter(({ type }) => types === null || type === "EventsMissed" || types.has(type)),
-      tap((item) => outgoing.write(this.#frame(item))),
-      takeWhile(() => !outgoing.writableNeedDrain),
+      tap(send),
+      takeWhile(({ type }) => type === "EventsMissed" || !outgoing.writableNeedDrain),
       repeat({ delay: () => (outgoing.writableNeedDrain ? fromEvent(outgoing, "drain") : EMPTY) }),
       tap({ complete: () => outgoing.end() }),
     );
@@ -137,12 +155,12 @@ export class EventStreams {
   }
 
   /**
-   * Returns the `seq` after which the stream begins. If the client's last event is from an earlier run of the node, the
-   * stream begins with the first event of this run.
+   * Returns the `seq` after which the stream begins; null for the beginning of this run. A client whose last event is
+   * from an earlier run of the node also gets null.
    */
-  #positionOf(lastEventId: string, since: "start" | "now"): number {
+  #positionOf(lastEventId: string, since: "start" | "now"): number | null {
     const { seq } = this.service.node.metrics.value;
-    if (lastEventId === "") return since === "start" ? 0 : seq;
+    if (lastEventId === "") return since === "start" ? null : seq;
     const match = /^([\x21-\x7e]{1,128}):(\d{1,15})$/.exec(lastEventId);
     if (match === null)
       throw new HttpProblem(
@@ -150,19 +168,16 @@ export class EventStreams {
         "bad_last_event_id",
         `Last-Event-ID is ${JSON.stringify(lastEventId)}; send the id of an event of this service`,
       );
-    return match[1] === this.#runId ? Math.min(Number(match[2]), seq) : 0;
+    return match[1] === this.#runId ? Math.min(Number(match[2]), seq) : null;
   }
 
-  #frame(item: SentItem): string {
-    const [seq, data] =
-      item.type === "EventsMissed"
-        ? [item.to, { ...item, nodeId: this.#nodeId, runId: this.#runId }]
-        : [item.seq, item];
+  #frame(item: StreamItem, seq: number | null): string {
+    const data = item.type === "EventsMissed" ? { ...item, nodeId: this.#nodeId, runId: this.#runId } : item;
     return `id: ${this.#idOf(seq)}\nevent: ${item.type}\ndata: ${JSON.stringify(data)}\n\n`;
   }
 
-  #idOf(seq: number): string {
-    return `${this.#runId}:${seq}`;
+  #idOf(seq: number | null): string {
+    return `${this.#runId}:${seq ?? 0}`;
   }
 }
 

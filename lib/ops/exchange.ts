@@ -83,8 +83,8 @@ export class Exchange {
   }
 
   /** Responds with a text of the given content type. */
-  text(type: string, value: string): void {
-    this.#respond(200, type, value);
+  text(type: string, value: string | Uint8Array, status = 200): void {
+    this.#respond(status, type, value);
   }
 
   /** Responds without a body. */

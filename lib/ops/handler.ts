@@ -4,6 +4,7 @@ import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js"
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
 import { ADMIN_ROUTES } from "./admin-routes.js";
 import { Connections } from "./connections.js";
+import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
 import { EventStreams } from "./event-streams.js";
 import { Exchange, HttpProblem, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "./limits.js";
@@ -14,7 +15,8 @@ export type OpsNode = Omit<RaftNode<never, unknown, never, unknown>, "propose" |
 
 export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   /**
-   * Returns the role of the client. Not called for `/healthz`, `/readyz` and `/metrics`, which answer everybody.
+   * Returns the role of the client. Not called for `/healthz`, `/readyz` and `/metrics`, which answer everybody,
+   * nor for the HTML of the dashboard.
    * Default: the handler refuses all other requests, and keeps no events.
    */
   readonly authorize?: Authorize<Request>;
@@ -52,7 +54,7 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
 /**
  * Creates an HTTP/1.1 handler for the health checks, metrics, events and administration of a node. The handler works
  * with `node:http`, Express, Fastify and Nest, and the `rxraft` command works against it. It neither starts nor stops
- * the node. `/events` has the events from this call on.
+ * the node. `/events` has the events from this call on. At `/`, a browser gets the dashboard of the cluster.
  *
  * @throws {ConfigError} if an option is wrong or unknown.
  * @example
@@ -108,20 +110,40 @@ interface Resource extends Readonly<Partial<Record<(typeof METHODS)[number], Han
   readonly changedBy?: AccessRole;
 }
 
-/** Responds to a request. If the handler throws or rejects, the client gets an error response. */
-export type Handler = (exchange: Exchange, service: OpsService) => Promise<void> | void;
+/**
+ * Responds to a request. If the handler throws or rejects, the client gets an error response.
+ * @param role the client's role; null for a public resource.
+ */
+export type Handler = (exchange: Exchange, service: OpsService, role: AccessRole | null) => Promise<void> | void;
 
 const METHODS = ["GET", "PUT", "POST", "DELETE"] as const;
 
 const ROUTES: Routes = {
   "/events": {
-    help: "GET: the node's events as server-sent events; ?type=NewLeader,… selects kinds, ?since=start includes past events; the header Last-Event-ID resumes a stream",
+    help: "GET: the node's events as server-sent events; ?type=NewLeader,… selects kinds, ?since=start includes past events, ?metrics=true adds snapshots of the metrics; the header Last-Event-ID resumes a stream",
     GET: (exchange, { eventStreams }) => eventStreams?.open(exchange),
   },
   ...ADMIN_ROUTES,
   ...STATUS_ROUTES,
+  "/discovery.json": {
+    help: "GET: the URLs of the members, the node's clock and the client's role",
+    GET: (exchange, { node, access }, role) => {
+      const { seq, term, leaderId: leader, membership } = node.metrics.value;
+      exchange.set("Cache-Control", "no-store");
+      exchange.json({
+        node: node.id,
+        access: role,
+        wallTime: Date.now(),
+        seq,
+        term,
+        leader,
+        membershipIndex: membership.effectiveIndex,
+        members: access.memberUrls(exchange),
+      });
+    },
+  },
   "/": {
-    help: "GET: this list",
+    help: "GET: this list; a browser gets the dashboard",
     GET: (exchange, { node, routes }) => {
       const resources = Object.fromEntries(Object.entries(routes).map(([path, { help }]) => [path, help]));
       exchange.json({ node: node.id, resources });
@@ -142,6 +164,7 @@ export class OpsService {
   readonly readiness: Readiness;
   readonly registry: MetricsRegistry;
   readonly onError: (error: unknown) => void;
+  readonly #dashboard = new Dashboard();
   readonly #basePath: string;
   readonly #closed = new AbortController();
 
@@ -189,14 +212,17 @@ export class OpsService {
     try {
       if ((incoming.url ?? "").length > this.limits.maxUrlBytes)
         throw new HttpProblem(414, "uri_too_long", `path and query are longer than ${this.limits.maxUrlBytes} bytes`);
+      if (this.access.shareWithMembers(exchange)) return;
+      if (isRead && exchange.path === "/" && exchange.header("accept")?.includes("text/html") === true)
+        return this.#sendDashboard(exchange);
       const resource = this.#resourceAt(exchange.path);
       const handler = handlerOf(resource, exchange);
-      if (resource.isPublic !== true)
-        await this.access.require(isRead ? "read" : (resource.changedBy ?? "admin"), exchange);
+      const needed = isRead ? "read" : (resource.changedBy ?? "admin");
+      const role = resource.isPublic === true ? null : await this.access.require(needed, exchange);
       // Keeps a foreign page from loading the response as a script or an image.
       if (isRead) exchange.set("Cross-Origin-Resource-Policy", "same-origin");
       // The application may have responded while `authorize` ran, for example after a timeout of its own.
-      if (!exchange.gone.aborted && !outgoing.headersSent) await handler(exchange, this);
+      if (!exchange.gone.aborted && !outgoing.headersSent) await handler(exchange, this, role);
     } catch (error) {
       const problem = problemOf(error);
       exchange.refuse(problem);
@@ -205,6 +231,13 @@ export class OpsService {
     } finally {
       this.connections.countUnread(outgoing);
     }
+  }
+
+  /** The page needs no role, because a browser can't send a token before the page has asked for it. */
+  #sendDashboard(exchange: Exchange): void {
+    if (this.eventStreams === null) return exchange.text("text/plain; charset=utf-8", DASHBOARD_IS_OFF, 403);
+    this.access.refuseForeignHost(exchange);
+    this.#dashboard.send(exchange, this.access.memberOrigins(exchange));
   }
 
   /** @throws {HttpProblem} 404 */

@@ -17,6 +17,8 @@ export interface OpsLimits {
   readonly maxBufferedEvents: number;
   /** The greatest estimated size of these events. Default 16 MiB. */
   readonly maxBufferedEventBytes: number;
+  /** The greatest estimated size of the summary of older events, which the dashboard shows. Default 4 MiB. */
+  readonly maxEventSummaryBytes: number;
   /**
    * The greatest total size of unread responses and of pipelined requests. Above it, the connection with the oldest
    * unread response is closed. Default 64 MiB.
@@ -42,6 +44,7 @@ export const DEFAULT_OPS_LIMITS: OpsLimits = Object.freeze({
   maxEventStreams: 32,
   maxBufferedEvents: 16_384,
   maxBufferedEventBytes: 16 * 1024 * 1024,
+  maxEventSummaryBytes: 4 * 1024 * 1024,
   maxUnreadBytes: 64 * 1024 * 1024,
   readyTimeoutMs: 800,
   bodyTimeoutMs: 10_000,

@@ -83,3 +83,15 @@ export function configurationReport(
 export function httpOf(info: NodeInfo | undefined): string | null {
   return info?.metadata?.[HTTP_LABEL] ?? null;
 }
+
+/**
+ * The URL of a node's HTTP service, without a slash at its end; null if the configuration has no valid address.
+ * @param scheme the scheme for an address of the form `host:port`.
+ */
+export function httpUrlOf(info: NodeInfo, scheme: "http" | "https"): string | null {
+  const address = httpOf(info) ?? "";
+  const text = address.includes("://") ? address : `${scheme}://${address}`;
+  if (!/^https?:\/\/[^/]/i.test(text) || !URL.canParse(text)) return null;
+  const { origin, pathname } = new URL(text);
+  return origin + pathname.replace(/\/$/, "");
+}

@@ -3,16 +3,18 @@ import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { Counter, Registry } from "prom-client";
+import type { StreamItem } from "../../lib/index.js";
 import { bearerTokens, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "../../lib/ops/index.js";
 import { defined } from "../support/defined.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually } from "../support/http-fixture.js";
 import { ask, begin } from "../support/http-request.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
+import { written } from "../support/stream-items.js";
 
 const TOKENS = { read: "read-0123456789abcdef", write: "write-0123456789abcdef", admin: "admin-0123456789abcdef" };
 const PUBLIC = ["/healthz", "/readyz", "/metrics"];
-const READS = ["/", "/members", "/metrics.json", "/events"];
+const READS = ["/", "/members", "/metrics.json", "/discovery.json", "/events"];
 const CHANGES = ["/members", "/transfer", "/step-down", "/campaign", "/elections", "/snapshot", "/backup"];
 const everybody: OpsOptions = { authorize: () => "admin" };
 
@@ -140,6 +142,65 @@ it("a backup that fails halfway is cut off and reported", async () => {
   expect(errors).toEqual([new Error("EIO")]);
 });
 
+describe("the dashboard", () => {
+  const accept = "text/html,*/*";
+  function setAddresses(...addresses: string[]): void {
+    const { membership } = node.metrics.value;
+    const nodes = Object.fromEntries(addresses.map((http, i) => [`n${i}`, { address: "", metadata: { http } }]));
+    node.set({ membership: { ...membership, effective: { ...membership.effective, nodes } } });
+  }
+
+  it("is served without a token, but neither under a foreign host name nor without authorize", async () => {
+    ops = opsHandler(node, { authorize: () => null, basePath: "/x/raft" });
+    for (const path of ["/x/raft", "/x/raft/?a"])
+      expect(await ask(url + path, { headers: { accept } })).toMatch(/^200 <!doctype/);
+    expect(await ask(`${url}/x/raft`, { headers: { accept, host: "evil.example" } })).toMatch(/^403 /);
+    ops = opsHandler(node);
+    expect(await ask(url, { headers: { accept } })).toMatch(/^403 The dashboard.*authorize: bearerTokens/s);
+  });
+
+  it("has a policy with the current members' origins, whatever their metadata contains", async () => {
+    ops = opsHandler(node, everybody);
+    const policy = async (): Promise<unknown> =>
+      (await begin(url, { headers: { accept } })).headers["content-security-policy"];
+    expect(await policy()).toMatch(/^default-src 'none';.*frame-ancestors 'none'$/);
+    setAddresses(
+      "a:1",
+      "https://u:p@B.example/x; y",
+      "*",
+      "*.com",
+      "x;script-src",
+      'x"y',
+      "x y",
+      "ftp://x",
+      "[::1]:1",
+      "/x",
+      "",
+    );
+    expect(await policy()).toContain("; connect-src 'self' http://a:1 https://b.example; ");
+  });
+
+  it.each([
+    ["https://b.example", "10.0.0.1", true],
+    ["http://localhost:2", "127.0.0.1:1", true],
+    ["http://127.0.0.1:2", "localhost:1", true],
+    ["http://127.0.0.1:2", "10.0.0.1", false],
+    ["http://localhost:3", "127.0.0.1:1", false],
+    ["http://b.example", "10.0.0.1", false],
+    ["https://b.example.evil", "10.0.0.1", false],
+    ["null", "10.0.0.1", false],
+  ])("a page of %s may use the node at %s: %s", async (origin, host, isAllowed) => {
+    ops = opsHandler(node, { authorize: bearerTokens(TOKENS) });
+    setAddresses("127.0.0.1:2", "https://b.example/raft", "file:///x");
+    const headers = { origin, host, "sec-fetch-site": "cross-site" };
+    const calls = [{ method: "OPTIONS" }, { method: "POST" }, { method: "POST", token: TOKENS.admin }];
+    const responses = await Promise.all(calls.map((call) => begin(`${url}/step-down`, { ...call, headers })));
+    expect(responses.map(({ statusCode }) => statusCode)).toEqual(isAllowed ? [204, 401, 202] : [405, 403, 403]);
+    for (const each of responses)
+      expect(each.headers["access-control-allow-origin"]).toBe(isAllowed ? origin : undefined);
+  });
+});
+
 describe("options", () => {
   it("registry replaces the node's metrics", async () => {
     const registry = new Registry();
@@ -174,6 +235,24 @@ describe("events", () => {
     const stream = await ask(`${url}/events?since=start`);
     expect(stream).toContain('"EventsMissed","from":1,"to":21');
     expect(stream.match(/event: MessageRejected/g)).toHaveLength(2);
+  });
+
+  it.each([
+    ["start", "", "=0 1 !2-3 =3 4 !5-6 =6 7"],
+    ["start", "run-0:5", "=0 1 !2-3 =3 4 !5-6 =6 7"],
+    ["now", "run-1:3", "4 !5-6 =6 7"],
+    ["now", "", "=7"],
+  ])("with metrics=true, since=%s and the last id %j are %s", async (since, id, expected) => {
+    ops = opsHandler(node, { ...everybody, limits: { maxBufferedEvents: 1 } });
+    for (let seq = 1; seq <= 7; seq += 1)
+      if (seq === 4)
+        emit(1, 100_000); // fills the socket
+      else node.emit("QuorumAcknowledged", { since: seq });
+    ops.close();
+    const stream = await ask(`${url}/events?metrics=true&since=${since}`, { headers: { "last-event-id": id } });
+    expect(written([...stream.matchAll(/(?<=^data: ).*/gm)].map(([data]) => JSON.parse(data) as StreamItem))).toBe(
+      expected,
+    );
   });
 
   it("close() ends a stream whose client does not read, and makes the node not ready", async () => {

@@ -194,6 +194,38 @@ describe("recent", () => {
   });
 });
 
+describe("recent(…).summarizedSince", () => {
+  function summarized(maxSummaryBytes: number, events: readonly RaftEventBody[]): StreamItem[] {
+    const node = new FakeNode();
+    const history = recent(node, 2, { maxSummaryBytes });
+    const states = [node.metrics.value];
+    for (const event of events) {
+      node.turn(event);
+      states.push(node.metrics.value);
+    }
+    const items: StreamItem[] = [];
+    history.summarizedSince(null).subscribe((item) => items.push(item));
+    for (const [i, item] of items.entries())
+      if (item.type !== "EventsMissed") expect(folded(items.slice(0, i + 1))).toEqual(states[item.seq]);
+    return items;
+  }
+
+  test("keeps the dropped events of an election, and one routine event for each second", () => {
+    const items = summarized(100_000, [...commits(49), body("ElectionStarted"), body("ElectionWon"), ...commits(99)]);
+    expect(items.map(writtenItem).join(" ")).toBe("=0 1 !2-49 =49 50 51 !52-100 =100 101 !102-148 =148 149 150");
+  });
+
+  test.each([1, 3000, 10_000])("stays within %d bytes, and its fold stays exact", (maxBytes) => {
+    const items = summarized(maxBytes, Array.from({ length: 20 }, () => BUSY).flat());
+    expect(
+      items
+        .slice(0, -3)
+        .map((item) => JSON.stringify(item))
+        .join("").length,
+    ).toBeLessThan(maxBytes);
+  });
+});
+
 describe("recent(…).since", () => {
   function historyOf(events: number, capacity: number) {
     const node = new FakeNode();

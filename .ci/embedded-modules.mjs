@@ -1,7 +1,19 @@
 import { buildSync } from "esbuild";
+import { bundlePage } from "./page.mjs";
 
-/** Returns the module that replaces lib/isolate/worker-code.ts: the whole code of the node's thread, as one string. */
-export function workerModule() {
+/** Returns the modules that the build replaces. Each exports a whole program as one string. */
+export async function embeddedModules() {
+  return [
+    moduleOf("isolate/worker-code.js", "workerCode", bundleWorker()),
+    moduleOf("dashboard/html.js", "dashboardHtml", await bundlePage("rxraft", ["lib/dashboard/main.ts"])),
+  ];
+}
+
+function moduleOf(file, name, text) {
+  return { file, name, code: `export const ${name} = ${JSON.stringify(text)};\n` };
+}
+
+function bundleWorker() {
   const { outputFiles } = buildSync({
     entryPoints: ["lib/isolate/worker.ts"],
     bundle: true,
@@ -15,5 +27,5 @@ export function workerModule() {
     lineLimit: 200,
     write: false,
   });
-  return `export const workerCode = ${JSON.stringify(outputFiles[0].text)};\n`;
+  return outputFiles[0].text;
 }

@@ -1,0 +1,6 @@
+// Puts the code of the node's thread and the dashboard into an unbundled build.
+// Usage: node .ci/embed.mjs <directory of the build>
+import { writeFileSync } from "node:fs";
+import { embeddedModules } from "./embedded-modules.mjs";
+
+for (const { file, code } of await embeddedModules()) writeFileSync(`${process.argv[2]}/${file}`, code);

@@ -1,0 +1,338 @@
+import {
+  defer,
+  firstValueFrom,
+  merge,
+  Observable,
+  repeat,
+  retry,
+  share,
+  Subject,
+  Subscription,
+  switchMap,
+  tap,
+  timer,
+} from "rxjs";
+import type { NodeId, StreamItem } from "../index.js";
+import { type Discovery, NodeClient, Refusal, SILENCE_MS } from "./node-client.js";
+import type { Action, Source, Update } from "./source.js";
+
+export interface LiveSourceOptions {
+  /** The URL of the handler that has served the page, without a slash at its end. */
+  readonly url: string;
+  /** The origins that the page's content security policy allows, besides its own. */
+  readonly allowedOrigins: readonly string[];
+  /** Keeps the token over a reload. */
+  readonly storage: Pick<Storage, "getItem" | "setItem"> | null;
+}
+
+/** The pause between two requests for a node's clock and members, and before a new attempt to connect. */
+const POLL_MS = 1000;
+
+/** The connection to one node. */
+interface Link {
+  readonly node: NodeId;
+  readonly url: string;
+  readonly subscription: Subscription;
+  /** The node's last answer or the last error; null before the first attempt has ended. */
+  state: Discovery | Error | null;
+  clockOffsetMs: number;
+}
+
+/**
+ * A real cluster. The source asks the node that has served the page for the members, then follows the events of each
+ * member. It also polls each member: the answers show changes of the members, the node's clock and silent connections.
+ */
+export class LiveSource implements Source {
+  readonly updates = new Observable<Update>((subscriber) => {
+    subscriber.add(this.#updates.subscribe(subscriber));
+    subscriber.add(this.#findHome());
+    return () => this.#links.forEach((link) => this.#unlink(link));
+  }).pipe(share());
+
+  readonly #updates = new Subject<Update>();
+  readonly #links = new Map<NodeId, Link>();
+  /** The id of each node's last event, as `runId:seq`. It outlives the link, because a member can move or return. */
+  readonly #positions = new Map<NodeId, string>();
+  #problems = new Map<string, string>();
+  /** The node that has served the page. */
+  #home: NodeId | null = null;
+  #members: Discovery["members"] = {};
+  #access: "none" | "read" | "admin" | null = null;
+  #token: string | null;
+
+  constructor(private readonly options: LiveSourceOptions) {
+    this.#token = options.storage?.getItem(this.#tokenKey) ?? null;
+  }
+
+  now(): number {
+    return Date.now();
+  }
+
+  async perform(action: Action): Promise<string> {
+    if (action.type === "signIn") return this.#signIn(action.token.trim());
+    const { node } = action;
+    switch (action.type) {
+      case "transfer":
+        await this.#askLeader("/transfer", { to: node });
+        return `${node} leads now.`;
+      case "stepDown":
+        await this.#ask(node, "/step-down", {});
+        return `${node} has stepped down.`;
+      case "pause":
+        await this.#ask(node, "/elections", { paused: true });
+        return `${node} leaves elections to the other voters.`;
+      case "resume":
+        await this.#ask(node, "/elections", { paused: false });
+        return `${node} may start elections again.`;
+      case "snapshot":
+        await this.#ask(node, "/snapshot", {});
+        return `${node} has saved a snapshot.`;
+      case "remove":
+        await this.#askLeader("/members", { remove: [node] });
+        return `${node} is no longer a member.`;
+      case "add": {
+        const { address, http = "", isLearner } = action;
+        const member = { address, autoPromote: !isLearner, ...(http !== "" && { metadata: { http } }) };
+        await this.#askLeader("/members", { add: { [node]: member } });
+        return `${node} was added as a learner.${isLearner ? "" : " It becomes a voter once it has caught up."}`;
+      }
+    }
+  }
+
+  async #signIn(token: string): Promise<string> {
+    if (!/^[!-~]+$/.test(token)) throw new Error("a token has only ASCII characters and no spaces; check the token");
+    const urls = new Set([this.options.url, ...[...this.#links.values()].map(({ url }) => url)]);
+    const attempts = [...urls].map((url) => firstValueFrom(new NodeClient(url, token).discover()));
+    const { access } = await Promise.any(attempts).catch((failure: unknown) => {
+      const errors = (failure as AggregateError).errors as [Error, ...Error[]];
+      throw errors.find((error) => error instanceof Refusal) ?? errors[0];
+    });
+    this.#token = token;
+    this.options.storage?.setItem(this.#tokenKey, token);
+    return `Signed in with the role ${access}.`;
+  }
+
+  get #tokenKey(): string {
+    return `rxraft token ${this.options.url}`;
+  }
+
+  async #askLeader(path: string, body: object): Promise<void> {
+    const answers = this.#answers();
+    const first = answers.find(({ node, leader }) => node === leader) ?? answers[0];
+    if (first === undefined) throw new Error("no node answers; retry when the page is connected again");
+    try {
+      await this.#ask(first.node, path, body);
+    } catch (error) {
+      if (!(error instanceof Refusal) || error.leader === undefined || !this.#links.has(error.leader)) throw error;
+      await this.#ask(error.leader, path, body);
+    }
+  }
+
+  /** Never repeats a request, because a request without an answer may have taken effect. */
+  async #ask(node: NodeId, path: string, body: object): Promise<void> {
+    const link = this.#links.get(node);
+    if (link === undefined || !isAnswer(link.state))
+      throw new Error(`this page is not connected to ${node}; if the node runs, open its own dashboard`);
+    try {
+      await firstValueFrom(this.#client(link.url).post(path, body));
+    } catch (cause) {
+      if (cause instanceof Refusal) throw cause;
+      throw new Error(`${(cause as Error).message}; the action may have taken effect, so check the events`, { cause });
+    }
+  }
+
+  #findHome(): Subscription {
+    const { url } = this.options;
+    const explain = (error: Error): void => {
+      if (needsToken(error)) this.#setAccess("none");
+      this.#setProblems(new Map(needsToken(error) ? [] : [["home", `The members are unknown: ${error.message}.`]]));
+    };
+    return defer(() => this.#client(url).discover())
+      .pipe(tap({ error: explain }), retry({ delay: POLL_MS }))
+      .subscribe(({ node, members }) => {
+        this.#home = node;
+        this.#members = members;
+        this.#reconcile();
+      });
+  }
+
+  /** Makes the links, the problems and the visitor's rights agree with the latest answers of the nodes. */
+  #reconcile(): void {
+    const answers = this.#answers();
+    this.#members = answers[0]?.members ?? this.#members;
+    const urls = new Map(Object.entries(this.#members));
+    if (this.#home !== null) urls.set(this.#home, this.options.url);
+
+    const problems = new Map<string, string>();
+    for (const [node, url] of urls) {
+      const link = this.#links.get(node);
+      const obstacle = this.#obstacleTo(node, url);
+      if (obstacle !== null) problems.set(...obstacle);
+      if (link !== undefined && (obstacle !== null || link.url !== url)) this.#unlink(link);
+      if (url !== null && obstacle === null && !this.#links.has(node)) this.#link(node, url);
+    }
+    // A removed member is followed until it stops, so that its last events are shown.
+    for (const link of this.#links.values())
+      if (!urls.has(link.node) && link.state instanceof Error) this.#unlink(link);
+    this.#setProblems(problems);
+
+    if (answers.length > 0) this.#setAccess(answers.some(({ access }) => access === "admin") ? "admin" : "read");
+    else if ([...this.#links.values()].some(({ state }) => needsToken(state))) this.#setAccess("none");
+  }
+
+  /** The last answers of the connected nodes. The answer with the newest members comes first. */
+  #answers(): Discovery[] {
+    const answers = [...this.#links.values()].map(({ state }) => state).filter(isAnswer);
+    return answers.sort((a, b) => b.term - a.term || b.membershipIndex - a.membershipIndex);
+  }
+
+  /** Says why the page can't follow a member; null if it can. Members with a common cause get the same key. */
+  #obstacleTo(node: NodeId, url: string | null): [key: string, text: string] | null {
+    const members = Object.entries(this.#members);
+    if (url === null) {
+      const names = members.flatMap(([id, each]) => (each === null ? id : [])).join(", ");
+      return [
+        "no address",
+        `The page can't follow all members, because no HTTP address is known for ${names}. In a new cluster, give each peer metadata: { http: "http://host:port/path" }. In this cluster, run for each: rxraft member set-address <id> <Raft address> --http <URL>`,
+      ];
+    }
+    const own = new URL(this.options.url);
+    const { origin, protocol, hostname } = new URL(url);
+    if (origin === own.origin) return null;
+    if (!members.some(([, each]) => each !== null && isSameServer(new URL(each), own)))
+      return [
+        "origin",
+        `The other members don't answer this page, because ${own.origin} is no member's HTTP address. This happens behind a port-forward or a proxy, and after a member is removed. To see all members, open ${url}/`,
+      ];
+    if (own.protocol === "https:" && protocol === "http:")
+      return [`member ${node}`, `A page with HTTPS can't follow ${node} at ${url}. Give ${node} an https:// address.`];
+    if (this.options.allowedOrigins.includes(origin)) return null;
+    if (/[^a-z\d.-]/.test(hostname))
+      return [
+        `member ${node}`,
+        `The page can't follow ${node}, because a content security policy can't list ${hostname}. Give ${node} an IPv4 address, or a host name of letters, digits and hyphens.`,
+      ];
+    const living = [...this.#links.values()].filter(({ state }) => isAnswer(state));
+    const advice = living.some((link) => link.node === this.#home)
+      ? "reload the page."
+      : `open ${living[0]?.url ?? url}/`;
+    return [
+      `member ${node}`,
+      `The address of ${node} is newer than this page's security policy. To see the events of ${node}, ${advice}`,
+    ];
+  }
+
+  #link(node: NodeId, url: string): void {
+    const link: Link = { node, url, subscription: new Subscription(), state: null, clockOffsetMs: 0 };
+    this.#links.set(node, link);
+    const session = this.#poll(link).pipe(
+      switchMap(() => this.#follow(link)),
+      tap({ error: (error: Error) => this.#noteLoss(link, error) }),
+      retry({ delay: POLL_MS }),
+    );
+    link.subscription.add(session.subscribe());
+  }
+
+  #unlink({ node, subscription, state }: Link): void {
+    subscription.unsubscribe();
+    this.#links.delete(node);
+    if (isAnswer(state)) this.#updates.next({ type: "disconnected", node, reason: "this page may no longer ask it" });
+  }
+
+  /** Publishes the node's events and keeps polling, until either fails. */
+  #follow(link: Link): Observable<unknown> {
+    const { node, url } = link;
+    let silentPolls = 0;
+    const events = this.#client(url)
+      .events(this.#positions.get(node) ?? "")
+      .pipe(
+        tap(({ items, id }) => {
+          for (const item of items) if (item.type !== "EventsMissed") requireNode(link, nodeOf(item));
+          silentPolls = 0;
+          this.#positions.set(node, id);
+          this.#updates.next({ type: "items", node, items });
+        }),
+      );
+    // An idle node has no events. So a stream counts as silent only while the node has events that haven't arrived.
+    const polls = timer(POLL_MS).pipe(
+      switchMap(() => this.#poll(link)),
+      tap(({ seq }) => {
+        if (this.#positions.get(node)?.endsWith(`:${seq}`) !== true) silentPolls += 1;
+        if (silentPolls * POLL_MS > SILENCE_MS)
+          throw new Error(`${url} answers, but its events don't arrive; a proxy may be buffering them`);
+      }),
+      repeat(),
+    );
+    return merge(events, polls);
+  }
+
+  #poll(link: Link): Observable<Discovery> {
+    return defer(() => {
+      const sentAtMs = this.now();
+      return this.#client(link.url)
+        .discover()
+        .pipe(tap((answer) => this.#noteAnswer(link, answer, sentAtMs)));
+    });
+  }
+
+  #noteAnswer(link: Link, answer: Discovery, sentAtMs: number): void {
+    requireNode(link, answer.node);
+    // The node has read its clock between the request and the response. The offset changes only if it contradicts this,
+    // so a slow response can't disturb clocks that agree. Both clocks are rounded to 1 ms.
+    const leastMs = answer.wallTime - this.now() - 1;
+    const mostMs = answer.wallTime - sentAtMs + 1;
+    const isOffsetWrong = link.clockOffsetMs < leastMs || link.clockOffsetMs > mostMs;
+    if (isOffsetWrong) link.clockOffsetMs = Math.round((leastMs + mostMs) / 2);
+    if (isOffsetWrong || !isAnswer(link.state))
+      this.#updates.next({ type: "connected", node: link.node, clockOffsetMs: link.clockOffsetMs });
+    link.state = answer;
+    this.#reconcile();
+  }
+
+  #noteLoss(link: Link, error: Error): void {
+    if (!(link.state instanceof Error) || link.state.message !== error.message)
+      this.#updates.next({ type: "disconnected", node: link.node, reason: error.message });
+    link.state = error;
+    this.#reconcile();
+  }
+
+  #setAccess(role: "none" | "read" | "admin"): void {
+    if (role !== this.#access) this.#updates.next({ type: "access", role });
+    this.#access = role;
+  }
+
+  #setProblems(problems: Map<string, string>): void {
+    for (const key of new Set([...this.#problems.keys(), ...problems.keys()]))
+      if (problems.get(key) !== this.#problems.get(key))
+        this.#updates.next({ type: "problem", key, text: problems.get(key) ?? null });
+    this.#problems = problems;
+  }
+
+  #client(url: string): NodeClient {
+    return new NodeClient(url, this.#token);
+  }
+}
+
+function isAnswer(state: Link["state"]): state is Discovery {
+  return state !== null && !(state instanceof Error);
+}
+
+function needsToken(state: Link["state"]): boolean {
+  return state instanceof Refusal && state.status === 401;
+}
+
+function isSameServer(a: URL, b: URL): boolean {
+  const originOf = ({ origin }: URL): string => origin.replace(/\/\/localhost(?=:|$)/, "//127.0.0.1");
+  return originOf(a) === originOf(b);
+}
+
+function nodeOf(item: Exclude<StreamItem, { type: "EventsMissed" }>): NodeId {
+  return item.type === "CurrentState" ? item.metrics.nodeId : item.nodeId;
+}
+
+function requireNode({ node, url }: Link, sender: NodeId): void {
+  if (sender !== node)
+    throw new Error(
+      `${sender} answers at ${url} instead of ${node}; use each member's own address, not a load balancer`,
+    );
+}

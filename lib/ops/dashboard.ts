@@ -1,0 +1,68 @@
+import { createHash } from "node:crypto";
+import { gzipSync } from "node:zlib";
+import { dashboardHtml } from "../dashboard/html.js";
+import type { Exchange } from "./exchange.js";
+
+export const DASHBOARD_IS_OFF = `The dashboard of this node is off, because nobody may read its events.
+To turn it on, give opsHandler the option \`authorize\`:
+
+    import { bearerTokens, opsHandler } from "rxraft/ops";
+
+    opsHandler(node, { authorize: bearerTokens({ admin: process.env.RXRAFT_TOKEN }) });
+
+Make the token with \`openssl rand -hex 16\`. The page will ask for it.
+`;
+
+/**
+ * The origins that a content security policy can list. It has no syntax for IPv6 addresses or underscores. A valid URL
+ * may have `*`, `;` or quotes in its host name, which would change the meaning of the policy.
+ */
+const LISTABLE_ORIGIN = /^https?:\/\/[a-z\d-]{1,63}(\.[a-z\d-]{1,63}){0,15}\.?(:\d+)?$/;
+
+interface Page {
+  readonly origins: string;
+  readonly policy: string;
+  readonly plain: Buffer;
+  readonly compressed: Buffer;
+}
+
+/** Serves the dashboard. The page has its script and its styles inline, so it works under any path. */
+export class Dashboard {
+  #page: Page | null = null;
+
+  /** @param memberOrigins the page may send requests to these origins, and to its own. */
+  send(exchange: Exchange, memberOrigins: readonly string[]): void {
+    const origins = [...new Set(memberOrigins)].filter((origin) => LISTABLE_ORIGIN.test(origin)).join(" ");
+    if (this.#page?.origins !== origins) this.#page = pageFor(origins);
+    const { policy, plain, compressed } = this.#page;
+    const takesGzip = /\bgzip\b(?!; *q=0(?!\.\d*[1-9]))/.test(exchange.header("accept-encoding") ?? "");
+    if (takesGzip) exchange.set("Content-Encoding", "gzip");
+    exchange.set("Content-Security-Policy", policy);
+    exchange.set("Cache-Control", "no-store");
+    exchange.set("X-Content-Type-Options", "nosniff");
+    exchange.text("text/html; charset=utf-8", takesGzip ? compressed : plain);
+  }
+}
+
+function pageFor(origins: string): Page {
+  const policy = [
+    "default-src 'none'",
+    `script-src ${hashOf("script")}`,
+    `style-src ${hashOf("style")}`,
+    `connect-src 'self' ${origins}`,
+    "img-src data:",
+    "base-uri 'none'",
+    "form-action 'none'",
+    "frame-ancestors 'none'",
+  ].join("; ");
+  // A script can't read the policy of its page, so the page gets the list, too.
+  const plain = Buffer.from(
+    dashboardHtml.replace("<title>", `<meta name="allowed-origins" content="${origins}"><title>`),
+  );
+  return { origins, policy, plain, compressed: gzipSync(plain) };
+}
+
+function hashOf(tag: "script" | "style"): string {
+  const code = new RegExp(`<${tag}[^>]*>(.*?)</${tag}>`, "s").exec(dashboardHtml)?.[1] ?? "";
+  return `'sha256-${createHash("sha256").update(code).digest("base64")}'`;
+}
