@@ -36,6 +36,8 @@ interface Link {
   /** The node's last answer or the last error; null before the first attempt has ended. */
   state: Discovery | Error | null;
   clockOffsetMs: number;
+  /** The last update about this connection. */
+  status: Update | null;
 }
 
 /**
@@ -223,10 +225,10 @@ export class LiveSource implements Source {
   }
 
   #link(node: NodeId, url: string): void {
-    const link: Link = { node, url, subscription: new Subscription(), state: null, clockOffsetMs: 0 };
+    const link: Link = { node, url, subscription: new Subscription(), state: null, clockOffsetMs: 0, status: null };
     this.#links.set(node, link);
     const session = this.#poll(link).pipe(
-      switchMap(() => this.#follow(link)),
+      switchMap(({ seq }) => this.#follow(link, seq)),
       tap({ error: (error: Error) => this.#noteLoss(link, error) }),
       retry({ delay: POLL_MS }),
     );
@@ -240,8 +242,11 @@ export class LiveSource implements Source {
   }
 
   /** Publishes the node's events and keeps polling, until either fails. */
-  #follow(link: Link): Observable<unknown> {
+  #follow(link: Link, lastSeq: number): Observable<unknown> {
     const { node, url } = link;
+    // The summary of the time before the visit has a gap in each second. These gaps deserve no warning.
+    const expectsGapsThrough = this.#positions.has(node) ? 0 : lastSeq;
+    const isNews = (item: StreamItem): boolean => item.type !== "EventsMissed" || item.from > expectsGapsThrough;
     let silentPolls = 0;
     const events = this.#client(url)
       .events(this.#positions.get(node) ?? "")
@@ -249,8 +254,10 @@ export class LiveSource implements Source {
         tap(({ items, id }) => {
           for (const item of items) if (item.type !== "EventsMissed") requireNode(link, nodeOf(item));
           silentPolls = 0;
+          if (link.status?.type !== "connected") this.#announce(link);
+          if (items.length === 0) return;
           this.#positions.set(node, id);
-          this.#updates.next({ type: "items", node, items });
+          this.#updates.next({ type: "items", node, items: items.filter(isNews) });
         }),
       );
     // An idle node has no events. So a stream counts as silent only while the node has events that haven't arrived.
@@ -283,15 +290,21 @@ export class LiveSource implements Source {
     const mostMs = answer.wallTime - sentAtMs + 1;
     const isOffsetWrong = link.clockOffsetMs < leastMs || link.clockOffsetMs > mostMs;
     if (isOffsetWrong) link.clockOffsetMs = Math.round((leastMs + mostMs) / 2);
-    if (isOffsetWrong || !isAnswer(link.state))
-      this.#updates.next({ type: "connected", node: link.node, clockOffsetMs: link.clockOffsetMs });
+    if (isOffsetWrong && link.status?.type === "connected") this.#announce(link);
     link.state = answer;
     this.#reconcile();
   }
 
+  #announce(link: Link): void {
+    link.status = { type: "connected", node: link.node, clockOffsetMs: link.clockOffsetMs };
+    this.#updates.next(link.status);
+  }
+
   #noteLoss(link: Link, error: Error): void {
-    if (!(link.state instanceof Error) || link.state.message !== error.message)
-      this.#updates.next({ type: "disconnected", node: link.node, reason: error.message });
+    if (link.status?.type !== "disconnected" || link.status.reason !== error.message) {
+      link.status = { type: "disconnected", node: link.node, reason: error.message };
+      this.#updates.next(link.status);
+    }
     link.state = error;
     this.#reconcile();
   }

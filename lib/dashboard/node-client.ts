@@ -1,5 +1,5 @@
 import { createParser } from "eventsource-parser";
-import { filter, map, Observable, switchMap, take, throwError, timeout } from "rxjs";
+import { map, Observable, switchMap, take, throwError, timeout } from "rxjs";
 import type { NodeId, StreamItem } from "../index.js";
 
 /** The response to `GET /discovery.json`. */
@@ -56,14 +56,13 @@ export class NodeClient {
   }
 
   /**
-   * Emits the items after `lastEventId` in batches, each with the id from which a later call can resume. Errors when the
-   * stream ends. `EventSource` is of no use here, because it can't send a token.
+   * Emits the items after `lastEventId` in batches, each with the id from which a later call can resume. A batch may be
+   * empty, such as the first. Errors when the stream ends. `EventSource` is of no use here: it can't send a token.
    */
   events(lastEventId: string): Observable<{ readonly items: StreamItem[]; readonly id: string }> {
     const headers = lastEventId === "" ? {} : { "Last-Event-ID": lastEventId };
     return this.#send("/events?since=start&metrics=true", { headers }).pipe(
       switchMap((response) => this.#batchesOf(response, lastEventId)),
-      filter(({ items }) => items.length > 0),
     );
   }
 

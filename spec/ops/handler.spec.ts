@@ -247,7 +247,7 @@ describe("events", () => {
     for (let seq = 1; seq <= 7; seq += 1)
       if (seq === 4)
         emit(1, 100_000); // fills the socket
-      else node.emit("QuorumAcknowledged", { since: seq });
+      else node.emit("QuorumAcknowledged", { round: seq, since: seq });
     ops.close();
     const stream = await ask(`${url}/events?metrics=true&since=${since}`, { headers: { "last-event-id": id } });
     expect(written([...stream.matchAll(/(?<=^data: ).*/gm)].map(([data]) => JSON.parse(data) as StreamItem))).toBe(

@@ -1,0 +1,131 @@
+import type { Subscription } from "rxjs";
+import { LiveSource } from "../../lib/dashboard/live-source.js";
+import type { Discovery } from "../../lib/dashboard/node-client.js";
+import type { Update } from "../../lib/dashboard/source.js";
+
+let members: Discovery["members"];
+/** The differences from the usual answer of each host. */
+let hosts: Record<string, Partial<Discovery> | "dead" | "frozen">;
+let streams: Map<string, { readonly lastEventId: string | null; write(text: string): void }>;
+let posts: string[];
+let updates: Update[];
+let subscription: Subscription;
+
+beforeEach(() => {
+  jest.useFakeTimers({ doNotFake: ["nextTick", "queueMicrotask"] });
+  jest.spyOn(globalThis, "fetch").mockImplementation((url, init) => answer(new URL(url as string), init ?? {}));
+  members = { a: "http://a", b: "http://b" };
+  hosts = {};
+  streams = new Map();
+  posts = [];
+  updates = [];
+});
+afterEach(() => {
+  subscription.unsubscribe();
+  expect(jest.getTimerCount()).toBe(0);
+  jest.useRealTimers().restoreAllMocks();
+});
+
+/** All nodes name a as the leader, but a sends changes of the members on to b. */
+async function answer({ host, pathname }: URL, { method, headers, body }: RequestInit): Promise<Response> {
+  const state = hosts[host];
+  if (state === "dead") throw new TypeError("Failed to fetch");
+  if (state === "frozen") return new Promise(() => {});
+  if (method === "POST") {
+    posts.push(`${host}${pathname} ${body as string}`);
+    return host + pathname === "a/members"
+      ? Response.json({ error: { leader: { id: "b" } } }, { status: 421 })
+      : Response.json({});
+  }
+  const usual = { node: host, access: "admin", wallTime: Date.now(), seq: 1, term: 1, leader: "a", membershipIndex: 1 };
+  if (pathname !== "/events") return Response.json({ ...usual, members, ...state });
+  const lastEventId = new Headers(headers).get("Last-Event-ID");
+  const start = (stream: ReadableStreamDefaultController): void => {
+    const write = (text: string): void => stream.enqueue(Buffer.from(text));
+    streams.set(host, { lastEventId, write });
+    write(lastEventId === null ? `id: run:1\ndata: {"nodeId":"${state?.node ?? host}"}\n\n` : "retry: 1\n\n");
+  };
+  return new Response(new ReadableStream({ start }));
+}
+
+async function open(url = "http://a"): Promise<LiveSource> {
+  const source = new LiveSource({ url, allowedOrigins: ["http://a", "http://b"], storage: null });
+  subscription = source.updates.subscribe((update) => updates.push(update));
+  await jest.advanceTimersByTimeAsync(1);
+  return source;
+}
+
+async function updatesWithin(ms: number): Promise<Update[]> {
+  updates = [];
+  await jest.advanceTimersByTimeAsync(ms);
+  return updates;
+}
+
+test("an idle cluster causes no updates", async () => {
+  await open();
+  expect(updates).toContainEqual({ type: "items", node: "b", items: [{ nodeId: "b" }] });
+  expect(await updatesWithin(20_000)).toEqual([]);
+});
+
+test.each([
+  ["can't reach", () => (hosts["b"] = "dead")],
+  ["did not answer", () => (hosts["b"] = "frozen")],
+  ["events don't arrive", () => (hosts["b"] = { seq: 2 })],
+  ["load balancer", () => (hosts["b"] = { node: "a" })],
+  ["JSON", () => streams.get("b")?.write("id: run:2\ndata: {\n\n")],
+])("a lost connection is named once (%s), and resumed after its last event", async (reason, fail) => {
+  await open();
+  fail();
+  await updatesWithin(6500);
+  hosts = {};
+  await jest.advanceTimersByTimeAsync(2000);
+  expect(updates).toEqual([
+    { type: "disconnected", node: "b", reason: expect.stringContaining(reason) },
+    { type: "connected", node: "b", clockOffsetMs: 0 },
+  ]);
+  expect(streams.get("b")?.lastEventId).toBe("run:1");
+});
+
+test("a node's clock is measured at the start, and again after a jump", async () => {
+  hosts["b"] = { wallTime: Date.now() + 60_000 };
+  await open();
+  expect(updates).toContainEqual({ type: "connected", node: "b", clockOffsetMs: 60_000 });
+  hosts = {};
+  expect(await updatesWithin(3000)).toEqual([{ type: "connected", node: "b", clockOffsetMs: 0 }]);
+});
+
+test.each([
+  [null, "metadata: { http"],
+  ["http://[::1]", "can't list"],
+  ["http://c", "open http://b/"],
+])("a new member at %s is a problem until it leaves, also if the page's own node is dead", async (c, advice) => {
+  await open();
+  hosts = { a: "dead", b: { members: { ...members, c } } };
+  expect((await updatesWithin(2000)).at(-1)).toMatchObject({ type: "problem", text: expect.stringContaining(advice) });
+  hosts = { a: "dead" };
+  expect(await updatesWithin(2000)).toMatchObject([{ type: "problem", text: null }]);
+});
+
+test("behind a port-forward, only the page's own node is followed", async () => {
+  hosts["localhost:9"] = { node: "a" };
+  await open("http://localhost:9");
+  expect(updates[0]).toMatchObject({ type: "problem", text: expect.stringContaining("port-forward") });
+  expect([...streams.keys()]).toEqual(["localhost:9"]);
+});
+
+test("each action goes to its node or to the leader, and is not repeated without an answer", async () => {
+  const source = await open();
+  for (const type of ["transfer", "stepDown", "pause", "resume", "snapshot", "remove"] as const)
+    await source.perform({ type, node: "b" });
+  hosts["a"] = "dead";
+  await expect(source.perform({ type: "transfer", node: "b" })).rejects.toThrow("may have taken effect");
+  expect(posts).toEqual([
+    'a/transfer {"to":"b"}',
+    "b/step-down {}",
+    'b/elections {"paused":true}',
+    'b/elections {"paused":false}',
+    "b/snapshot {}",
+    'a/members {"remove":["b"]}',
+    'b/members {"remove":["b"]}',
+  ]);
+});
