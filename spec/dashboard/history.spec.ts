@@ -1,0 +1,140 @@
+import { framesOf } from "../../lib/dashboard/cluster.js";
+import { endOf, History, isEvent, type Item, sentenceOf, stateItem } from "../../lib/dashboard/history.js";
+import { incidentsOf } from "../../lib/dashboard/incidents.js";
+import { openRecording, saveRecording } from "../../lib/dashboard/recording.js";
+import { seriesOf } from "../../lib/dashboard/series.js";
+import { EVENT_TYPES, initialMetrics, type RaftEvent, type RaftMetrics, reduceMetrics } from "../../lib/index.js";
+import { defined } from "../support/defined.js";
+import { event } from "../support/events.js";
+import { FAILOVER, ScriptedCluster, START_MS } from "./scripted-cluster.js";
+
+function historyOf(events: readonly RaftEvent[], maxBytes?: number): History {
+  const history = new History(maxBytes);
+  for (const each of events) history.add(each.nodeId, each, each.wallTime);
+  return history;
+}
+
+function busyCluster(writes: number, everyMs: number): ScriptedCluster {
+  const cluster = new ScriptedCluster();
+  for (let i = 0; i < writes; i++, cluster.timeMs += everyMs) cluster.write();
+  return cluster;
+}
+
+function expectExactMetrics(history: History, events: readonly RaftEvent[], every = 1): void {
+  const folded: RaftMetrics[] = [initialMetrics()];
+  for (const each of events) if (each.nodeId === "a") folded.push(reduceMetrics(defined(folded.at(-1)), each));
+  const facts = history.facts.filter(({ node }) => node === "a").filter((_, i) => i % every === 0);
+  expect(facts.length).toBeGreaterThan(5);
+  for (const fact of facts) expect(history.metricsAt(fact).get("a")).toEqual(folded[(fact.item as RaftEvent).seq]);
+}
+
+const problemsOf = (history: History): string => [...history.problems.values()].join("\n");
+const timesOf = ({ facts }: History): number[] =>
+  facts.filter(({ item }) => isEvent(item)).map(({ timeMs }) => timeMs - START_MS);
+const tick = (seq: number, clockOffsetMs: number): RaftEvent => ({
+  ...event(seq, "PeerContacted"),
+  wallTime: START_MS + 10 * seq + clockOffsetMs,
+});
+
+describe("the history", () => {
+  it("gives the fold of the events up to any moment, also within one millisecond", () => {
+    const { events } = busyCluster(200, 0);
+    expectExactMetrics(historyOf(events), events, 201);
+  });
+
+  it("sorts in the events of a node that connects late, and ignores repeated events", () => {
+    const { events } = busyCluster(5, 10);
+    const history = historyOf(events.filter(({ nodeId }) => nodeId === "a"));
+    expect(history.facts.length).toBeLessThan(events.length);
+    for (const each of events) history.add(each.nodeId, each, START_MS + 9000);
+    expect(history.facts.map(({ timeMs }) => timeMs)).toEqual(events.map(({ wallTime }) => wallTime));
+  });
+
+  it.each([
+    [10, "keeps its first election"],
+    [1000, "moves its beginning"],
+  ])("stays within its bytes with a write each %i ms, and %s", (everyMs) => {
+    const { events } = busyCluster(100, everyMs);
+    const history = historyOf(events, 300_000);
+    expect(history.facts.reduce((sum, { bytes }) => sum + bytes, 0)).toBeLessThanOrEqual(300_000);
+    expect(history.thinnedUntilMs).toBeGreaterThan(START_MS);
+    expectExactMetrics(history, events, 7);
+    expect(framesOf(history).at(-1)?.leader).toBe("a");
+    expect(incidentsOf(framesOf(history))).toHaveLength(everyMs === 10 ? 1 : 0);
+  });
+
+  it("keeps the runs of a node apart", () => {
+    const history = historyOf([event(1, "ElectionWon"), { ...event(1, "NodeStarted"), runId: "run-2" }]);
+    expect(history.facts.map((fact) => history.metricsAt(fact).get("a")?.counters.electionsWon)).toEqual([1, 0]);
+  });
+
+  it("names a gap, unless a snapshot of the metrics bridges it", () => {
+    expect(problemsOf(historyOf([tick(8, 0)]))).toContain("Some events of a are missing");
+    const history = new History();
+    history.add("a", stateItem({ ...initialMetrics("a", "run-1"), seq: 7, term: 5 }), START_MS + 9000);
+    history.add("a", tick(8, 0), START_MS + 9000);
+    expect(problemsOf(history)).toBe("");
+    expect(history.metricsAt(endOf(START_MS + 80)).get("a")).toMatchObject({ seq: 8, term: 5 });
+  });
+
+  it.each([
+    ["is ahead", 60_000, [60_000, 60_000, 60_000], 0, "60 s ahead"],
+    ["jumps forward", 0, [0, 60_000, 60_000], 0, "jumped forward by 60 s"],
+    ["jumps back", 0, [0, -60_000, -60_000], 0, "jumped back by 60 s"],
+    ["jumped back before the page connected", 0, [60_000, 0, 0], 9000, "jumped back by 60 s"],
+  ])("corrects and names a clock that %s", (_, clockOffsetMs, offsets, nowMs, problem) => {
+    const history = new History();
+    history.add("a", { type: "Connected", clockOffsetMs }, START_MS + nowMs);
+    for (const [i, offsetMs] of offsets.entries()) history.add("a", tick(i + 1, offsetMs), START_MS + nowMs);
+    expect(timesOf(history)).toEqual([10, 20, 30]);
+    expect(problemsOf(history)).toContain(problem);
+  });
+
+  it("accepts every kind of event, and can show whatever it accepts of their broken forms", () => {
+    for (const type of EVENT_TYPES) {
+      const good = event(1, type);
+      expect(problemsOf(historyOf([good]))).toBe("");
+      for (const field of Object.keys(good))
+        for (const value of [null, 1e300, { toString: 1 }, [[]]]) {
+          const history = new History();
+          history.add("a", { ...good, [field]: value } as Item, null);
+          incidentsOf(framesOf(history));
+          expect(history.facts.map(sentenceOf).length + history.skipped).toBe(1);
+        }
+    }
+  });
+
+  it("charts each write once, although every node commits it", () => {
+    const series = seriesOf(historyOf(busyCluster(40, 100).events), { fromMs: START_MS + 2000, toMs: START_MS + 4000 });
+    expect(series).toMatchObject({ writes: [10, 10], reads: [0, 0], commitMs: [4, 4], diskMs: [2, 2] });
+  });
+});
+
+describe("a recording", () => {
+  it("keeps the metrics, the incidents and the cursor of a part of a thinned history", async () => {
+    const { events, timeMs } = busyCluster(100, 30).failOver();
+    const history = historyOf(events, 300_000);
+    const cursor = defined(history.facts.at(-30));
+    const opened = await openRecording(await saveRecording(history, { fromMs: START_MS + 1500, toMs: timeMs }, cursor));
+    expect(problemsOf(opened.history)).toBe("");
+    expectExactMetrics(opened.history, events, 7);
+    expect(opened.history.metricsAt(defined(opened.cursor ?? undefined))).toEqual(history.metricsAt(cursor));
+    expect(incidentsOf(framesOf(opened.history)).map(({ text }) => text)).toEqual([FAILOVER]);
+  });
+
+  it("opens as far as it goes if it is cut off", async () => {
+    const { events, timeMs } = busyCluster(5, 10);
+    const file = await saveRecording(historyOf(events), { fromMs: START_MS, toMs: timeMs }, null);
+    expect(problemsOf((await openRecording(file.slice(0, 3000))).history)).toContain("is cut off");
+  });
+
+  it.each([
+    ["has no events", new Blob([])],
+    ["another version", new Blob(['{"format":"rxraft-recording","version":2}'])],
+    ["lines are broken", new Blob(["1\n".repeat(5000)])],
+    ["too long", new Blob(["[".repeat(1e6)])],
+    ["the limit is 256 MiB", { size: 2 ** 30 } as Blob],
+  ])("is refused with the words %j", async (words, file) => {
+    await expect(openRecording(file)).rejects.toThrow(words);
+  });
+});
