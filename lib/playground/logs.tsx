@@ -5,7 +5,7 @@ import { roleName } from "./ring.js";
 import type { EntryView, NodeView } from "./scene.js";
 
 const MIN_COLUMNS = 6;
-const COLUMN_REM = 3.3;
+const COLUMN_EM = 4.1;
 /** The number of colours for terms in `stage.css`. */
 const TERM_COLOURS = 5;
 
@@ -20,8 +20,9 @@ export function Logs({ nodes, controlsOf }: LogsProps): JSX.Element {
   const [columns, setColumns] = useState(MIN_COLUMNS);
   useLayoutEffect(() => {
     const observer = new ResizeObserver(([size]) => {
-      const remPx = parseFloat(getComputedStyle(document.documentElement).fontSize);
-      setColumns(Math.max(MIN_COLUMNS, Math.floor((size?.contentRect.width ?? 0) / remPx / COLUMN_REM)));
+      if (size === undefined) return;
+      const emPx = parseFloat(getComputedStyle(size.target).fontSize);
+      setColumns(Math.max(MIN_COLUMNS, Math.floor(size.contentRect.width / emPx / COLUMN_EM)));
     });
     if (ruler.current !== null) observer.observe(ruler.current);
     return () => observer.disconnect();

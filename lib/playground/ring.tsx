@@ -17,6 +17,8 @@ interface Point {
 
 const RING_RADIUS = 150;
 const NODE_RADIUS = 35;
+/** A message begins and ends its way at this distance from the centre of a node, where the node covers it. */
+const HIDDEN_RADIUS = 24;
 const AFTER_CLICK = { fast: "cut", cut: "slow", slow: "fast" } as const;
 
 /** The nodes, their links, and the messages on their way. Each click has a twin among the stage's buttons. */
@@ -142,8 +144,8 @@ function Message({ flight, from, to, timeMs, isLost }: MessageProps): JSX.Elemen
   const share = (timeMs - flight.sentMs) / (flight.arrivesMs - flight.sentMs);
   if (share >= 1) return null;
   const hasVanished = isLost && share > 0.4;
-  const length = Math.hypot(to.x - from.x, to.y - from.y) - 2 * NODE_RADIUS;
-  const distance = NODE_RADIUS + length * (hasVanished ? 0.4 : share);
+  const length = Math.hypot(to.x - from.x, to.y - from.y) - 2 * HIDDEN_RADIUS;
+  const distance = HIDDEN_RADIUS + length * (hasVanished ? 0.4 : share);
   const degrees = (Math.atan2(to.y - from.y, to.x - from.x) * 180) / Math.PI;
   const { kind, isReply } = lookOf(flight.message);
   // Messages keep to the right, so that requests and replies pass each other.
