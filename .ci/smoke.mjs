@@ -87,6 +87,13 @@ test("F3: it runs in a bundle of webpack", () => {
   passes("../webpack/main.js");
 });
 
+test("the dashboard is in the package once, and in a bundle of rxraft/ops", () => {
+  const hasPage = (text) => text.includes("This page needs JavaScript");
+  const textOf = ({ path }) => readFileSync(join(project, "node_modules/rxraft", path), "utf8");
+  assert.equal(tarball.files.map(textOf).filter(hasPage).length, 1);
+  assert.ok(hasPage(bundle("rxraft/ops", { platform: "node", write: false }).outputFiles[0].text));
+});
+
 test("the main entry point needs no optional peer", () => {
   const { inputs } = bundle("main.mjs", { platform: "node", metafile: true, write: false }).metafile;
   for (const peer of Object.keys(manifest.peerDependenciesMeta ?? {}))

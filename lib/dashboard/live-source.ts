@@ -19,8 +19,10 @@ import type { Action, Source, Update } from "./source.js";
 export interface LiveSourceOptions {
   /** The URL of the handler that has served the page, without a slash at its end. */
   readonly url: string;
-  /** The origins that the page's content security policy allows, besides its own. */
-  readonly allowedOrigins: readonly string[];
+  /** The origins that the page's content security policy allows, besides its own; null if no member was known yet. */
+  readonly allowedOrigins: readonly string[] | null;
+  /** Loads the page again, which gives it a current policy. */
+  readonly reload: () => void;
   /** Keeps the token over a reload. */
   readonly storage: Pick<Storage, "getItem" | "setItem"> | null;
 }
@@ -162,6 +164,11 @@ export class LiveSource implements Source {
   #reconcile(): void {
     const answers = this.#answers();
     this.#members = answers[0]?.members ?? this.#members;
+    // A page that was opened before its node joined a cluster has no history that a reload would lose.
+    if (this.options.allowedOrigins === null && Object.values(this.#members).some((url) => url !== null)) {
+      for (const link of this.#links.values()) link.subscription.unsubscribe();
+      return this.options.reload();
+    }
     const urls = new Map(Object.entries(this.#members));
     if (this.#home !== null) urls.set(this.#home, this.options.url);
 
@@ -208,7 +215,7 @@ export class LiveSource implements Source {
       ];
     if (own.protocol === "https:" && protocol === "http:")
       return [`member ${node}`, `A page with HTTPS can't follow ${node} at ${url}. Give ${node} an https:// address.`];
-    if (this.options.allowedOrigins.includes(origin)) return null;
+    if (this.options.allowedOrigins?.includes(origin) === true) return null;
     if (/[^a-z\d.-]/.test(hostname))
       return [
         `member ${node}`,

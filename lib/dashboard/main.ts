@@ -3,7 +3,8 @@ import { mountPage } from "./page.js";
 
 const source = new LiveSource({
   url: location.origin + location.pathname.replace(/\/+$/, ""),
-  allowedOrigins: document.querySelector<HTMLMetaElement>("meta[name=allowed-origins]")?.content.split(" ") ?? [],
+  allowedOrigins: document.querySelector<HTMLMetaElement>("meta[name=allowed-origins]")?.content.split(" ") ?? null,
+  reload: () => location.reload(),
   storage: tabStorage(),
 });
 mountPage(document.getElementById("root") ?? document.body, source);

@@ -20,7 +20,7 @@ Make the token with \`openssl rand -hex 16\`. The page will ask for it.
 const LISTABLE_ORIGIN = /^https?:\/\/[a-z\d-]{1,63}(\.[a-z\d-]{1,63}){0,15}\.?(:\d+)?$/;
 
 interface Page {
-  readonly origins: string;
+  readonly memberOrigins: readonly string[];
   readonly policy: string;
   readonly plain: Buffer;
   readonly compressed: Buffer;
@@ -32,8 +32,7 @@ export class Dashboard {
 
   /** @param memberOrigins the page may send requests to these origins, and to its own. */
   send(exchange: Exchange, memberOrigins: readonly string[]): void {
-    const origins = [...new Set(memberOrigins)].filter((origin) => LISTABLE_ORIGIN.test(origin)).join(" ");
-    if (this.#page?.origins !== origins) this.#page = pageFor(origins);
+    if (this.#page?.memberOrigins.join(" ") !== memberOrigins.join(" ")) this.#page = pageFor(memberOrigins);
     const { policy, plain, compressed } = this.#page;
     const takesGzip = /\bgzip\b(?!; *q=0(?!\.\d*[1-9]))/.test(exchange.header("accept-encoding") ?? "");
     if (takesGzip) exchange.set("Content-Encoding", "gzip");
@@ -44,7 +43,8 @@ export class Dashboard {
   }
 }
 
-function pageFor(origins: string): Page {
+function pageFor(memberOrigins: readonly string[]): Page {
+  const origins = [...new Set(memberOrigins)].filter((origin) => LISTABLE_ORIGIN.test(origin)).join(" ");
   const policy = [
     "default-src 'none'",
     `script-src ${hashOf("script")}`,
@@ -56,10 +56,9 @@ function pageFor(origins: string): Page {
     "frame-ancestors 'none'",
   ].join("; ");
   // A script can't read the policy of its page, so the page gets the list, too.
-  const plain = Buffer.from(
-    dashboardHtml.replace("<title>", `<meta name="allowed-origins" content="${origins}"><title>`),
-  );
-  return { origins, policy, plain, compressed: gzipSync(plain) };
+  const list = memberOrigins.length === 0 ? "" : `<meta name="allowed-origins" content="${origins}">`;
+  const plain = Buffer.from(dashboardHtml.replace("<title>", `${list}<title>`));
+  return { memberOrigins, policy, plain, compressed: gzipSync(plain) };
 }
 
 function hashOf(tag: "script" | "style"): string {

@@ -1,5 +1,5 @@
 import type { Subscription } from "rxjs";
-import { LiveSource } from "../../lib/dashboard/live-source.js";
+import { LiveSource, type LiveSourceOptions } from "../../lib/dashboard/live-source.js";
 import type { Discovery } from "../../lib/dashboard/node-client.js";
 import type { Update } from "../../lib/dashboard/source.js";
 
@@ -48,8 +48,14 @@ async function answer({ host, pathname }: URL, { method, headers, body }: Reques
   return new Response(new ReadableStream({ start }));
 }
 
-async function open(url = "http://a"): Promise<LiveSource> {
-  const source = new LiveSource({ url, allowedOrigins: ["http://a", "http://b"], storage: null });
+async function open(options: Partial<LiveSourceOptions> = {}): Promise<LiveSource> {
+  const source = new LiveSource({
+    url: "http://a",
+    allowedOrigins: ["http://a", "http://b"],
+    storage: null,
+    reload: () => {},
+    ...options,
+  });
   subscription = source.updates.subscribe((update) => updates.push(update));
   await jest.advanceTimersByTimeAsync(1);
   return source;
@@ -106,9 +112,19 @@ test.each([
   expect(await updatesWithin(2000)).toMatchObject([{ type: "problem", text: null }]);
 });
 
+test("a page that was opened before the founding reloads once, when the members are known", async () => {
+  const reload = jest.fn();
+  hosts["a"] = { members: {} };
+  await open({ allowedOrigins: null, reload });
+  expect(reload).not.toHaveBeenCalled();
+  hosts = {};
+  await jest.advanceTimersByTimeAsync(5000);
+  expect(reload).toHaveBeenCalledTimes(1);
+});
+
 test("behind a port-forward, only the page's own node is followed", async () => {
   hosts["localhost:9"] = { node: "a" };
-  await open("http://localhost:9");
+  await open({ url: "http://localhost:9" });
   expect(updates[0]).toMatchObject({ type: "problem", text: expect.stringContaining("port-forward") });
   expect([...streams.keys()]).toEqual(["localhost:9"]);
 });
