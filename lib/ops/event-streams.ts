@@ -5,6 +5,7 @@ import { badParameter, choiceParam, type Exchange, paramsOf, HttpProblem } from 
 import type { OpsService } from "./handler.js";
 import type { ServerResponse } from "node:http";
 import type { Server, Socket } from "node:net";
+import { setImmediate } from "node:timers/promises";
 import {
   catchError,
   defer,
@@ -27,6 +28,8 @@ import {
 const RETRY_MS = 500;
 /** How often a stream checks whether its server or its node has ended. A server has no event for `close()`. */
 const END_CHECK_MS = 500;
+/** How often a stream may fill its socket before it lets the event loop run. */
+const DRAINS_PER_TURN = 4;
 
 /**
  * `GET /events`: the node's events as server-sent events.
@@ -121,7 +124,7 @@ export class EventStreams {
       catchError(() => EMPTY), // the node has failed, and its last events say why
       tap(send),
       takeWhile(({ type }) => type === "EventsMissed" || !outgoing.writableNeedDrain),
-      repeat({ delay: () => (outgoing.writableNeedDrain ? fromEvent(outgoing, "drain") : EMPTY) }),
+      repeat({ delay: (count) => (outgoing.writableNeedDrain ? drained(outgoing, count) : EMPTY) }),
       tap({ complete: () => outgoing.end() }),
     );
     // The heartbeat also moves the client's Last-Event-ID past events that the `type` filter has removed.
@@ -188,6 +191,15 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
   const unknown = types.find((name) => !isEventType(name));
   if (unknown !== undefined) throw badParameter(`${JSON.stringify(unknown)} in "?type=" is not a kind of event`);
   return new Set(types.filter(isEventType));
+}
+
+/**
+ * Emits when a stream may write again, after it has filled its socket `count` times. The socket of a fast client drains
+ * without a turn of the event loop. Without pauses, one replay blocked a leader on a busy machine for 770 ms.
+ */
+function drained(outgoing: ServerResponse, count: number): Observable<unknown> {
+  const drains = fromEvent(outgoing, "drain");
+  return count % DRAINS_PER_TURN === 0 ? drains.pipe(exhaustMap(() => setImmediate())) : drains;
 }
 
 /** Ends a response without waiting for its client to read. */

@@ -255,6 +255,16 @@ describe("events", () => {
     );
   });
 
+  it("of the past are sent in slices, so that a new client does not block the node", async () => {
+    ops = opsHandler(node, everybody);
+    emit(2000, 500);
+    const bytesOfFirstTurn = new Promise((resolve) =>
+      server.prependOnceListener("request", ({ socket }) => setImmediate(() => resolve(socket.bytesWritten))),
+    );
+    await begin(`${url}/events?since=start`);
+    expect(await bytesOfFirstTurn).toBeLessThan(400_000);
+  });
+
   it("close() ends a stream whose client does not read, and makes the node not ready", async () => {
     ops = opsHandler(node, everybody);
     const closed = new Promise((resolve) => server.once("connection", (socket) => socket.once("close", resolve)));
