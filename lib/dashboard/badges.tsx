@@ -6,6 +6,7 @@ export const STATUS_LABELS: Readonly<Record<Status, string>> = {
   follower: "● Follower",
   candidate: "▲ Candidate",
   learner: "◇ Learner",
+  cutOff: "⊘ Cut off",
   down: "✕ Down",
   unknown: "? No data",
 };

@@ -5,7 +5,7 @@ import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
 import { STATUS_LABELS, ToneSign } from "./badges.js";
 import { Charts } from "./charts.js";
 import { type ClusterView, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
-import { compare, countThrough, endOf, type Moment } from "./history.js";
+import { compare, countThrough, endOf, type Moment } from "./facts.js";
 import { type Incident, incidentsOf, reignsOf } from "./incidents.js";
 import { Lanes } from "./lanes.js";
 import { CELL_KINDS, NodeCard } from "./node-card.js";

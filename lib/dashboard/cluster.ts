@@ -1,10 +1,12 @@
 /** Joins the reports of the nodes into one view of the cluster: who leads, who is down, and whether all is well. */
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../index.js";
-import { type Fact, type History, isLink, type Link, type Moment } from "./history.js";
+import { type Fact, isLink, type Link, type Moment } from "./facts.js";
+import type { History } from "./history.js";
 import { MAX_NODES } from "./shapes.js";
 import { count, list, plainError } from "./words.js";
 
-export type Status = "leader" | "follower" | "candidate" | "learner" | "down" | "unknown";
+/** `cutOff`: the node runs, but most peers can't reach it, or it has missed the election of its successor. */
+export type Status = "leader" | "follower" | "candidate" | "learner" | "cutOff" | "down" | "unknown";
 
 export interface NodeView {
   readonly status: Status;
@@ -74,6 +76,7 @@ function nextView(
     configuration.voters.length > 0 ? Object.keys(configuration.nodes) : [...metrics.keys(), ...links.keys()];
   const ids = new Set([...witnesses.keys(), ...members, ...(claimed === null ? [] : [claimed])]);
 
+  const term = claim?.term ?? before.term;
   const nodes = new Map<NodeId, NodeView>();
   for (const id of [...ids].slice(0, MAX_NODES).sort()) {
     const own = witnesses.get(id);
@@ -83,13 +86,13 @@ function nextView(
       absenceOf(id, metrics.get(id), own !== undefined, reports) ??
       (reports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
     let status: Status = "unknown";
-    if (own !== undefined) status = statusOf(own);
+    if (own !== undefined)
+      status = absence !== null || (own.role === "leader" && own.term < term) ? "cutOff" : statusOf(own);
     else if (absence !== null) status = "down";
     else if (id === claimed && !isLost) status = "leader";
     nodes.set(id, { status, isWitness: own !== undefined, isLost, absence });
   }
 
-  const term = claim?.term ?? before.term;
   const own = claimed === null ? undefined : witnesses.get(claimed);
   const hasResigned = own !== undefined && own.term >= term && !["leader", "unknown"].includes(statusOf(own));
   const leads = claimed !== null && !hasResigned && nodes.get(claimed)?.absence === null;
@@ -191,12 +194,12 @@ export function healthOf(
     );
   }
   if (leading?.isStorageFull === true)
-    return report("error", `${leader} leads, but refuses writes`, "Free some space.");
+    return report("error", `Node ${leader} leads, but refuses writes`, "Free some space.");
   let margin =
     spare === 0
       ? "If a further voter fails, writes stop."
       : `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
   if (groups.length === 0) margin = "These events don't name the members.";
-  if (troubles.length > 0) return report("warn", `Working, but weakened: ${leader} leads`, margin);
-  return report("good", `Healthy: ${leader} leads`, `No node is missing. ${margin}`);
+  if (troubles.length > 0) return report("warn", `Working, but weakened: node ${leader} leads`, margin);
+  return report("good", `Healthy: node ${leader} leads`, `No node is missing. ${margin}`);
 }

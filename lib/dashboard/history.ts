@@ -1,44 +1,20 @@
+import { initialMetrics, isEventType, type NodeId, type RaftEvent, type RaftMetrics } from "../index.js";
 import {
-  describeEvent,
-  initialMetrics,
-  isEventType,
-  type NodeId,
-  type RaftEvent,
-  type RaftMetrics,
-  reduceMetrics,
-  type Severity,
-  severityOf,
-  type StreamItem,
-} from "../index.js";
-import { hasItemShape, isMetrics, MAX_NODES } from "./shapes.js";
+  checkedFold,
+  compare,
+  countThrough,
+  type Fact,
+  fold,
+  isEvent,
+  isLink,
+  type Item,
+  type Link,
+  type Moment,
+  severityOfItem,
+  stateItem,
+} from "./facts.js";
+import { hasItemShape, MAX_NODES } from "./shapes.js";
 import { count, duration, messageOf } from "./words.js";
-
-/** A place in the history. `order` tells apart the items of the same millisecond. */
-export interface Moment {
-  readonly timeMs: number;
-  readonly order: number;
-}
-
-/** A change of the page's own connection to a node. A killed node emits no last event, so these are history too. */
-export type Link =
-  | { readonly type: "Connected"; readonly clockOffsetMs: number }
-  | { readonly type: "Disconnected"; readonly reason: string };
-
-export type Item = StreamItem | Link;
-
-/** An item at its place in the history. Only `History` changes the fields. */
-export interface Fact extends Moment {
-  timeMs: number;
-  readonly node: NodeId;
-  readonly item: Item;
-  readonly severity: Severity;
-  /** True if the item may change a role or belong to an incident. */
-  isChange: boolean;
-  /** The node's metrics after this item, if the fact is a checkpoint. */
-  metrics: RaftMetrics | undefined;
-  /** The estimated size in memory. */
-  bytes: number;
-}
 
 /** The history of one node, through all of its runs. */
 interface Track {
@@ -49,6 +25,8 @@ interface Track {
   link: Link["type"] | undefined;
   clockOffsetMs: number;
   lastEvent: RaftEvent | undefined;
+  /** The sum of the jumps of the wall clock. A pause within a turn looks like two jumps that cancel each other. */
+  jumpedMs: number;
   /** The time at which each kind of event last counted as a change. */
   readonly changedMs: Map<string, number>;
 }
@@ -68,7 +46,7 @@ const FLOODS: ReadonlySet<string> = new Set([
   "TransferRejected",
 ]);
 /** These kinds count as changes although their severity is `debug`. */
-const QUIET_CHANGES: ReadonlySet<string> = new Set(["CurrentState", "Connected", "TermAdvanced", "MembershipAppended"]);
+const QUIET_CHANGES: ReadonlySet<string> = new Set(["Connected", "TermAdvanced", "MembershipAppended"]);
 
 /**
  * The events of all nodes on the page's clock, and each node's metrics at any moment.
@@ -79,7 +57,7 @@ const QUIET_CHANGES: ReadonlySet<string> = new Set(["CurrentState", "Connected",
 export class History {
   /** The problems that the data has shown, each under a key. */
   readonly problems = new Map<string, string>();
-  /** Only checkpoints are left of the time before this; null if nothing was dropped. */
+  /** The page or a node has dropped routine events before this time; null if nothing was dropped. */
   thinnedUntilMs: number | null = null;
   /** The number of broken items. */
   skipped = 0;
@@ -129,7 +107,10 @@ export class History {
       const ownTimeMs = saved?.timeMs ?? (isEvent(item) ? this.#timeOf(track, item, nowMs) : (nowMs ?? this.#latestMs));
       const timeMs = Math.max(ownTimeMs, track.facts.at(-1)?.timeMs ?? 0);
       const severity = severityOfItem(item);
-      const isChange = QUIET_CHANGES.has(item.type) || (severity !== "debug" && admitChange(track, item, timeMs));
+      const isChange =
+        item.type === "CurrentState"
+          ? hidesChange(track.metrics, metrics)
+          : QUIET_CHANGES.has(item.type) || (severity !== "debug" && admitChange(track, item, timeMs));
       const fact: Fact = {
         timeMs,
         order: this.#order++,
@@ -180,6 +161,7 @@ export class History {
   continuesAfter(node: NodeId, runId: string, moment: Moment): boolean {
     const facts = this.#tracks.get(node)?.facts ?? [];
     const next = facts[countThrough(facts, moment)];
+    if (next?.item.type === "EventsMissed") return next.item.from > 1;
     return next !== undefined && (isEvent(next.item) ? next.item : next.metrics)?.runId === runId;
   }
 
@@ -198,6 +180,7 @@ export class History {
       link: undefined,
       clockOffsetMs: 0,
       lastEvent: undefined,
+      jumpedMs: 0,
       changedMs: new Map(),
     };
     this.#tracks.set(node, track);
@@ -205,7 +188,8 @@ export class History {
   }
 
   #nameGap(node: NodeId, { metrics }: Track, item: Item): void {
-    if (item.type === "CurrentState") this.problems.delete(`gap ${node}`);
+    if (item.type === "CurrentState" && item.metrics.runId === metrics.runId && hidesChange(metrics, item.metrics))
+      this.problems.set(`gap ${node}`, `The page has missed changes of ${node}, so an incident may be missing.`);
     if (isEvent(item) && item.seq > (item.runId === metrics.runId ? metrics.seq : 0) + 1)
       this.problems.set(`gap ${node}`, `Some events of ${node} are missing, so its role and numbers may be wrong.`);
   }
@@ -215,6 +199,12 @@ export class History {
       "unknown",
       `Some events are of an unknown kind, such as ${type}. They may come from a newer rxraft. The timeline lists them under "Everything".`,
     );
+  }
+
+  #nameJump(node: NodeId, jumpMs: number): void {
+    const text = `The clock of ${node} jumped ${jumpMs > 0 ? "forward" : "back"} by ${duration(Math.abs(jumpMs))}. Its events keep their order, but their times may be off.`;
+    if (Math.abs(jumpMs) > CLOCK_PROBLEM_MS) this.problems.set(`jump ${node}`, text);
+    else this.problems.delete(`jump ${node}`);
   }
 
   #setClock(node: NodeId, track: Track, offsetMs: number): void {
@@ -232,11 +222,7 @@ export class History {
     let timeMs = event.wallTime - track.clockOffsetMs;
     const jumpMs = last?.runId === event.runId ? event.wallTime - last.wallTime - (event.at - last.at) : 0;
     if (Math.abs(jumpMs) > CLOCK_PROBLEM_MS) {
-      const { nodeId } = event;
-      this.problems.set(
-        `jump ${nodeId}`,
-        `The clock of ${nodeId} jumped ${jumpMs > 0 ? "forward" : "back"} by ${duration(Math.abs(jumpMs))}. Its events keep their order, but their times may be off.`,
-      );
+      this.#nameJump(event.nodeId, (track.jumpedMs += jumpMs));
       if (nowMs === null || Math.abs(timeMs - jumpMs - nowMs) < CLOCK_PROBLEM_MS) {
         // The jump came after the offset was measured.
         track.clockOffsetMs += jumpMs;
@@ -254,16 +240,24 @@ export class History {
 
   #move(fact: Fact, timeMs: number): void {
     fact.timeMs = timeMs;
-    this.#hasMovedFacts = true;
+    if (fact.order < (this.#arrived[0]?.order ?? Infinity)) this.#hasMovedFacts = true;
   }
 
   #append(track: Track, fact: Fact, metrics: RaftMetrics, isSaved: boolean): void {
     const last = track.facts.at(-1);
     if (last !== undefined && Math.ceil(last.timeMs / 1000) < Math.ceil(fact.timeMs / 1000)) this.#checkpoint(track);
+    if (isEvent(fact.item) && track.facts.at(-2)?.item.type === "EventsMissed")
+      this.thinnedUntilMs = Math.max(this.thinnedUntilMs ?? 0, fact.timeMs);
     track.facts.push(fact);
     track.metrics = metrics;
     track.sinceCheckpoint += 1;
-    if (isSaved || last === undefined || fact.isChange || track.sinceCheckpoint >= CHECKPOINT_EVERY)
+    if (
+      isSaved ||
+      fact.item.type === "CurrentState" ||
+      last === undefined ||
+      fact.isChange ||
+      track.sinceCheckpoint >= CHECKPOINT_EVERY
+    )
       this.#checkpoint(track);
     // A node's first event always counts as a change, because it shows that the node exists.
     if (last === undefined) fact.isChange = true;
@@ -326,7 +320,7 @@ export class History {
     }
     this.#facts = old.concat(facts.slice(end));
     this.#changes = old.filter((fact) => fact.isChange).concat(this.#changes.slice(countThrough(this.#changes, cut)));
-    this.thinnedUntilMs = cut.timeMs;
+    this.thinnedUntilMs = Math.max(this.thinnedUntilMs ?? 0, cut.timeMs);
   }
 
   /** Drops `bytes` of the oldest facts. Each node's last state and last link stay, as the new beginning. */
@@ -352,60 +346,15 @@ export class History {
   }
 }
 
-/** The moment after all facts of this time. */
-export function endOf(timeMs: number): Moment {
-  return { timeMs, order: Number.MAX_SAFE_INTEGER };
-}
-
-export function compare(a: Moment, b: Moment): number {
-  return a.timeMs - b.timeMs || a.order - b.order;
-}
-
-/** The number of elements at or before `moment`. */
-export function countThrough(sorted: readonly Moment[], moment: Moment): number {
-  let low = 0;
-  for (let high = sorted.length; low < high;) {
-    const middle = (low + high) >>> 1;
-    if (compare(sorted[middle] ?? moment, moment) <= 0) low = middle + 1;
-    else high = middle;
-  }
-  return low;
-}
-
-export function isLink(item: Item): item is Link {
-  return item.type === "Connected" || item.type === "Disconnected";
-}
-
-export function isEvent(item: Item): item is RaftEvent {
-  return !isLink(item) && item.type !== "CurrentState" && item.type !== "EventsMissed";
-}
-
-export function stateItem(metrics: RaftMetrics): Item {
-  return { type: "CurrentState", seq: metrics.seq, metrics };
-}
-
-export function sentenceOf({ node, item }: Fact): string {
-  if (isEvent(item)) return describeEvent(item).slice(0, 1000);
-  switch (item.type) {
-    case "Connected":
-      return `the page connected to ${node}`;
-    case "Disconnected":
-      return `the page has no connection to ${node}: ${item.reason}`;
-    case "CurrentState":
-      return `the history of ${node} goes on from a snapshot of its metrics`;
-    case "EventsMissed":
-      return `the page missed ${count(item.to - item.from + 1, "event")} of ${node}, which the node no longer had`;
-  }
-}
-
-function severityOfItem(item: Item): Severity {
-  if (isEvent(item)) return severityOf(item);
-  return item.type === "Disconnected" || (item.type === "EventsMissed" && item.from > 1) ? "warn" : "debug";
-}
-
 function isRepeated({ link, metrics }: Track, item: Item): boolean {
   if (item.type === "Disconnected") return link === "Disconnected";
   return isEvent(item) && item.runId === metrics.runId && item.seq <= metrics.seq;
+}
+
+/** True if more than routine events must have happened between two states. */
+function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
+  const fields = ["runId", "runningState", "role", "term", "leaderId", "membership", "unreachable"] as const;
+  return fields.some((field) => JSON.stringify(before[field]) !== JSON.stringify(after[field]));
 }
 
 function admitChange({ changedMs }: Track, { type }: Item, timeMs: number): boolean {
@@ -413,21 +362,4 @@ function admitChange({ changedMs }: Track, { type }: Item, timeMs: number): bool
   if (timeMs - (changedMs.get(type) ?? -Infinity) < 1000) return false;
   changedMs.set(type, timeMs);
   return true;
-}
-
-function fold(metrics: RaftMetrics, item: Item): RaftMetrics {
-  if (item.type === "CurrentState") return item.metrics;
-  return isEvent(item) ? reduceMetrics(metrics, item) : metrics;
-}
-
-/** @throws {Error} if the page could not show the item or the metrics after it. */
-function checkedFold(before: RaftMetrics, item: Item): RaftMetrics {
-  let cause: unknown;
-  try {
-    const after = fold(before, item);
-    if (isMetrics(after, before) && (!isEvent(item) || typeof describeEvent(item) === "string")) return after;
-  } catch (error) {
-    cause = error;
-  }
-  throw new Error(`its fields don't fit the kind ${item.type}`, { cause });
 }

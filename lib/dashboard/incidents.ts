@@ -1,7 +1,7 @@
 /** Tells what has happened to a cluster, and why. Every cause comes from an event; nothing is guessed. */
 import type { EventOf, EventType, MembershipMetrics, NodeId } from "../index.js";
 import type { Frame, Tone } from "./cluster.js";
-import { compare, countThrough, endOf, type Moment, sentenceOf } from "./history.js";
+import { compare, countThrough, endOf, type Moment, sentenceOf } from "./facts.js";
 import { duration, list, plainError } from "./words.js";
 
 export interface Incident extends Moment {
@@ -18,6 +18,9 @@ export interface Reign {
   end?: Frame;
 }
 
+/** The frames that the end of a reign already tells, each with the time of that end. */
+type Told = Map<Frame, number>;
+
 /** The nodes' reports of the same cause lie at most this far apart. */
 const NEAR_MS = 2000;
 /** A warning that returns within this time is the same incident. */
@@ -28,14 +31,14 @@ const MAX_EVIDENCE = 300;
 /** Returns the incidents, oldest first. */
 export function incidentsOf(frames: readonly Frame[]): Incident[] {
   const reigns = reignsOf(frames);
-  const told = new Set<Frame>();
+  const told: Told = new Map();
   const [first] = reigns;
   return [
     ...(first?.isElected === true ? [incident(first.start, "good", `${victory(first)}.`)] : []),
     ...reigns.flatMap((reign, i) => succession(frames, reign, reigns[i + 1], told) ?? []),
     ...absences(frames, told),
     ...memberChanges(frames),
-    ...warnings(frames),
+    ...warnings(frames, told),
   ].sort(compare);
 }
 
@@ -57,12 +60,12 @@ export function reignsOf(frames: readonly Frame[]): Reign[] {
   return reigns;
 }
 
-/** Tells the end of a reign. Adds the frames to `told` in which the old leader's absence needs no second incident. */
+/** Tells the end of a reign. Adds the frames of the cause to `told`, because they need no incident of their own. */
 function succession(
   frames: readonly Frame[],
   { leader, start, end }: Reign,
   next: Reign | undefined,
-  told: Set<Frame>,
+  told: Told,
 ): Incident | null {
   if (end === undefined) return null;
   const at = countThrough(frames, end);
@@ -100,29 +103,36 @@ function succession(
       item.type === "EventLoopStalled" &&
       timeMs - item.stalledMs <= end.timeMs &&
       timeMs >= end.timeMs,
-  )?.fact.item;
+  );
+  const timeout = find(near, "RoleChanged", (e) => e.reason === "electionTimeout");
   const intent = INTENDED_LOSSES.get(loss ?? "");
-  let cause = "was no longer heard by its followers";
+  let cause = UNKNOWN_CAUSE;
   if (fatal !== undefined) cause = `failed (${fatal.error})`;
-  else if (stall?.type === "EventLoopStalled") cause = `was blocked or paused for ${duration(stall.stalledMs)}`;
+  else if (stall?.fact.item.type === "EventLoopStalled")
+    cause = `was blocked or paused for ${duration(stall.fact.item.stalledMs)}`;
   else if (absence.startsWith("unreachable")) cause = `became ${absence}`;
   else if (intent !== undefined) cause = intent;
   else if (loss === "quorumLost") cause = "stepped down, because a majority had stopped answering";
   else if (loss === "transferFailed") cause = "stepped down, because its handover failed";
+  else if (timeout !== undefined) cause = `fell silent: ${timeout.nodeId} heard no more heartbeats`;
   else if (loss === "higherTerm") cause = "stepped down, because another node had begun a newer election";
-  else if (end.fact.item.type === "CurrentState") cause = "was replaced in a time whose events are missing";
 
-  const gone = near.find((frame) => frame.nodes.get(leader)?.absence !== null);
-  if (gone !== undefined) told.add(gone);
+  // The peers may need several seconds to give up their connections to a silent leader.
+  const later = frames.slice(at - 1, at + MAX_EVIDENCE).filter(({ timeMs }) => timeMs <= end.timeMs + 5 * NEAR_MS);
+  const fate = later.find(
+    ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
+  );
+  for (const frame of [fate, stall]) if (frame !== undefined && cause !== UNKNOWN_CAUSE) told.set(frame, end.timeMs);
   let outcome = "No new leader has been elected.";
   if (next !== undefined) outcome = `${next.isElected ? victory(next) : `${next.leader} went on leading`}${gap}.`;
   return incident(
     end,
-    cause === intent && next !== undefined ? "info" : "error",
+    (cause === intent || cause === UNKNOWN_CAUSE) && next !== undefined ? "info" : "error",
     `${leader}, the leader, ${cause}. ${outcome}`,
   );
 }
 
+const UNKNOWN_CAUSE = "stopped leading; the events that say why are missing";
 const INTENDED_LOSSES: ReadonlyMap<string, string> = new Map([
   ["requested", "was asked to step down"],
   ["stopped", "was shut down"],
@@ -135,7 +145,7 @@ function victory({ leader, start }: Reign): string {
 }
 
 /** Tells when members go away and come back. */
-function* absences(frames: readonly Frame[], told: ReadonlySet<Frame>): Iterable<Incident> {
+function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
   const away = new Map<NodeId, { sinceMs: number | null; hasRestarted: boolean }>();
   for (const frame of frames) {
     const { node, item } = frame.fact;
@@ -146,7 +156,7 @@ function* absences(frames: readonly Frame[], told: ReadonlySet<Frame>): Iterable
         // Nodes don't start at the same moment, and a snapshot of the metrics doesn't say when a node went away.
         const isNews =
           frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
-        away.set(id, { sinceMs: isNews ? frame.timeMs : null, hasRestarted: false });
+        away.set(id, { sinceMs: isNews ? (told.get(frame) ?? frame.timeMs) : null, hasRestarted: false });
         if (!isNews || told.has(frame)) continue;
         if (absence === "stopped") yield incident(frame, "info", `${id} was shut down.`);
         else yield incident(frame, "warn", `${id} ${absence.startsWith("unreachable") ? "became" : "was"} ${absence}.`);
@@ -199,23 +209,24 @@ const WORTH_TELLING: ReadonlySet<string> = new Set([
   "StorageFreed",
   "ElectionsPaused",
   "ElectionsResumed",
-  "LogTruncated",
+
   "SnapshotInstalled",
 ]);
 
 /** Tells the remaining warnings and errors. */
-function warnings(frames: readonly Frame[]): Incident[] {
+function warnings(frames: readonly Frame[], told: Told): Incident[] {
   const groups: { first: Frame; lastMs: number }[] = [];
   const latest = new Map<string, (typeof groups)[number]>();
   for (const [i, frame] of frames.entries()) {
     const { node, item, severity } = frame.fact;
+    if (told.has(frame)) continue;
     const isWrong = severity === "warn" || severity === "error";
     if (isWrong ? TOLD_ELSEWHERE.has(item.type) : !WORTH_TELLING.has(item.type)) continue;
     const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];
     if (item.type === "PeerUnreachable" || item.type === "Disconnected") {
       // A lost connection is an incident of its own only if both of its ends stay in the cluster.
-      const soon = frames.slice(i, Math.min(i + MAX_EVIDENCE, countThrough(frames, endOf(frame.timeMs + NEAR_MS))));
-      if (soon.some(({ nodes }) => ends.some((id) => nodes.get(id)?.absence !== null))) continue;
+      if ([frame, ...around(frames, i)].some(({ nodes }) => ends.some((id) => nodes.get(id)?.absence !== null)))
+        continue;
     }
     const key = `${item.type} ${ends.join(" ")}`;
     let group = latest.get(key);
@@ -235,6 +246,14 @@ function warnings(frames: readonly Frame[]): Incident[] {
     const again = lastMs - first.timeMs >= 1000 ? ` This recurred for ${duration(lastMs - first.timeMs)}.` : "";
     return incident(first, severity === "debug" ? "info" : severity, `${sentence}.${again}`);
   });
+}
+
+/** The frames near the frame at `index`. */
+function around(frames: readonly Frame[], index: number): Frame[] {
+  const timeMs = frames[index]?.timeMs ?? 0;
+  return frames
+    .slice(Math.max(0, index - MAX_EVIDENCE), index + MAX_EVIDENCE)
+    .filter((frame) => frame.term > 0 && Math.abs(frame.timeMs - timeMs) <= NEAR_MS);
 }
 
 function find<K extends EventType>(

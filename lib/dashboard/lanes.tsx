@@ -49,7 +49,8 @@ export function Lanes({ frames, span: { fromMs, toMs }, timeMs, onSeek }: LanesP
                 data-role={status}
                 style={{ left: `${percent(fromMs)}%`, width: `${percent(toMs) - percent(fromMs)}%` }}
               >
-                <span>{STATUS_LABELS[status]}</span>
+                <b>{STATUS_LABELS[status].slice(0, 1)}</b>
+                <span>{STATUS_LABELS[status].slice(1)}</span>
               </div>
             ))}
           </div>

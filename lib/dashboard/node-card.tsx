@@ -49,10 +49,10 @@ export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps
             <Figure name="Committed" value={own.committed.index} />
             <Figure name="Last" value={own.lastLog.index} />
             <Figure name="Term" value={own.term} />
-            {node.status === "leader" ? (
+            {own.role === "leader" && node.isWitness ? (
               <Figure
                 name="Lease"
-                value={own.leadership?.leaseValid === true && cluster.leader === id ? "valid" : "none"}
+                value={own.leadership?.leaseValid === true && own.term >= cluster.term ? "valid" : "none"}
               />
             ) : (
               <Figure
@@ -70,17 +70,16 @@ export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps
 }
 
 function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMetrics | undefined): Iterable<string> {
-  if (node.absence !== null) yield `Is ${node.absence}.`;
+  if (node.absence !== null) yield `${id} is ${node.absence}.`;
   else if (node.isLost) yield "The page can't reach this node.";
   if (own === undefined || !node.isWitness) {
-    yield own === undefined ? "The page has none of its events for this time." : "Last known state:";
+    yield own === undefined ? "The page has none of its events for this time." : "These are its last known numbers.";
     return;
   }
   const { voters, nodes } = cluster.configuration;
   if (voters.length > 0 && ofNode(nodes, id) === undefined) yield "Is not a member.";
-  else if (node.status === "leader")
-    yield cluster.leader === id ? "Orders all writes." : "Still believes that it leads.";
-  else if (node.status === "candidate") yield "Hears no leader, and asks for votes.";
+  else if (own.role === "leader") yield cluster.leader === id ? "Orders all writes." : "Still believes that it leads.";
+  else if (own.role === "candidate" || own.role === "preCandidate") yield "Hears no leader, and asks for votes.";
   else yield own.leaderId === null ? "Knows no leader." : `Follows ${own.leaderId}.`;
   const unreachable = Object.keys(own.unreachable);
   if (unreachable.length > 0) yield `Can't reach ${list(unreachable)}.`;

@@ -3,17 +3,8 @@
  * folded from the lines before it.
  */
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../index.js";
-import {
-  countThrough,
-  endOf,
-  History,
-  isEvent,
-  isLink,
-  type Item,
-  MAX_ITEM_CHARACTERS,
-  type Moment,
-  stateItem,
-} from "./history.js";
+import { countThrough, endOf, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
+import { History, MAX_ITEM_CHARACTERS } from "./history.js";
 import { isMetrics, isName, isObject, isTime } from "./shapes.js";
 import { count } from "./words.js";
 

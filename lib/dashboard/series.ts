@@ -1,5 +1,6 @@
 import type { RaftMetrics } from "../index.js";
-import { endOf, type History } from "./history.js";
+import { endOf } from "./facts.js";
+import type { History } from "./history.js";
 import type { Span } from "./recording.js";
 
 /** The values of the charts. Each value covers the step that ends at its time; null if nothing was measured. */

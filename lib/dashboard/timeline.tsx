@@ -2,7 +2,8 @@ import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { EVENT_TYPES, type NodeId, type Severity } from "../index.js";
 import { ToneSign } from "./badges.js";
-import { compare, countThrough, endOf, type Fact, type History, type Moment, sentenceOf } from "./history.js";
+import { compare, countThrough, endOf, type Fact, type Moment, sentenceOf } from "./facts.js";
+import type { History } from "./history.js";
 import type { Span } from "./recording.js";
 import { count, exactClock } from "./words.js";
 

@@ -12,7 +12,9 @@ try {
   await page.route("http://localhost/", (route) => route.fulfill({ contentType: "text/html", body }));
   await page.goto("http://localhost/#load");
   await page.getByLabel("Severity").selectOption("Everything");
+  await browser.startTracing(page, { categories: ["disabled-by-default-devtools.timeline"] });
   const times = await page.evaluate(measure, DURATION_MS);
+  times["CPU time of each task"] = cpuTimesOf(await browser.stopTracing());
   console.log(`10,000 events a second for ${DURATION_MS / 1000} s; times in ms`);
   console.table(Object.fromEntries(Object.entries(times).map(([name, values]) => [name, summaryOf(values)])));
   console.log(await page.textContent(".reach"));
@@ -47,6 +49,17 @@ async function measure(durationMs: number): Promise<Record<string, number[]>> {
     jumps.push(performance.now() - beforeMs);
   }
   return { frames, "tasks over 50 ms": longTasks, jumps };
+}
+
+/** The tasks of the page's thread, in ms. Unlike the other times, these hardly grow on a busy machine. */
+function cpuTimesOf(trace: Buffer): number[] {
+  const { traceEvents } = JSON.parse(trace.toString()) as {
+    traceEvents: { name: string; tid: number; tdur?: number; args?: { name?: string } }[];
+  };
+  const threads = traceEvents.filter(({ args }) => args?.name === "CrRendererMain").map(({ tid }) => tid);
+  return traceEvents
+    .filter(({ name, tid }) => name === "RunTask" && threads.includes(tid))
+    .map(({ tdur = 0 }) => tdur / 1000);
 }
 
 function summaryOf(values: readonly number[]): Record<string, number> {

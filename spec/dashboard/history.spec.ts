@@ -1,5 +1,6 @@
 import { framesOf } from "../../lib/dashboard/cluster.js";
-import { endOf, History, isEvent, type Item, sentenceOf, stateItem } from "../../lib/dashboard/history.js";
+import { endOf, isEvent, type Item, sentenceOf, stateItem } from "../../lib/dashboard/facts.js";
+import { History } from "../../lib/dashboard/history.js";
 import { incidentsOf } from "../../lib/dashboard/incidents.js";
 import { openRecording, saveRecording } from "../../lib/dashboard/recording.js";
 import { seriesOf } from "../../lib/dashboard/series.js";
@@ -88,6 +89,23 @@ describe("the history", () => {
     for (const [i, offsetMs] of offsets.entries()) history.add("a", tick(i + 1, offsetMs), START_MS + nowMs);
     expect(timesOf(history)).toEqual([10, 20, 30]);
     expect(problemsOf(history)).toContain(problem);
+  });
+
+  it("does not take a pause within a turn for a jump of the clock", () => {
+    expect(problemsOf(historyOf([tick(1, 0), tick(2, 4000), { ...tick(3, 4000), at: 4030 }]))).toBe("");
+  });
+
+  it.each([
+    [1, ""],
+    [2, "The page has missed changes of a, so an incident may be missing."],
+  ])("warns of dropped events only if they hide a change (term 1 to %i)", (term, problem) => {
+    const history = historyOf([tick(1, 0)]);
+    const state = stateItem({ ...initialMetrics("a", "run-1"), seq: 7, term });
+    for (const item of [{ type: "EventsMissed", from: 2, to: 7 } as const, state, tick(8, 0)])
+      history.add("a", item, START_MS + 9000);
+    expect(problemsOf(history)).toBe(problem);
+    expect(history.thinnedUntilMs).toBe(START_MS + 80);
+    expect(incidentsOf(framesOf(history))).toEqual([]);
   });
 
   it("accepts every kind of event, and can show whatever it accepts of their broken forms", () => {

@@ -34,7 +34,7 @@ describe("the account of a cluster", () => {
     ["the reader of a file of events", events, ""],
   ])("tells %s that the leader was lost", (_, seen, lost) => {
     expect(accountOf(seen, lost)).toEqual({
-      headline: "Working, but weakened: b leads",
+      headline: "Working, but weakened: node b leads",
       statuses: ["down", "leader", "follower"],
       incidents: [FAILOVER],
     });
@@ -59,11 +59,22 @@ describe("the account of a cluster", () => {
   it("names a pause as the cause once the old leader reports it", () => {
     const cluster = new ScriptedCluster();
     cluster.timeMs += 5000;
+    cluster.emit("b", "RoleChanged", { reason: "electionTimeout" });
     cluster.elect("b", "c");
-    expect(accountOf(cluster.events).incidents[0]).toContain("a, the leader, was no longer heard");
+    expect(accountOf(cluster.events).incidents[0]).toContain("a, the leader, fell silent");
+    expect(accountOf(cluster.events).statuses).toEqual(["cutOff", "leader", "follower"]);
     cluster.timeMs += 3000;
-    cluster.emit("a", "EventLoopStalled", { stalledMs: 4000 });
-    expect(accountOf(cluster.events).incidents[0]).toContain("a, the leader, was blocked or paused for 4 s");
+    cluster.emit("a", "EventLoopStalled", { stalledMs: 4000, term: 1 });
+    expect(accountOf(cluster.events).incidents).toEqual([
+      expect.stringContaining("a, the leader, was blocked or paused for 4 s"),
+    ]);
+  });
+
+  it("invents no cause if the events have none", () => {
+    const cluster = new ScriptedCluster();
+    cluster.elect("b", "c");
+    const { incidents } = accountOf(cluster.events.filter(({ nodeId }) => nodeId === "c"));
+    expect(incidents).toEqual([expect.stringContaining("the events that say why are missing")]);
   });
 
   it("tells a repeated warning once", () => {

@@ -27,7 +27,7 @@ describeInBrowser("the page", (openTab) => {
     await page.getByRole("slider").press("Home");
     await sees(page, ".headline", "No leader");
     for (let i = 0; i < 10; i++) await page.keyboard.press("ArrowRight");
-    await sees(page, ".headline", "Healthy: a leads");
+    await sees(page, ".headline", "Healthy: node a leads");
     expect(await page.getByRole("button", { name: "Add member" }).isDisabled()).toBe(true);
     await page.keyboard.press("End");
     await press(page, "Last election");
@@ -68,7 +68,7 @@ describeInBrowser("the page", (openTab) => {
       dataTransfer.items.add(new File([text], "events.jsonl"));
       dispatchEvent(new DragEvent("drop", { dataTransfer }));
     }, new ScriptedCluster().lines);
-    await sees(page, ".headline", "Healthy: a leads");
+    await sees(page, ".headline", "Healthy: node a leads");
     expect(await page.getByText("Manage").count()).toBe(0);
     await press(page, "Close recording");
     await sees(page, ".headline", "b leads");

@@ -21,8 +21,7 @@ export class ScriptedCluster {
     const seq = (this.#seqs.get(nodeId) ?? 0) + 1;
     this.#seqs.set(nodeId, seq);
     const event = {
-      ...body(type, fields),
-      term: this.#term,
+      ...body(type, { term: this.#term, ...fields }),
       nodeId,
       seq,
       runId: "run-1",

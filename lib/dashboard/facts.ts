@@ -1,0 +1,108 @@
+/** The elements of the history, and their order. */
+import {
+  describeEvent,
+  type NodeId,
+  type RaftEvent,
+  type RaftMetrics,
+  reduceMetrics,
+  type Severity,
+  severityOf,
+  type StreamItem,
+} from "../index.js";
+import { isMetrics } from "./shapes.js";
+import { count } from "./words.js";
+
+/** A place in the history. `order` tells apart the items of the same millisecond. */
+export interface Moment {
+  readonly timeMs: number;
+  readonly order: number;
+}
+
+/** A change of the page's own connection to a node. A killed node emits no last event, so these are history too. */
+export type Link =
+  | { readonly type: "Connected"; readonly clockOffsetMs: number }
+  | { readonly type: "Disconnected"; readonly reason: string };
+
+export type Item = StreamItem | Link;
+
+/** An item at its place in the history. Only `History` changes the fields. */
+export interface Fact extends Moment {
+  timeMs: number;
+  readonly node: NodeId;
+  readonly item: Item;
+  readonly severity: Severity;
+  /** True if the item may change a role or belong to an incident. */
+  isChange: boolean;
+  /** The node's metrics after this item, if the fact is a checkpoint. */
+  metrics: RaftMetrics | undefined;
+  /** The estimated size in memory. */
+  bytes: number;
+}
+
+/** The moment after all facts of this time. */
+export function endOf(timeMs: number): Moment {
+  return { timeMs, order: Number.MAX_SAFE_INTEGER };
+}
+
+export function compare(a: Moment, b: Moment): number {
+  return a.timeMs - b.timeMs || a.order - b.order;
+}
+
+/** The number of elements at or before `moment`. */
+export function countThrough(sorted: readonly Moment[], moment: Moment): number {
+  let low = 0;
+  for (let high = sorted.length; low < high;) {
+    const middle = (low + high) >>> 1;
+    if (compare(sorted[middle] ?? moment, moment) <= 0) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+export function isLink(item: Item): item is Link {
+  return item.type === "Connected" || item.type === "Disconnected";
+}
+
+export function isEvent(item: Item): item is RaftEvent {
+  return !isLink(item) && item.type !== "CurrentState" && item.type !== "EventsMissed";
+}
+
+export function stateItem(metrics: RaftMetrics): Item {
+  return { type: "CurrentState", seq: metrics.seq, metrics };
+}
+
+export function sentenceOf({ node, item }: Fact): string {
+  if (isEvent(item)) return describeEvent(item).slice(0, 1000);
+  switch (item.type) {
+    case "Connected":
+      return `the page connected to ${node}`;
+    case "Disconnected":
+      return `the page has no connection to ${node}: ${item.reason}`;
+    case "CurrentState":
+      return `the history of ${node} goes on from a snapshot of its metrics`;
+    case "EventsMissed":
+      return `the page missed ${count(item.to - item.from + 1, "event")} of ${node}, which the node no longer had`;
+  }
+}
+
+export function severityOfItem(item: Item): Severity {
+  if (isEvent(item)) return severityOf(item);
+  return item.type === "Disconnected" ? "warn" : "debug";
+}
+
+export function fold(metrics: RaftMetrics, item: Item): RaftMetrics {
+  if (item.type === "CurrentState") return item.metrics;
+  return isEvent(item) ? reduceMetrics(metrics, item) : metrics;
+}
+
+/** @throws {Error} if the page could not show the item or the metrics after it. */
+export function checkedFold(before: RaftMetrics, item: Item): RaftMetrics {
+  let cause: unknown;
+  try {
+    const after = fold(before, item);
+    if (isMetrics(after, before) && (!isEvent(item) || typeof describeEvent(item) === "string")) return after;
+  } catch (error) {
+    cause = error;
+  }
+  throw new Error(`its fields don't fit the kind ${item.type}`, { cause });
+}
