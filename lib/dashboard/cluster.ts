@@ -1,6 +1,6 @@
 /** Joins the reports of the nodes into one view of the cluster: who leads, who is down, and whether all is well. */
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../index.js";
-import { type Fact, isLink, type Link, type Moment } from "./facts.js";
+import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
 import { MAX_NODES } from "./shapes.js";
 import { count, list, plainError } from "./words.js";
@@ -33,25 +33,29 @@ export interface Frame extends ClusterView, Moment {
 
 export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: configurationOf({}) };
 
+/** The page may notice the death of a node this much later than the node's peers. */
+const NOTICE_MS = 10_000;
+
 export function framesOf(history: History): Frame[] {
   const metrics = new Map<NodeId, RaftMetrics>();
   const links = new Map<NodeId, Link["type"]>();
   let view = NO_CLUSTER;
+  const losses = history.changes.filter(({ item }) => item.type === "Disconnected");
   return history.changes.map((fact) => {
     const { node, item, timeMs, order } = fact;
     if (fact.metrics !== undefined) metrics.set(node, fact.metrics);
     if (isLink(item)) links.set(node, item.type);
     else if (links.get(node) === "Disconnected") links.delete(node);
-    const all = [...metrics.values()];
+    const peers = [...metrics.values()].filter((peer) => !hasEnded(peer) && links.get(peer.nodeId) !== "Disconnected");
+    const nextLoss = countThrough(losses, fact);
+    const soonLost = losses.slice(nextLoss, nextLoss + MAX_NODES).filter((loss) => loss.timeMs < timeMs + NOTICE_MS);
     const witnesses = [...metrics].filter(([id, own]) => {
       if (hasEnded(own)) return false;
-      if (links.get(id) === "Connected" || (id === node && !isLink(item))) return true;
-      if (history.continuesAfter(id, own.runId, fact)) return true;
+      if ((id === node && !isLink(item)) || history.continuesAfter(id, own.runId, fact)) return true;
       // An idle follower emits nothing. So silence counts only if the page or the peers have lost the node.
-      return (
-        !links.has(id) &&
-        !all.some((peer) => links.get(peer.nodeId) !== "Disconnected" && ofNode(peer.unreachable, id) !== undefined)
-      );
+      if (links.get(id) === "Disconnected") return false;
+      if (links.has(id) && !soonLost.some((loss) => loss.node === id)) return true;
+      return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
     });
     view = nextView(view, metrics, new Map(witnesses), links);
     return { ...view, timeMs, order, fact };

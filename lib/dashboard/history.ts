@@ -32,6 +32,8 @@ interface Track {
 }
 
 const CHECKPOINT_EVERY = 1000;
+/** The page derives a view of all nodes from each change. Counting these views bounds both their memory and their time. */
+const FRAME_BYTES_PER_NODE = 1000;
 export const MAX_ITEM_CHARACTERS = 256 * 1024;
 /** A smaller offset is mostly an error of its measurement. Correcting it would put effects before their causes. */
 const MIN_OFFSET_MS = 50;
@@ -111,6 +113,7 @@ export class History {
         item.type === "CurrentState"
           ? hidesChange(track.metrics, metrics)
           : QUIET_CHANGES.has(item.type) || (severity !== "debug" && admitChange(track, item, timeMs));
+      const nodeCount = Math.max(this.#tracks.size, metrics.membership.effective.voters.length);
       const fact: Fact = {
         timeMs,
         order: this.#order++,
@@ -119,7 +122,7 @@ export class History {
         severity,
         isChange,
         metrics: undefined,
-        bytes: 150 + 1.5 * length,
+        bytes: 150 + 1.5 * length + (isChange ? FRAME_BYTES_PER_NODE * nodeCount : 0),
       };
       this.#arrived.push(fact);
       this.#bytes += fact.bytes;

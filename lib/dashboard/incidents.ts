@@ -25,6 +25,8 @@ type Told = Map<Frame, number>;
 const NEAR_MS = 2000;
 /** A warning that returns within this time is the same incident. */
 const REPEAT_MS = 30_000;
+/** A shorter pause is an incident only if it ends a reign. */
+const MIN_STALL_MS = 1000;
 /** Bounds the search for a cause, in changes. */
 const MAX_EVIDENCE = 300;
 
@@ -123,8 +125,10 @@ function succession(
     ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
   );
   for (const frame of [fate, stall]) if (frame !== undefined && cause !== UNKNOWN_CAUSE) told.set(frame, end.timeMs);
+  // A leader that falls silent was gone before the nodes noticed, so the measured gap would be too short.
+  const knownGap = end.fact.node === leader || absence !== "" || gapMs > NEAR_MS ? gap : "";
   let outcome = "No new leader has been elected.";
-  if (next !== undefined) outcome = `${next.isElected ? victory(next) : `${next.leader} went on leading`}${gap}.`;
+  if (next !== undefined) outcome = `${next.isElected ? victory(next) : `${next.leader} went on leading`}${knownGap}.`;
   return incident(
     end,
     (cause === intent || cause === UNKNOWN_CAUSE) && next !== undefined ? "info" : "error",
@@ -219,7 +223,7 @@ function warnings(frames: readonly Frame[], told: Told): Incident[] {
   const latest = new Map<string, (typeof groups)[number]>();
   for (const [i, frame] of frames.entries()) {
     const { node, item, severity } = frame.fact;
-    if (told.has(frame)) continue;
+    if (told.has(frame) || (item.type === "EventLoopStalled" && item.stalledMs < MIN_STALL_MS)) continue;
     const isWrong = severity === "warn" || severity === "error";
     if (isWrong ? TOLD_ELSEWHERE.has(item.type) : !WORTH_TELLING.has(item.type)) continue;
     const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];

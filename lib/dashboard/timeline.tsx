@@ -150,7 +150,7 @@ export function Timeline({ history, span, cursor, filter, onFilter, onSeek }: Ti
       {selected && (
         <div class="event-detail">
           <p>{sentenceOf(selected)}</p>
-          <code class="muted">{JSON.stringify(selected.item).slice(0, 4000)}</code>
+          <code class="muted">{JSON.stringify(selected.item, null, 1).slice(0, 4000)}</code>
         </div>
       )}
     </section>

@@ -4,7 +4,7 @@ import { incidentsOf } from "../../lib/dashboard/incidents.js";
 import type { RaftEvent } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
-import { FAILOVER, ScriptedCluster } from "./scripted-cluster.js";
+import { FAILOVER, ScriptedCluster, START_MS } from "./scripted-cluster.js";
 
 /** The page's account of these events, without the first election. The page has no connection to the nodes in `lost`. */
 function accountOf(
@@ -48,6 +48,15 @@ describe("the account of a cluster", () => {
     });
     expect(accountOf(healthy, "abc").headline).toBe("No node answers");
     expect(accountOf(healthy, "abc").incidents.join()).not.toContain("leader");
+  });
+
+  it("shows a killed leader as down from the moment when its peers lose it, before the page does", () => {
+    const history = new History();
+    history.add("a", { type: "Connected", clockOffsetMs: 0 }, START_MS);
+    for (const event of events) history.add(event.nodeId, event, null);
+    history.add("a", { type: "Disconnected", reason: "no answer" }, null);
+    const loss = framesOf(history).find(({ fact }) => fact.item.type === "PeerUnreachable");
+    expect(loss?.nodes.get("a")?.status).toBe("down");
   });
 
   it("says when the majority is gone", () => {
