@@ -56,8 +56,8 @@ describe("the history", () => {
     [1000, "moves its beginning"],
   ])("stays within its bytes with a write each %i ms, and %s", (everyMs) => {
     const { events } = busyCluster(100, everyMs);
-    const history = historyOf(events, 300_000);
-    expect(history.facts.reduce((sum, { bytes }) => sum + bytes, 0)).toBeLessThanOrEqual(300_000);
+    const history = historyOf(events, 500_000);
+    expect(history.facts.reduce((sum, { bytes }) => sum + bytes, 0)).toBeLessThanOrEqual(500_000);
     expect(history.thinnedUntilMs).toBeGreaterThan(START_MS);
     expectExactMetrics(history, events, 7);
     expect(framesOf(history).at(-1)?.leader).toBe("a");
@@ -131,7 +131,7 @@ describe("the history", () => {
 describe("a recording", () => {
   it("keeps the metrics, the incidents and the cursor of a part of a thinned history", async () => {
     const { events, timeMs } = busyCluster(100, 30).failOver();
-    const history = historyOf(events, 300_000);
+    const history = historyOf(events, 500_000);
     const cursor = defined(history.facts.at(-30));
     const opened = await openRecording(await saveRecording(history, { fromMs: START_MS + 1500, toMs: timeMs }, cursor));
     expect(problemsOf(opened.history)).toBe("");
