@@ -165,6 +165,8 @@ export default defineConfig(
   // Programs print.
   { files: ["lib/cli/**", "lib/server/**", "spec/**"], rules: { "no-console": "off" } },
   { files: ["examples/**"], rules: { "no-console": "off" } },
+  // Nest declares its options as a class, and tests pass doubles.
+  { files: ["examples/**", "spec/**"], rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" } },
   {
     // Tests reach into unknown data and private parts, pass doubles, and assert with expect-type, which compares by
     // expression. Their texts are ASCII.
