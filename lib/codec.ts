@@ -18,8 +18,8 @@ const SLICE_BYTES = 32 << 10;
  * plain objects. Only the enumerable string keys of an object count, as in JSON. A `Buffer` arrives as a `Uint8Array`,
  * and an object without a prototype arrives as a plain object.
  *
- * `encode` throws an `EncodingError` for any other value, such as a `Map`, a function or an instance of your own class. It
- * also throws for a `__proto__` key, for more than 64 levels of nesting, and for more than a million values and keys.
+ * `encode` throws an `EncodingError` for any other value, such as a `Map`, a function or an instance of your own class.
+ * It also throws for a `__proto__` key, more than 64 levels of nesting, or more than a million values and keys.
  *
  * Decoding untrusted bytes is safe. `decode` returns a value or throws an `Error`, and uses memory in proportion to the
  * number of bytes. The value shares no memory with the bytes.

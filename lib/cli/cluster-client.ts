@@ -117,9 +117,9 @@ export class ClusterClient {
   }
 
   /**
-   * Sends a request to a node that must show by the time `until` that it is alive. A write to a node that hangs could
-   * not be repeated elsewhere, so a harmless request goes first. The write itself may outlast `until`, because its
-   * outcome would be unknown otherwise.
+   * Sends a request to one node. A GET must end by the time `until`. Before a write, the node must answer a health
+   * check by that time, because a write to a node that hangs could not be repeated elsewhere. The write itself may
+   * take longer, because a timeout would leave its outcome unknown.
    */
   async #attempt(endpoint: string, method: string, path: string, call: HttpCall, until: number): Promise<HttpReply> {
     const timeoutMs = this.#waitMs(until);

@@ -8,7 +8,7 @@ import https from "node:https";
 import { TLSSocket } from "node:tls";
 import { messageOf } from "./terminal.js";
 
-/** No response of rxraft that is read into memory is this long. */
+/** The limit for a response that is read into memory. rxraft's own responses are shorter. */
 const MAX_BODY_BYTES = 256 << 20;
 
 export interface HttpReply {

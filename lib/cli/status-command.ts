@@ -82,7 +82,7 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
   for (const [id, info] of Object.entries(configuration.nodes)) {
     if (answers.has(id)) continue;
     const http = httpOf(info);
-    // A member without an HTTP address can't be asked, so the word of its followers counts.
+    // A member without an HTTP address can't be asked, so it counts as the leader if another node says so.
     const isLeader = http === null && rows.some((row) => row.leader === id && row.term === term);
     const role = isLeader ? "leader" : configuration.learners.includes(id) ? "learner" : "voter";
     const error =

@@ -117,7 +117,8 @@ export class JobRunner<T> implements Job {
       this.runsFor(subscriber).subscribe(subscriber);
       this.ownSubscription.unsubscribe();
     });
-    // Only its result tells whether a function is async, so every job starts unless its caller subscribes at once.
+    // An async job needs no subscriber, but only a call reveals whether a job is async. So every job starts here,
+    // unless the caller has subscribed meanwhile.
     void Promise.resolve().then(() => {
       if (this.wasSubscribed) return;
       this.ownSubscription.add(this.runsFor(this.ownSubscription).subscribe({ error: settings.report }));

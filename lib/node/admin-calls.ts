@@ -174,7 +174,7 @@ export class AdminCalls {
   }
 }
 
-/** Finds misspelt fields, which would make a change succeed without its effect. The core checks the types. */
+/** Finds misspelt fields. Otherwise the change would ignore them and succeed. The core checks the types. */
 function unknownFields(change: unknown): ConfigProblem[] {
   const { add, nodes } = (change ?? {}) as { readonly add?: object; readonly nodes?: object };
   return [

@@ -139,7 +139,7 @@ export function recent(node: ObservedNode, capacity: number, options: RecentOpti
 }
 
 export interface RecentOptions {
-  /** The oldest events are also dropped while the estimated size of all is above this. Default: no limit. */
+  /** The oldest events are also dropped while the estimated total size is above this. Default: no limit. */
   readonly maxBytes?: number;
   /** The greatest estimated size of the summary of dropped events; see `summarizedSince`. Default: no summary. */
   readonly maxSummaryBytes?: number;

@@ -221,8 +221,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Takes a snapshot of the applied state (paper §7). Resolves when the snapshot is durable. If a snapshot is already
    * being taken, returns its result. Afterwards the log is compacted as `snapshotPolicy` says. If that option is null,
    * the log stays as it is; see `compactLog`.
-   * @throws the error of state machine or storage, or a StorageError if no entry is applied yet. The previous snapshot stays
-   * in force.
+   * @throws the error of state machine or storage, or a StorageError if no entry is applied yet. The previous snapshot
+   * stays in force.
    * @throws {StoppedError} if the node is not running, or ends first.
    */
   takeSnapshot(): Promise<SnapshotMeta>;

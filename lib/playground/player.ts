@@ -55,7 +55,7 @@ export class Player implements Source {
     this.updates = this.cluster.updates;
   }
 
-  /** The place to which a link leads back; see the constructor. */
+  /** The current place for the URL, in the form that the constructor takes. */
   get place(): string {
     if (this.story === undefined) return `nodes/${this.cluster.founders.length}`;
     return `${this.story.id}/${Math.max(this.#firstStep, this.progress.length)}`;

@@ -21,7 +21,7 @@ const NODE_RADIUS = 35;
 const HIDDEN_RADIUS = 24;
 const AFTER_CLICK = { fast: "cut", cut: "slow", slow: "fast" } as const;
 
-/** The nodes, their links, and the messages on their way. Each click has a twin among the stage's buttons. */
+/** The nodes, their links, and the messages on their way. The stage also has a button for each click action. */
 export function Ring({ scene, timeMs, onNode, onLink }: RingProps): JSX.Element {
   const { nodes, flights } = scene;
   // A ring with an odd number of nodes has no node at the bottom, so it moves down to stay in the middle.

@@ -73,7 +73,7 @@ export class RetryingProposer<C, R> {
   propose(build: () => SessionCommand<C>, limits: Limits): Promise<Persisted<Applied<SessionResult<R>>>> {
     const proposeOnce = (options: CallOptions): Promise<Applied<SessionResult<R>>> => {
       const command = build();
-      // A keep-alive has no caller. Its timer would add it to the trace of the call that opened the session.
+      // A keep-alive belongs to no trace, but its timer inherits the trace of the call that opened the session.
       return this.parts.node.propose(
         command,
         command.type === "keepAlive" ? { ...options, traceparent: null } : options,

@@ -55,7 +55,7 @@ export function registerMetrics(node: MeasuredNode, options: PrometheusOptions =
 
 const OWN_LABELS = ["node_id", "peer", "role", "le"];
 
-/** Leads from a registered metric to its `SharedMetrics`. So `registry.clear()` leaves nothing behind. */
+/** A registered metric holds its `SharedMetrics` under this key, so `registry.clear()` drops both. */
 const OWNER = Symbol("owner");
 
 interface Member {

@@ -93,7 +93,7 @@ export class DirectoryLock {
 const NETWORK_FILE_SYSTEMS =
   /^(nfs4?|cifs|smb3|ceph|afs|lustre|gfs2|ocfs2|gpfs|beegfs|fuse\.(sshfs|glusterfs|ceph(-fuse)?|juicefs|s3fs|gcsfuse|rclone))$/;
 
-/** A socket can't be reached from another machine, so that machine would take a held lock for a dead one. */
+/** The lock is a local socket. Another machine can't connect to it, and would conclude that the directory is free. */
 async function refuseNetworkFileSystem(directory: string, files: Files): Promise<void> {
   const mounts = await fromProc(files.readFile("/proc/self/mounts", "utf8"));
   const type = fileSystemOf(await files.realpath(directory), mounts ?? "");

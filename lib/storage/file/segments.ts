@@ -21,7 +21,7 @@ import { isOutOfSpace, SPACE_RETRY_MS } from "./shortages.js";
 const MIN_SEGMENT_BYTES = 256 * 1024;
 const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
 
-/** Commands leave this much of each segment free. On a full disk, the votes and no-ops of about 20 elections fit. */
+/** Commands leave this much of each segment free, so a full disk still has room for about 20 elections. */
 const RESERVE_BYTES = 32 * 1024;
 
 /** The state of the log when it is opened, with the place for the next record. */

@@ -116,7 +116,7 @@ export function tcpSettings(options: TcpTransportOptions): TcpSettings {
 function tlsProblems(source: TlsSource): ConfigProblem[] {
   try {
     const tls = readTls(source);
-    // The error must not show a text, because it may be the private key.
+    // If `tls` is a string, the error must not quote it: it may be the private key.
     const problems = unknownOptions(typeof tls === "string" ? "…" : tls, ["ca", "cert", "key", "passphrase"], "tls");
     if (problems.length === 0) checkTls(tls);
     return problems;
