@@ -5,6 +5,7 @@ name: rxraft
 x-node: &node
   build: { context: ../.., dockerfile: examples/deployment/Dockerfile }
   restart: unless-stopped
+  init: true # as process 1, the node could not kill itself when its disk hangs
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -60,6 +60,7 @@ spec:
       labels: { app: rxraft }
     spec:
       terminationGracePeriodSeconds: 30
+      shareProcessNamespace: true # as process 1, the node could not kill itself when its disk hangs
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:

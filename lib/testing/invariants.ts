@@ -14,6 +14,7 @@ import type { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { CoreStatus } from "../core/state.js";
 import type { HardState } from "../core/turn.js";
+import { RaftError } from "../errors.js";
 import { MetricsFold } from "../node/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../node/metrics.js";
 import type { ObservedTurn } from "../node/turn-loop.js";
@@ -286,8 +287,9 @@ export class Invariants {
 }
 
 /** Thrown when a cluster breaks a property of Raft or of this library. */
-export class InvariantViolation extends Error {
+export class InvariantViolation extends RaftError {
   override readonly name = "InvariantViolation";
+  readonly code = "RAFT_INVARIANT_VIOLATED";
 
   constructor(
     /** The name of the property, with its section in the paper or the thesis. */

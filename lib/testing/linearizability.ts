@@ -1,4 +1,4 @@
-import { ConfigError, refuseUnknownOptions } from "../errors.js";
+import { ConfigError, RaftError, refuseUnknownOptions } from "../errors.js";
 import { failureText, HistoryShrinker } from "./linearizability-failure.js";
 import { Search, type SearchLimits } from "./linearizability-search.js";
 
@@ -43,8 +43,9 @@ export type Linearizability<Operation, Result> = {
 );
 
 /** Thrown when a history is not linearizable, or when the search reached a limit. */
-export class LinearizabilityError extends Error {
+export class LinearizabilityError extends RaftError {
   override readonly name = "LinearizabilityError";
+  readonly code = "RAFT_NOT_LINEARIZABLE";
 
   constructor(readonly verdict: Linearizability<unknown, unknown>) {
     super(verdict.text);

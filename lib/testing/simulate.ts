@@ -1,5 +1,5 @@
 import { isJoint, majorityOf } from "../core/configuration.js";
-import { ConfigError, type ConfigProblem, unknownOptions } from "../errors.js";
+import { ConfigError, type ConfigProblem, RaftError, unknownOptions } from "../errors.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
 import { electWithSlowDisks, expectRunningJob } from "./simulation/leadership.js";
@@ -49,8 +49,9 @@ export interface SimulationResult {
 }
 
 /** Thrown when a simulation fails. The message says how to replay the run, and shows the last turns. */
-export class SimulationError extends Error {
+export class SimulationError extends RaftError {
   override readonly name = "SimulationError";
+  readonly code = "RAFT_SIMULATION_FAILED";
 
   constructor(
     readonly seed: number,

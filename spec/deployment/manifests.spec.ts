@@ -1,3 +1,7 @@
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { StatefulSet } from "kubernetes-models/apps/v1/StatefulSet";
 import { NetworkPolicy } from "kubernetes-models/networking.k8s.io/v1/NetworkPolicy";
 import { PodDisruptionBudget } from "kubernetes-models/policy/v1/PodDisruptionBudget";
@@ -29,6 +33,24 @@ describe("kubernetes.yml", () => {
       { spec: { serviceName: "rxraft-peers", podManagementPolicy: "Parallel" } },
     ]);
   });
+});
+
+it("docker-compose.yml fits the schema of Compose, and a misspelt copy does not", () => {
+  const directory = mkdtempSync(join(tmpdir(), "rxraft-"));
+  const files = [
+    join(__dirname, "../../examples/deployment/docker-compose.yml"),
+    join(directory, "compose.yml"),
+  ] as const;
+  try {
+    writeFileSync(files[1], readFileSync(files[0], "utf8").replace("read_only", "readonly"));
+    const { stdout } = spawnSync("node_modules/.bin/dclint", ["--formatter", "json", ...files], { encoding: "utf8" });
+    const results = JSON.parse(stdout) as { messages: { rule: string }[] }[];
+    // The other rules of this linter are about style.
+    const faults = results.map(({ messages }) => messages.filter(({ rule }) => /^(invalid|unknown)-/.test(rule)));
+    expect(faults).toMatchObject([[], [{ rule: "invalid-schema" }]]);
+  } finally {
+    rmSync(directory, { recursive: true });
+  }
 });
 
 describe.each([
