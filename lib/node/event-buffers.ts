@@ -163,9 +163,9 @@ export class RecentEvents extends Observable<StreamItem> {
   }
 
   /**
-   * Like `since`, but fills in for dropped events from the summary, if `maxSummaryBytes` is set. The summary has all
-   * events of elections, members, snapshots and faults, but only one routine event for each second. An `EventsMissed`
-   * and a `CurrentState` take the place of the other routine events, so the fold of the stream stays exact.
+   * Like `since`, but fills in for dropped events from the summary, if `maxSummaryBytes` is set. The summary has the
+   * events of elections, members, snapshots and faults. Routine events and floods, such as `MessageRejected`, are
+   * sampled once a second. An `EventsMissed` and a `CurrentState` fill each gap, so the fold of the stream stays exact.
    * @param seq null begins with the oldest `CurrentState`.
    */
   summarizedSince(seq: number | null, runId?: string): Observable<StreamItem> {
@@ -335,6 +335,15 @@ const ROUTINE_EVENTS: ReadonlySet<EventType> = new Set([
   "SnapshotReceived",
   "MessagesDropped",
 ]);
+/** Clients or strangers can cause these kinds by the thousand. The summary keeps one event of each kind a second. */
+const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
+  "MessageRejected",
+  "SubscriberFailed",
+  "SessionExpired",
+  "ProposalsDropped",
+  "MembershipRejected",
+  "TransferRejected",
+]);
 const SAMPLE_EVERY_MS = 1000;
 /** No event has a smaller estimated size. */
 const MIN_EVENT_BYTES = 128;
@@ -349,6 +358,8 @@ interface SummaryEntry {
 class Summary {
   private readonly entries: Ring<SummaryEntry>;
   private nextSampleAtMs = -Infinity;
+  /** The flooding kinds that were kept since the last sample. */
+  private readonly floods = new Set<EventType>();
 
   constructor(private readonly maxBytes: number) {
     this.entries = new Ring<SummaryEntry>(Math.ceil(maxBytes / MIN_EVENT_BYTES), estimatedBytes);
@@ -357,8 +368,12 @@ class Summary {
   /** @param state the fold of all events before `event`. */
   offer(event: RaftEvent, state: MetricsFold): void {
     const isSample = event.at >= this.nextSampleAtMs;
-    if (!isSample && ROUTINE_EVENTS.has(event.type)) return;
-    if (isSample) this.nextSampleAtMs = event.at + SAMPLE_EVERY_MS;
+    if (!isSample && (ROUTINE_EVENTS.has(event.type) || this.floods.has(event.type))) return;
+    if (isSample) {
+      this.nextSampleAtMs = event.at + SAMPLE_EVERY_MS;
+      this.floods.clear();
+    }
+    if (FLOODING_EVENTS.has(event.type)) this.floods.add(event.type);
     const { entries } = this;
     const followsGap = entries.at(entries.length - 1)?.event.seq !== event.seq - 1;
     entries.push({ before: isSample || followsGap ? state.snapshot() : null, event });

@@ -215,6 +215,13 @@ describe("recent(…).summarizedSince", () => {
     expect(items.map(writtenItem).join(" ")).toBe("=0 1 !2-49 =49 50 51 !52-100 =100 101 !102-148 =148 149 150");
   });
 
+  test("keeps an election through a flood of expired sessions", () => {
+    const flood = commits(60).flatMap((commit) => [commit, body("SessionExpired")]);
+    const types = summarized(30_000, [body("ElectionWon"), ...flood]).map(({ type }) => type);
+    expect(types).toContain("ElectionWon");
+    expect(types.slice(0, -2).filter((type) => type === "SessionExpired")).toHaveLength(2); // one for each second
+  });
+
   test.each([1, 3000, 10_000])("stays within %d bytes, and its fold stays exact", (maxBytes) => {
     const items = summarized(maxBytes, Array.from({ length: 20 }, () => BUSY).flat());
     expect(
