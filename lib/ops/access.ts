@@ -1,5 +1,6 @@
 import { createHash } from "node:crypto";
 import { isIP } from "node:net";
+import { isOwnMachine, isSameServer } from "../dashboard/origins.js";
 import { ConfigError, type ConfigProblem, refuseUnknownOptions } from "../errors.js";
 import { type Exchange, HttpProblem, type OpsRequest } from "./exchange.js";
 import type { OpsNode } from "./handler.js";
@@ -103,8 +104,8 @@ export class Access {
   }
 
   /**
-   * Lets the dashboard of another member read the response (CORS). Returns true if the request was the preflight of such
-   * a page, which is then answered.
+   * Lets the dashboard of another member read the response (CORS). If the request is the preflight of such a page,
+   * answers it and returns true.
    */
   shareWithMembers(exchange: Exchange): boolean {
     if (this.authorize === undefined || !this.#isFromMemberPage(exchange)) return false;
@@ -133,10 +134,10 @@ export class Access {
   #isFromMemberPage(exchange: Exchange): boolean {
     const origin = exchange.header("origin");
     if (origin === undefined) return false;
+    const members = this.memberOrigins(exchange);
+    if (!members.some((member) => isSameServer(member, origin))) return false;
     // A page on loopback comes from the visitor's machine. It can be a member's page only if this node is there, too.
-    if (isLoopback(origin.split("://")[1]) && !isLoopback(exchange.header("host"))) return false;
-    const numeric = (text: string): string => text.replace(/\/\/localhost(?=:|$)/, "//127.0.0.1");
-    return this.memberOrigins(exchange).map(numeric).includes(numeric(origin));
+    return !isOwnMachine(origin) || isLocalVisit(exchange, members);
   }
 
   /** Stops DNS rebinding: a page can point its own name at this node, but its Host header still has this name. */
@@ -169,8 +170,18 @@ function hostNameOf(host: string): string | null {
   return match === null ? null : normalized(match[1] ?? match[2] ?? "");
 }
 
-function isLoopback(host = ""): boolean {
-  return /^(localhost|127(\.\d+){3}|::1)$/.test(hostNameOf(host) ?? "");
+/** True if the browser seems to run on this node's machine. A tunnel that keeps the port can't be detected. */
+function isLocalVisit({ incoming }: Exchange, memberOrigins: readonly string[]): boolean {
+  const host = incoming.headers.host ?? "";
+  if (!isOwnMachine(`http://${host}`)) return false;
+  if (host.endsWith(`:${incoming.socket.localPort ?? ""}`)) return !isForwarded(incoming);
+  // Another port is either published as a member's address, as with a container, or it is a port-forward.
+  return memberOrigins.some((member) => isSameServer(member, `${new URL(member).protocol}//${host}`));
+}
+
+/** True if a proxy says that it has passed the request on. */
+export function isForwarded({ headers }: Pick<OpsRequest, "headers">): boolean {
+  return (headers.forwarded ?? headers["x-forwarded-for"] ?? headers["x-real-ip"]) !== undefined;
 }
 
 function normalized(hostName: string): string {

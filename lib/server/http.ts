@@ -3,7 +3,7 @@ import { Server as HttpsServer, type ServerOptions } from "node:https";
 import type { AddressInfo, Socket } from "node:net";
 import { setImmediate as nextPass, setTimeout as sleep } from "node:timers/promises";
 import { filter, firstValueFrom, merge, startWith, timer } from "rxjs";
-import { type AccessRole, forbidden } from "../ops/access.js";
+import { type AccessRole, forbidden, isForwarded } from "../ops/access.js";
 import type { Connections } from "../ops/connections.js";
 import { HttpProblem, type OpsRequest } from "../ops/exchange.js";
 import { type OpsOptions, OpsService } from "../ops/handler.js";
@@ -218,9 +218,8 @@ export class HttpService {
  * Trusts the clients on this machine. A request that a proxy has forwarded may come from anywhere.
  * @throws {HttpProblem} 403 for all other clients.
  */
-export function trustLoopback({ socket, headers }: OpsRequest): AccessRole {
-  const isForwarded = (headers.forwarded ?? headers["x-forwarded-for"] ?? headers["x-real-ip"]) !== undefined;
-  if (isLoopback(socket.remoteAddress ?? "") && !isForwarded) return "admin";
+export function trustLoopback(request: OpsRequest): AccessRole {
+  if (isLoopback(request.socket.remoteAddress ?? "") && !isForwarded(request)) return "admin";
   throw forbidden(
     "this node has no tokens, so it serves only health and metrics beyond loopback; start it with --tokens <file>",
   );

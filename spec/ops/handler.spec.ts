@@ -185,19 +185,31 @@ describe("the dashboard", () => {
     ["http://localhost:2", "127.0.0.1:1", true],
     ["http://127.0.0.1:2", "localhost:1", true],
     ["http://127.0.0.1:2", "10.0.0.1", false],
+    ["http://127.0.0.1:2", "localhost:9", false], // a port-forward
+    ["http://0.0.0.0:4", "10.0.0.1", false],
+    ["http://c.localhost", "10.0.0.1", false],
     ["http://localhost:3", "127.0.0.1:1", false],
     ["http://b.example", "10.0.0.1", false],
     ["https://b.example.evil", "10.0.0.1", false],
     ["null", "10.0.0.1", false],
   ])("a page of %s may use the node at %s: %s", async (origin, host, isAllowed) => {
     ops = opsHandler(node, { authorize: bearerTokens(TOKENS) });
-    setAddresses("127.0.0.1:2", "https://b.example/raft", "file:///x");
+    setAddresses("127.0.0.1:1", "127.0.0.1:2", "0.0.0.0:4", "c.localhost", "https://b.example/raft", "file:///x");
     const headers = { origin, host, "sec-fetch-site": "cross-site" };
     const calls = [{ method: "OPTIONS" }, { method: "POST" }, { method: "POST", token: TOKENS.admin }];
     const responses = await Promise.all(calls.map((call) => begin(`${url}/step-down`, { ...call, headers })));
     expect(responses.map(({ statusCode }) => statusCode)).toEqual(isAllowed ? [204, 401, 202] : [405, 403, 403]);
     for (const each of responses)
       expect(each.headers["access-control-allow-origin"]).toBe(isAllowed ? origin : undefined);
+  });
+
+  it("refuses a page on the visitor's machine if a proxy has put its target into the Host header", async () => {
+    ops = opsHandler(node, everybody);
+    setAddresses(url, "127.0.0.1:2");
+    const post = (headers: object): Promise<string> =>
+      ask(`${url}/step-down`, { method: "POST", headers: { origin: "http://127.0.0.1:2", ...headers } });
+    expect(await post({ "x-forwarded-for": "10.0.0.9" })).toMatch(/^403 /);
+    expect(await post({})).toMatch(/^202 /);
   });
 });
 
