@@ -14,6 +14,7 @@ import {
 } from "rxjs";
 import type { NodeId, StreamItem } from "../index.js";
 import { type Discovery, NodeClient, Refusal, SILENCE_MS } from "./node-client.js";
+import { isOwnMachine, isSameServer } from "./origins.js";
 import type { Action, Source, Update } from "./source.js";
 
 export interface LiveSourceOptions {
@@ -63,6 +64,10 @@ export class LiveSource implements Source {
   #members: Discovery["members"] = {};
   #access: "none" | "read" | "admin" | null = null;
   #token: string | null;
+  /** The last member that the visitor has added. */
+  #added: NodeId | null = null;
+  /** True once a connection was lost. The page may then have events that no node has any more. */
+  #hasLostNode = false;
 
   constructor(private readonly options: LiveSourceOptions) {
     this.#token = options.storage?.getItem(this.#tokenKey) ?? null;
@@ -98,6 +103,7 @@ export class LiveSource implements Source {
         const { address, http = "", isLearner } = action;
         const member = { address, autoPromote: !isLearner, ...(http !== "" && { metadata: { http } }) };
         await this.#askLeader("/members", { add: { [node]: member } });
+        this.#added = node;
         return `${node} was added as a learner.${isLearner ? "" : " It becomes a voter once it has caught up."}`;
       }
     }
@@ -164,8 +170,7 @@ export class LiveSource implements Source {
   #reconcile(): void {
     const answers = this.#answers();
     this.#members = answers[0]?.members ?? this.#members;
-    // A page that was opened before its node joined a cluster has no history that a reload would lose.
-    if (this.options.allowedOrigins === null && Object.values(this.#members).some((url) => url !== null)) {
+    if (this.#shouldReload()) {
       for (const link of this.#links.values()) link.subscription.unsubscribe();
       return this.options.reload();
     }
@@ -189,6 +194,14 @@ export class LiveSource implements Source {
     else if ([...this.#links.values()].some(({ state }) => needsToken(state))) this.#setAccess("none");
   }
 
+  /** Only a reload puts new members into the page's policy. The nodes then send their past events again. */
+  #shouldReload(): boolean {
+    if (this.options.allowedOrigins === null) return Object.values(this.#members).some((url) => url !== null);
+    if (this.#added === null || this.#hasLostNode) return false;
+    const home = this.#answers().find(({ node }) => node === this.#home);
+    return home?.members[this.#added] !== undefined && this.#problems.has(`policy ${this.#added}`);
+  }
+
   /** The last answers of the connected nodes. The answer with the newest members comes first. */
   #answers(): Discovery[] {
     const answers = [...this.#links.values()].map(({ state }) => state).filter(isAnswer);
@@ -208,10 +221,15 @@ export class LiveSource implements Source {
     const own = new URL(this.options.url);
     const { origin, protocol, hostname } = new URL(url);
     if (origin === own.origin) return null;
-    if (!members.some(([, each]) => each !== null && isSameServer(new URL(each), own)))
+    if (!members.some(([, each]) => each !== null && isSameServer(new URL(each).origin, own.origin)))
       return [
         "origin",
         `The other members don't answer this page, because ${own.origin} is no member's HTTP address. This happens behind a port-forward or a proxy, and after a member is removed. To see all members, open ${url}/`,
+      ];
+    if (isOwnMachine(origin) && !isOwnMachine(own.origin))
+      return [
+        `member ${node}`,
+        `The page can't follow ${node}, because ${url} leads to your own machine. Give ${node} an HTTP address that other machines can reach.`,
       ];
     if (own.protocol === "https:" && protocol === "http:")
       return [`member ${node}`, `A page with HTTPS can't follow ${node} at ${url}. Give ${node} an https:// address.`];
@@ -226,7 +244,7 @@ export class LiveSource implements Source {
       ? "reload the page."
       : `open ${living[0]?.url ?? url}/`;
     return [
-      `member ${node}`,
+      `policy ${node}`,
       `The address of ${node} is newer than this page's security policy. To see the events of ${node}, ${advice}`,
     ];
   }
@@ -245,7 +263,8 @@ export class LiveSource implements Source {
   #unlink({ node, subscription, state }: Link): void {
     subscription.unsubscribe();
     this.#links.delete(node);
-    if (isAnswer(state)) this.#updates.next({ type: "disconnected", node, reason: "this page may no longer ask it" });
+    if (isAnswer(state))
+      this.#updates.next({ type: "disconnected", node, reason: "the page can no longer use its address" });
   }
 
   /** Publishes the node's events and keeps polling, until either fails. */
@@ -291,8 +310,8 @@ export class LiveSource implements Source {
 
   #noteAnswer(link: Link, answer: Discovery, sentAtMs: number): void {
     requireNode(link, answer.node);
-    // The node has read its clock between the request and the response. The offset changes only if it contradicts this,
-    // so a slow response can't disturb clocks that agree. Both clocks are rounded to 1 ms.
+    // The node read its clock between the request and the response, which gives a range for the offset. An offset in
+    // this range is kept, so a slow response can't disturb it. Both clocks are rounded to 1 ms.
     const leastMs = answer.wallTime - this.now() - 1;
     const mostMs = answer.wallTime - sentAtMs + 1;
     const isOffsetWrong = link.clockOffsetMs < leastMs || link.clockOffsetMs > mostMs;
@@ -308,6 +327,7 @@ export class LiveSource implements Source {
   }
 
   #noteLoss(link: Link, error: Error): void {
+    if (this.#positions.has(link.node)) this.#hasLostNode = true;
     if (link.status?.type !== "disconnected" || link.status.reason !== error.message) {
       link.status = { type: "disconnected", node: link.node, reason: error.message };
       this.#updates.next(link.status);
@@ -339,11 +359,6 @@ function isAnswer(state: Link["state"]): state is Discovery {
 
 function needsToken(state: Link["state"]): boolean {
   return state instanceof Refusal && state.status === 401;
-}
-
-function isSameServer(a: URL, b: URL): boolean {
-  const originOf = ({ origin }: URL): string => origin.replace(/\/\/localhost(?=:|$)/, "//127.0.0.1");
-  return originOf(a) === originOf(b);
 }
 
 function nodeOf(item: Exclude<StreamItem, { type: "EventsMissed" }>): NodeId {

@@ -16,7 +16,7 @@ export interface Discovery {
   readonly members: Readonly<Record<NodeId, string | null>>;
 }
 
-/** An error response of a node. */
+/** An error response that tells the outcome of the request. */
 export class Refusal extends Error {
   constructor(
     message: string,
@@ -110,7 +110,7 @@ export class NodeClient {
         credentials: "include",
         redirect: "error",
       }).then(
-        async (response) => (response.ok ? subscriber.next(response) : subscriber.error(await refusalOf(response))),
+        async (response) => (response.ok ? subscriber.next(response) : subscriber.error(await errorOf(response))),
         // Browsers don't tell a script why a request has failed.
         (cause: unknown) => subscriber.error(new Error(`this browser can't reach ${this.url}`, { cause })),
       );
@@ -122,10 +122,13 @@ export class NodeClient {
 type Call = Pick<RequestInit, "method" | "body"> & { readonly headers?: Readonly<Record<string, string>> };
 
 /** The response may come from a proxy, so its body may be anything. */
-async function refusalOf(response: Response): Promise<Refusal> {
+async function errorOf(response: Response): Promise<Error> {
   const { status, url } = response;
   const body = (await response.json().catch(() => null)) as {
     readonly error?: { readonly message?: string; readonly leader?: { readonly id: NodeId } | null };
   } | null;
-  return new Refusal(body?.error?.message ?? `${url} answered with status ${status}`, status, body?.error?.leader?.id);
+  const message = body?.error?.message ?? `${url} answered with status ${status}`;
+  // The node may have acted before it failed, or before a proxy gave up.
+  const isOutcomeUnknown = status === 500 || (status > 500 && body?.error?.message === undefined);
+  return isOutcomeUnknown ? new Error(message) : new Refusal(message, status, body?.error?.leader?.id);
 }

@@ -102,7 +102,7 @@ test("a node's clock is measured at the start, and again after a jump", async ()
 
 test.each([
   [null, "metadata: { http"],
-  ["http://[::1]", "can't list"],
+  ["http://[fd00::1]", "can't list"],
   ["http://c", "open http://b/"],
 ])("a new member at %s is a problem until it leaves, also if the page's own node is dead", async (c, advice) => {
   await open();
@@ -120,6 +120,39 @@ test("a page that was opened before the founding reloads once, when the members 
   hosts = {};
   await jest.advanceTimersByTimeAsync(5000);
   expect(reload).toHaveBeenCalledTimes(1);
+});
+
+test.each([
+  ["reloads once its own node knows the member", {}, 1],
+  ["does not reload if only the page has the events of a dead node", { b: "dead" }, 0],
+] as const)("a page that has added a member %s", async (_, faults, reloads) => {
+  const reload = jest.fn();
+  const source = await open({ reload });
+  await source.perform({ type: "add", node: "c", address: "c:1", http: "c", isLearner: false });
+  hosts = { a: { members, membershipIndex: 0 }, ...faults };
+  members = { ...members, c: "http://c" };
+  await jest.advanceTimersByTimeAsync(2000);
+  expect(reload).not.toHaveBeenCalled();
+  hosts = faults;
+  await jest.advanceTimersByTimeAsync(5000);
+  expect(reload).toHaveBeenCalledTimes(reloads);
+});
+
+test("a page of another machine does not send its token to the visitor's machine", async () => {
+  members = { a: "http://a", b: "http://127.0.0.1:2" };
+  await open({ allowedOrigins: ["http://a", "http://127.0.0.1:2"] });
+  expect(fetch).not.toHaveBeenCalledWith(expect.stringContaining("127.0.0.1"), expect.anything());
+  expect(updates[0]).toMatchObject({ type: "problem", text: expect.stringContaining("your own machine") });
+});
+
+test.each([
+  [504, "<h1>Gateway Timeout</h1>", /504; the action may have taken effect/],
+  [500, '{"error":{"message":"failed"}}', /^failed; the action may have taken effect/],
+  [503, '{"error":{"message":"no leader"}}', /^no leader$/],
+])("an action that gets status %d with %s is reported as %p", async (status, body, report) => {
+  const source = await open();
+  jest.mocked(fetch).mockResolvedValueOnce(new Response(body, { status }));
+  await expect(source.perform({ type: "remove", node: "b" })).rejects.toThrow(report);
 });
 
 test("behind a port-forward, only the page's own node is followed", async () => {

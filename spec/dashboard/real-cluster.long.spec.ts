@@ -65,7 +65,7 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
       expect(await shownLeader(page)).toBe(old);
     }));
 
-  it("explains a refusal, adds a member, and follows the member after a reload", () =>
+  it("explains a refusal, adds a member, and follows the member", () =>
     withCluster(scripts.file(COMMAND), async (cluster, joiner) => {
       await cluster.startMember(joiner);
       const page = await openTab();
@@ -81,9 +81,6 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
 
       await page.getByLabel("Raft address").fill(`127.0.0.1:${joiner.raftPort}`);
       await button(page, "Add").click();
-      await card(page, "d").waitFor();
-      expect(await page.locator(".problem").innerText()).toContain("To see the events of d, reload");
-      await page.reload();
       await untilFollowed(page, ["d"]);
       expect(await page.locator(".problem").allInnerTexts()).toEqual([]);
     }));
