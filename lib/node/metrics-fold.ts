@@ -67,10 +67,34 @@ export interface MetricsDraft extends Omit<
   readonly latencies: { readonly [K in keyof RaftLatencies]: Mutable<LatencySummary> };
 }
 
+/** Written out field by field: a spread copy of frozen metrics took about half of the time of `reduceMetrics`. */
 function draftOf(metrics: RaftMetrics): MetricsDraft {
-  const { replication, counters, latencies, pendingProposals: _, ...fields } = metrics;
+  const { replication, counters, latencies } = metrics;
   return {
-    ...fields,
+    seq: metrics.seq,
+    nodeId: metrics.nodeId,
+    runId: metrics.runId,
+    runningState: metrics.runningState,
+    fatalError: metrics.fatalError,
+    role: metrics.role,
+    term: metrics.term,
+    votedFor: metrics.votedFor,
+    persistedTerm: metrics.persistedTerm,
+    leaderId: metrics.leaderId,
+    electionsPaused: metrics.electionsPaused,
+    isOutdated: metrics.isOutdated,
+    isStorageFull: metrics.isStorageFull,
+    leadership: metrics.leadership,
+    lastLog: metrics.lastLog,
+    persisted: metrics.persisted,
+    committed: metrics.committed,
+    applied: metrics.applied,
+    snapshot: metrics.snapshot,
+    compacted: metrics.compacted,
+    membership: metrics.membership,
+    unreachable: metrics.unreachable,
+    lastQuorumAckAt: metrics.lastQuorumAckAt,
+    eventLoopStallMaxMs: metrics.eventLoopStallMaxMs,
     peers: new Map(Object.entries(replication).map(([id, peer]) => [id, { ...peer }])),
     counters: { ...counters },
     latencies: {
