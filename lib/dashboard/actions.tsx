@@ -2,9 +2,10 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { NodeId } from "../index.js";
+import { Sentence } from "./badges.js";
 import { type ClusterView, ofNode } from "./cluster.js";
 import type { Action } from "./source.js";
-import { count, messageOf } from "./words.js";
+import { count, messageOf, named } from "./words.js";
 
 /** Rejects with an error that explains the refusal. */
 export type Perform = (action: Action) => Promise<void>;
@@ -80,7 +81,7 @@ export function ManageNode({
         actionOf={() => ({ type: asked.type, node: id })}
       >
         <p class="question" tabIndex={-1} ref={focus}>
-          <b>Are you sure?</b> {asked.effect}
+          <b>Are you sure?</b> <Sentence text={asked.effect} />
         </p>
       </ActionForm>
     );
@@ -89,7 +90,9 @@ export function ManageNode({
       {[...offersFor(id, cluster, isPaused)].map((offer) =>
         offer.isDangerous ? (
           <div key={offer.type}>
-            <p>{offer.effect}</p>
+            <p>
+              <Sentence text={offer.effect} />
+            </p>
             <button class="danger" onClick={() => setAsked(offer)}>
               {offer.label}
             </button>
@@ -101,7 +104,9 @@ export function ManageNode({
             perform={perform}
             actionOf={() => ({ type: offer.type, node: id })}
           >
-            <p>{offer.effect}</p>
+            <p>
+              <Sentence text={offer.effect} />
+            </p>
           </ActionForm>
         ),
       )}
@@ -118,30 +123,30 @@ function* offersFor(id: NodeId, { leader, nodes, configuration }: ClusterView, i
     yield {
       type: "stepDown",
       label: "Step down",
-      effect: `${id} stops leading. Writes wait until a new leader is elected.`,
+      effect: `${named(id)} stops leading. Writes wait until a new leader is elected.`,
       isDangerous: true,
     };
   else if (configuration.voters.includes(id))
     yield {
       type: "transfer",
       label: "Make leader",
-      effect: `The leader hands over to ${id}. Writes wait for a moment.`,
+      effect: `The leader hands over to ${named(id)}. Writes wait for a moment.`,
     };
-  if (isPaused) yield { type: "resume", label: "Resume elections", effect: `${id} may start elections again.` };
+  if (isPaused) yield { type: "resume", label: "Resume elections", effect: `${named(id)} may start elections again.` };
   else
     yield {
       type: "pause",
       label: "Pause elections",
-      effect: `${id} starts no elections. It still votes and copies the log.`,
+      effect: `${named(id)} starts no elections. It still votes and copies the log.`,
     };
-  yield { type: "snapshot", label: "Take snapshot", effect: `${id} saves a copy of its state.` };
+  yield { type: "snapshot", label: "Take snapshot", effect: `${named(id)} saves a copy of its state.` };
   if (ofNode(configuration.nodes, id) === undefined) return;
   const rest = configuration.voters.filter((voter) => voter !== id);
   const up = rest.filter((voter) => nodes.get(voter)?.absence === null).length;
   yield {
     type: "remove",
     label: "Remove",
-    effect: `${id} leaves the cluster. Writes then need ${Math.floor(rest.length / 2) + 1} of ${count(rest.length, "voter")}, and ${count(up, "is", "are")} up.`,
+    effect: `${named(id)} leaves the cluster. Writes then need ${Math.floor(rest.length / 2) + 1} of ${count(rest.length, "voter")}, and ${count(up, "is", "are")} up.`,
     isDangerous: true,
   };
 }

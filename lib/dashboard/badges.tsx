@@ -1,11 +1,14 @@
 import type { VNode } from "preact";
 import type { Status, Tone } from "./cluster.js";
+import { partsOf } from "./words.js";
 
 export const STATUS_LABELS: Readonly<Record<Status, string>> = {
   leader: "★ Leader",
   follower: "● Follower",
   candidate: "▲ Candidate",
   learner: "◇ Learner",
+  waiting: "○ Waiting",
+  removed: "− Removed",
   cutOff: "⊘ Cut off",
   down: "✕ Down",
   unknown: "? No data",
@@ -22,4 +25,11 @@ const TONES: Readonly<Record<Tone | "debug", readonly [sign: string, name: strin
 export function ToneSign({ tone }: { tone: Tone | "debug" }): VNode {
   const [sign, name] = TONES[tone];
   return <span class="sign" data-tone={tone} data-sign={sign} role="img" aria-label={name} />;
+}
+
+/** Shows a text, and sets off the ids that `named` has marked. */
+export function Sentence({ text }: { text: string }): VNode {
+  return (
+    <span class="sentence">{partsOf(text).map((part, i) => (i % 2 === 0 ? part : <bdi class="id">{part}</bdi>))}</span>
+  );
 }

@@ -1,17 +1,17 @@
 import type { ComponentType, RefObject, VNode } from "preact";
-import { useImperativeHandle, useMemo, useState } from "preact/hooks";
+import { useImperativeHandle, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { NodeId, RaftMetrics } from "../index.js";
 import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
-import { STATUS_LABELS, ToneSign } from "./badges.js";
+import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
 import { Charts } from "./charts.js";
-import { type ClusterView, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
+import { type ClusterView, type Frame, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment } from "./facts.js";
-import { type Incident, incidentsOf, reignsOf } from "./incidents.js";
+import { Findings, type Incident, incidentsOf, reignsOf } from "./incidents.js";
 import { Lanes } from "./lanes.js";
 import { CELL_KINDS, NodeCard } from "./node-card.js";
 import { type Recording, saveRecording } from "./recording.js";
 import { type Filter, search, Timeline } from "./timeline.js";
-import { clock, count, duration, exactClock, list } from "./words.js";
+import { clock, count, duration, exactClock, list, named } from "./words.js";
 
 export interface StageProps {
   readonly timeMs: number;
@@ -46,8 +46,10 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
   const [zoomMs, setZoomMs] = useState(isFile ? Infinity : 300_000);
   const [filter, setFilter] = useState<Filter>({ severity: "info", node: "", kind: "" });
   const { facts, changes, thinnedUntilMs } = history;
-  const frames = useMemo(() => framesOf(history), [changes]);
-  const incidents = useMemo(() => incidentsOf(frames), [frames]);
+  const lastFrames = useRef<Frame[]>([]);
+  const [findings] = useState(() => new Findings());
+  const frames = useMemo(() => (lastFrames.current = framesOf(history, lastFrames.current)), [changes]);
+  const incidents = useMemo(() => incidentsOf(frames, findings), [frames]);
   const elections = useMemo(
     () =>
       reignsOf(frames)
@@ -89,11 +91,20 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
         </p>
         <h2 class="headline" aria-live="polite">
           <ToneSign tone={health.tone} />
-          {health.headline}
+          <Sentence text={health.headline} />
         </h2>
-        <p>{health.detail}</p>
+        <p>
+          <Sentence text={health.detail} />
+        </p>
       </div>
-      <Digest incidents={incidents} moment={moment} startMs={startMs} nowMs={isFile ? null : endMs} onSeek={seek} />
+      <Digest
+        incidents={incidents}
+        moment={moment}
+        isPast={cursor !== null}
+        startMs={startMs}
+        nowMs={isFile ? null : endMs}
+        onSeek={seek}
+      />
     </section>
   );
 
@@ -168,22 +179,47 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
 interface DigestProps {
   readonly incidents: readonly Incident[];
   readonly moment: Moment;
+  readonly isPast: boolean;
   readonly startMs: number;
   /** Null for a recording. */
   readonly nowMs: number | null;
   readonly onSeek: (moment: Moment) => void;
 }
 
-const MAX_INCIDENTS = 40;
+const MAX_INCIDENTS = 100;
+/** The list grows between these numbers of rows, so that the last minute's incidents need no scrolling. */
+const MIN_ROWS = 4;
+const MAX_ROWS = 12;
 
-function Digest({ incidents, moment, startMs, nowMs, onSeek }: DigestProps): VNode {
-  const shown = incidents
-    .slice(0, countThrough(incidents, moment) + MAX_INCIDENTS / 2)
-    .slice(-MAX_INCIDENTS)
-    .reverse();
-  const recent = incidents.length - (nowMs === null ? 0 : countThrough(incidents, endOf(nowMs - 60_000)));
-  const period =
-    nowMs === null ? "this recording" : `the last ${nowMs - startMs < 60_000 ? duration(nowMs - startMs) : "minute"}`;
+function Digest({ incidents, moment, isPast, startMs, nowMs, onSeek }: DigestProps): VNode {
+  const box = useRef<HTMLOListElement>(null);
+  const at = countThrough(incidents, moment);
+  const end = Math.min(incidents.length, at + MAX_INCIDENTS / 2);
+  const shown = incidents.slice(Math.max(0, end - MAX_INCIDENTS), end).reverse();
+  const isWholeFile = nowMs === null && !isPast;
+  const recent = at - (isWholeFile ? 0 : countThrough(incidents, endOf(moment.timeMs - 60_000)));
+  const length = moment.timeMs - startMs < 60_000 ? duration(moment.timeMs - startMs) : "minute";
+  let period = isPast ? `the ${length} up to ${clock(moment.timeMs)}` : `the last ${length}`;
+  if (isWholeFile) period = "this recording";
+
+  useLayoutEffect(() => {
+    const rows = box.current;
+    if (rows === null) return;
+    // In the past, the height stays. Otherwise the slider below would move while it is dragged.
+    if (!isPast || rows.style.height === "") {
+      const last = rows.children[Math.min(shown.length, MAX_ROWS, Math.max(MIN_ROWS, recent)) - 1];
+      rows.style.height = `${last instanceof HTMLElement ? last.offsetTop + last.offsetHeight + 1 : 0}px`;
+    }
+    rows.toggleAttribute("data-scrolls", rows.scrollHeight > rows.clientHeight + 1);
+  });
+  useLayoutEffect(() => {
+    const rows = box.current;
+    const current = rows?.children[Math.min(end - at, shown.length - 1)];
+    if (rows === null || !(current instanceof HTMLElement)) return;
+    const top = current.offsetTop - rows.scrollTop;
+    if (top < 0 || top + current.offsetHeight > rows.clientHeight) rows.scrollTop = current.offsetTop;
+  }, [isPast && at]);
+
   return (
     <div class="digest">
       <h2>
@@ -193,7 +229,7 @@ function Digest({ incidents, moment, startMs, nowMs, onSeek }: DigestProps): VNo
         </span>
       </h2>
       {shown.length === 0 && <p class="muted">No election, failure or change of members since {clock(startMs)}.</p>}
-      <ol>
+      <ol ref={box}>
         {shown.map((incident) => (
           <li key={`${incident.order} ${incident.text.slice(0, 12)}`}>
             <button
@@ -202,7 +238,7 @@ function Digest({ incidents, moment, startMs, nowMs, onSeek }: DigestProps): VNo
               onClick={() => onSeek(incident)}
             >
               <ToneSign tone={incident.tone} />
-              <time class="muted">{clock(incident.timeMs)}</time> <span class="sentence">{incident.text}</span>{" "}
+              <time class="muted">{clock(incident.timeMs)}</time> <Sentence text={incident.text} />{" "}
               {nowMs !== null && (
                 <span class="ago muted">
                   {duration(1000 * Math.max(1, Math.round((nowMs - incident.timeMs) / 1000)))} ago
@@ -212,6 +248,7 @@ function Digest({ incidents, moment, startMs, nowMs, onSeek }: DigestProps): VNo
           </li>
         ))}
       </ol>
+      <p class="more muted">↕ Scroll for more: the history has {count(incidents.length, "incident")}</p>
     </div>
   );
 }
@@ -242,7 +279,10 @@ function Members({
     <section class="members" aria-label="Members">
       <header class="row">
         <h2>
-          Nodes <span class="muted">{groups.map(([name, ids]) => `${name}: ${list(ids)}`).join(" · ")}</span>
+          Nodes{" "}
+          <span class="muted">
+            <Sentence text={groups.map(([name, ids]) => `${name}: ${list(ids.map(named))}`).join(" · ")} />
+          </span>
         </h2>
         <p class="row legend muted">
           Log entries:
@@ -271,7 +311,7 @@ function Members({
         ))}
       </div>
       {dialog !== null && (
-        <Dialog title={dialog === "add" ? "Add a member" : `Manage ${dialog.id}`} onClose={close}>
+        <Dialog title={dialog === "add" ? "Add a member" : `Manage node ${dialog.id}`} onClose={close}>
           {dialog === "add" ? (
             <AddMember perform={performAndClose} />
           ) : (

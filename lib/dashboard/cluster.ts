@@ -3,10 +3,14 @@ import { type Configuration, configurationOf, type NodeId, type RaftMetrics } fr
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
 import { MAX_NODES } from "./shapes.js";
-import { count, list, plainError } from "./words.js";
+import { count, list, named, plainError } from "./words.js";
 
-/** `cutOff`: the node runs, but most peers can't reach it, or it has missed the election of its successor. */
-export type Status = "leader" | "follower" | "candidate" | "learner" | "cutOff" | "down" | "unknown";
+/**
+ * - `waiting`: the node has no data, and waits to found or join a cluster.
+ * - `cutOff`: the node runs, but most peers can't reach it, or it has missed the election of its successor.
+ */
+export type Status =
+  "leader" | "follower" | "candidate" | "learner" | "waiting" | "removed" | "cutOff" | "down" | "unknown";
 
 export interface NodeView {
   readonly status: Status;
@@ -36,17 +40,32 @@ export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0
 /** The page may notice the death of a node this much later than the node's peers. */
 const NOTICE_MS = 10_000;
 
-export function framesOf(history: History): Frame[] {
+/**
+ * Returns a frame for each change.
+ * @param previous an earlier result. Its frames are reused, up to the first frame that the newer facts may alter.
+ */
+export function framesOf(history: History, previous: readonly Frame[] = []): Frame[] {
+  let reusable = unchangedFrames(history.changes, previous);
   const metrics = new Map<NodeId, RaftMetrics>();
   const links = new Map<NodeId, Link["type"]>();
   let view = NO_CLUSTER;
   const losses = history.changes.filter(({ item }) => item.type === "Disconnected");
-  return history.changes.map((fact) => {
+  return history.changes.map((fact, i) => {
     const { node, item, timeMs, order } = fact;
     if (fact.metrics !== undefined) metrics.set(node, fact.metrics);
     if (isLink(item)) links.set(node, item.type);
     else if (links.get(node) === "Disconnected") links.delete(node);
-    const peers = [...metrics.values()].filter((peer) => !hasEnded(peer) && links.get(peer.nodeId) !== "Disconnected");
+    const old = reusable[i];
+    if (old !== undefined) {
+      if (!hasNewWitness(history, old, metrics)) return (view = old);
+      reusable = [];
+    }
+    const peers = [...metrics.values()].filter(
+      (peer) =>
+        !hasEnded(peer) &&
+        view.nodes.get(peer.nodeId)?.status !== "removed" &&
+        links.get(peer.nodeId) !== "Disconnected",
+    );
     const nextLoss = countThrough(losses, fact);
     const soonLost = losses.slice(nextLoss, nextLoss + MAX_NODES).filter((loss) => loss.timeMs < timeMs + NOTICE_MS);
     const witnesses = [...metrics].filter(([id, own]) => {
@@ -58,8 +77,31 @@ export function framesOf(history: History): Frame[] {
       return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
     });
     view = nextView(view, metrics, new Map(witnesses), links);
-    return { ...view, timeMs, order, fact };
+    return { timeMs, order, fact, ...view };
   });
+}
+
+/** The previous frames before the first new change, each at the index of its change. */
+function unchangedFrames(changes: readonly Fact[], previous: readonly Frame[]): (Frame | undefined)[] {
+  // A full history replaces its oldest changes with a few facts of negative order.
+  const start = changes.findIndex(({ order }) => order >= 0);
+  const shift = previous.findIndex(({ fact }) => fact === changes[start]) - start;
+  const firstNew = changes.findIndex(
+    (fact, i) => i >= start && (previous[i + shift]?.fact !== fact || previous[i + shift]?.timeMs !== fact.timeMs),
+  );
+  const end = firstNew < 0 ? changes.length : firstNew;
+  const lossMs = changes.slice(end).find(({ item }) => item.type === "Disconnected")?.timeMs ?? Infinity;
+  return changes
+    .slice(0, end)
+    .map(({ timeMs }, i) => (i >= start && timeMs <= lossMs - NOTICE_MS ? previous[i + shift] : undefined));
+}
+
+/** True if a node that seemed gone in this frame has since proved to be alive. */
+function hasNewWitness(history: History, frame: Frame, metrics: ReadonlyMap<NodeId, RaftMetrics>): boolean {
+  for (const [id, own] of metrics)
+    if (frame.nodes.get(id)?.isWitness !== true && !hasEnded(own) && history.continuesAfter(id, own.runId, frame))
+      return true;
+  return false;
 }
 
 function nextView(
@@ -71,15 +113,14 @@ function nextView(
   const reports = [...witnesses.values()].sort(
     (a, b) => b.term - a.term || b.membership.effectiveIndex - a.membership.effectiveIndex,
   );
-  const configuration =
-    reports.find(({ membership }) => membership.effective.voters.length > 0)?.membership.effective ??
-    before.configuration;
+  const configuration = newestConfiguration(reports, [...metrics.values()]) ?? before.configuration;
   const claim = reports.find(({ leaderId, term }) => leaderId !== null && term >= before.term);
   const claimed = claim?.leaderId ?? null;
   const members =
     configuration.voters.length > 0 ? Object.keys(configuration.nodes) : [...metrics.keys(), ...links.keys()];
   const ids = new Set([...witnesses.keys(), ...members, ...(claimed === null ? [] : [claimed])]);
 
+  const memberReports = reports.filter(({ nodeId }) => members.includes(nodeId));
   const term = claim?.term ?? before.term;
   const nodes = new Map<NodeId, NodeView>();
   for (const id of [...ids].slice(0, MAX_NODES).sort()) {
@@ -87,10 +128,12 @@ function nextView(
     const isLost = own === undefined && links.get(id) === "Disconnected";
     // Without any witness, nothing shows that an absent node has returned.
     const absence =
-      absenceOf(id, metrics.get(id), own !== undefined, reports) ??
-      (reports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
+      absenceOf(id, metrics.get(id), own !== undefined, memberReports) ??
+      (memberReports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
     let status: Status = "unknown";
-    if (own !== undefined)
+    if (own !== undefined && !members.includes(id) && own.role !== "leader" && statusOf(own) !== "waiting")
+      status = "removed";
+    else if (own !== undefined)
       status = absence !== null || (own.role === "leader" && own.term < term) ? "cutOff" : statusOf(own);
     else if (absence !== null) status = "down";
     else if (id === claimed && !isLost) status = "leader";
@@ -103,7 +146,26 @@ function nextView(
   return { nodes, leader: leads ? claimed : null, term, configuration };
 }
 
-function statusOf({ role, runningState, leaderId }: RaftMetrics): Status {
+/** A removed node may never get the configuration that removes it. So a newer committed configuration wins. */
+function newestConfiguration(reports: readonly RaftMetrics[], all: readonly RaftMetrics[]): Configuration | undefined {
+  const best = reports.find(({ membership }) => membership.effective.voters.length > 0);
+  const [newer] = all
+    .filter(
+      ({ term, membership }) =>
+        term >= (best?.term ?? 0) && membership.committedIndex > (best?.membership.effectiveIndex ?? 0),
+    )
+    .sort((a, b) => b.membership.committedIndex - a.membership.committedIndex);
+  return newer?.membership.committed ?? best?.membership.effective;
+}
+
+/** True if the events of some member cover this moment. */
+export function hasWitness({ nodes }: ClusterView): boolean {
+  return [...nodes.values()].some(({ isWitness, status }) => isWitness && status !== "removed");
+}
+
+function statusOf({ role, runningState, leaderId, lastLog, membership }: RaftMetrics): Status {
+  const hasData = lastLog.index > 0 || membership.committedIndex > 0;
+  if (runningState === "running" && role === "learner" && !hasData) return "waiting";
   // Events that begin in the middle of a run don't tell the role until it changes.
   if (runningState === "initial" && role === "follower" && leaderId === null) return "unknown";
   return role === "preCandidate" ? "candidate" : role;
@@ -140,70 +202,99 @@ export interface Health {
   readonly detail: string;
 }
 
-export function healthOf(
-  { nodes, leader, term, configuration }: ClusterView,
-  metrics: ReadonlyMap<NodeId, RaftMetrics>,
-): Health {
+export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, RaftMetrics>): Health {
+  const { nodes, leader, term, configuration } = cluster;
+  const having = (wanted: Status): NodeId[] => [...nodes.keys()].filter((id) => nodes.get(id)?.status === wanted);
   if (nodes.size === 0)
     return { tone: "info", headline: "No events yet", detail: "Wait for a node to answer, or open a recording." };
-  if (![...nodes.values()].some((node) => node.isWitness))
+  if (!hasWitness(cluster))
     return {
       tone: "error",
-      headline: "No node answers",
-      detail: "Either all nodes are down, or the page is cut off from them. The cards show their last known state.",
+      headline: having("removed").length > 0 ? "Only removed nodes answer" : "No node answers",
+      detail: "Either all members are down, or the page is cut off from them. The cards show their last known state.",
+    };
+  if (term === 0 && having("waiting").length > 0 && [...metrics.values()].every(({ lastLog }) => lastLog.index <= 1))
+    return {
+      tone: "info",
+      headline: "No cluster yet",
+      detail: "New nodes wait until all founders answer, or until a leader adds them.",
     };
 
-  const leading = leader === null ? undefined : metrics.get(leader);
-  const isAway = (id: NodeId): boolean =>
-    nodes.get(id)?.absence !== null || ofNode(leading?.unreachable, id) !== undefined;
-  const { voters, votersOutgoing } = configuration;
-  const troubles = [...nodes].flatMap(([id, { absence, isLost }]) => {
-    if (voters.length > 0 && ofNode(configuration.nodes, id) === undefined) return [];
-    if (isAway(id)) return `${id} is ${absence ?? "out of the leader's reach"}.`;
-    if (isLost) return `The page has no connection to ${id}.`;
-    if (metrics.get(id)?.isStorageFull === true) return `The disk of ${id} is full.`;
-    if (metrics.get(id)?.isOutdated === true) return `${id} needs a newer version.`;
-    const { role, term: ownTerm = term } = metrics.get(id) ?? {};
-    if (role === "leader" && ownTerm < term) return `${id} has missed the latest election.`;
-    return leader !== null && role === "preCandidate" ? `${id} does not hear the leader.` : [];
-  });
+  const members = configuration.voters.length > 0 ? Object.keys(configuration.nodes) : [...nodes.keys()];
+  const troubles = members.flatMap((id) => failureOf(id, cluster, metrics) ?? weaknessOf(id, cluster, metrics) ?? []);
   const report = (tone: Tone, headline: string, last: string): Health => ({
     tone,
     headline,
     detail: [...troubles, last].join(" "),
   });
-  const groups = [voters, votersOutgoing].filter((group) => group.length > 0);
-  const spare = Math.min(
-    ...groups.map((group) => group.filter((id) => !isAway(id)).length - Math.floor(group.length / 2) - 1),
-  );
-
+  if (leader !== null && metrics.get(leader)?.isStorageFull === true)
+    return report("error", `Node ${named(leader)} leads, but refuses writes`, "Free some space.");
+  const spare = spareVoters(configuration, (id) => failureOf(id, cluster, metrics) === null);
   if (spare < 0)
-    return report(
-      "error",
-      "No majority: writes have stopped",
-      `The cluster needs ${count(-spare, "more voter")} to go on.`,
-    );
+    return spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0
+      ? report("error", "No majority in reach", "These nodes are down, or they go on working behind a broken network.")
+      : report(
+          "error",
+          "No majority: writes have stopped",
+          `The cluster needs ${count(-spare, "more voter")} to go on.`,
+        );
   if (leader === null) {
-    const having = (wanted: Status): NodeId[] =>
-      [...nodes].filter(([, { status }]) => status === wanted).map(([id]) => id);
     if (having("unknown").length === nodes.size)
       return report("info", "The leader is unknown", "These events don't say who leads.");
-    const candidates = having("candidate");
+    const candidates = having("candidate").map(named);
     return report(
       "error",
       "No leader: writes must wait",
       candidates.length > 0
         ? `An election is under way, with ${list(candidates)} asking for votes.`
-        : "A voter starts an election when its timer runs out.",
+        : "A voter starts an election when its timer runs out, unless its elections are paused.",
     );
   }
-  if (leading?.isStorageFull === true)
-    return report("error", `Node ${leader} leads, but refuses writes`, "Free some space.");
-  let margin =
-    spare === 0
-      ? "If a further voter fails, writes stop."
-      : `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
-  if (groups.length === 0) margin = "These events don't name the members.";
-  if (troubles.length > 0) return report("warn", `Working, but weakened: node ${leader} leads`, margin);
-  return report("good", `Healthy: node ${leader} leads`, `No node is missing. ${margin}`);
+  let margin = `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
+  if (spare === 0) margin = "Writes stop as soon as a working voter fails.";
+  if (spare === Infinity) margin = "These events don't name the members.";
+  if (troubles.length > 0) return report("warn", `Working, but weakened: node ${named(leader)} leads`, margin);
+  if (spare === Infinity) return report("info", `Node ${named(leader)} leads`, margin);
+  return report("good", `Healthy: node ${named(leader)} leads`, `No node is missing. ${margin}`);
+}
+
+/** The number of working voters beyond a majority. Negative without a majority; infinite if no voter is known. */
+export function spareVoters({ voters, votersOutgoing }: Configuration, isWorking: (id: NodeId) => boolean): number {
+  const groups = [voters, votersOutgoing].filter((group) => group.length > 0);
+  return Math.min(...groups.map((group) => group.filter(isWorking).length - Math.floor(group.length / 2) - 1));
+}
+
+/** A refused or broken connection points to an ended process. Mere silence may be the network's fault. */
+function mayRunUnseen(node: NodeView | undefined): boolean {
+  return node?.isWitness === false && !/^stopped|connection (refused|broken)|closed/.test(node.absence ?? "");
+}
+
+/** Says why a member can't confirm writes; null if it can. */
+function failureOf(
+  id: NodeId,
+  { nodes, leader }: ClusterView,
+  metrics: ReadonlyMap<NodeId, RaftMetrics>,
+): string | null {
+  const { absence = null, status } = nodes.get(id) ?? {};
+  const own = metrics.get(id);
+  if (absence !== null) return `${named(id)} is ${absence}.`;
+  if (leader !== null && ofNode(metrics.get(leader)?.unreachable, id) !== undefined)
+    return `The leader can't reach ${named(id)}.`;
+  if (own?.isStorageFull === true) return `The disk of ${named(id)} is full.`;
+  // A voter that has lost its data stays in the list of voters, but acts as a learner.
+  if (status === "waiting" || (status === "learner" && own?.membership.effective.voters.includes(id) === true))
+    return `${named(id)} started without data, and can't vote yet.`;
+  return null;
+}
+
+function weaknessOf(
+  id: NodeId,
+  { nodes, leader, term }: ClusterView,
+  metrics: ReadonlyMap<NodeId, RaftMetrics>,
+): string | null {
+  const own = metrics.get(id);
+  if (nodes.get(id)?.isLost === true) return `The page has no connection to ${named(id)}.`;
+  if (own?.isOutdated === true) return `${named(id)} needs a newer version.`;
+  if (own?.role === "leader" && own.term < term) return `${named(id)} has missed the latest election.`;
+  return leader !== null && own?.role === "preCandidate" ? `${named(id)} does not hear the leader.` : null;
 }

@@ -1,6 +1,7 @@
 /** The elements of the history, and their order. */
 import {
   describeEvent,
+  isEventType,
   type NodeId,
   type RaftEvent,
   type RaftMetrics,
@@ -9,8 +10,8 @@ import {
   severityOf,
   type StreamItem,
 } from "../index.js";
-import { isMetrics } from "./shapes.js";
-import { count } from "./words.js";
+import { isMetrics, isName, isObject } from "./shapes.js";
+import { count, named, withNames } from "./words.js";
 
 /** A place in the history. `order` tells apart the items of the same millisecond. */
 export interface Moment {
@@ -71,18 +72,44 @@ export function stateItem(metrics: RaftMetrics): Item {
   return { type: "CurrentState", seq: metrics.seq, metrics };
 }
 
-export function sentenceOf({ node, item }: Fact): string {
-  if (isEvent(item)) return describeEvent(item).slice(0, 1000);
+export function sentenceOf({ node, item, metrics }: Fact): string {
+  if (isEvent(item)) return describeEvent(withNamedNodes(item, metrics)).slice(0, 1000);
   switch (item.type) {
     case "Connected":
-      return `the page connected to ${node}`;
+      return `the page connected to ${named(node)}`;
     case "Disconnected":
-      return `the page has no connection to ${node}: ${item.reason}`;
+      return `the page has no connection to ${named(node)}: ${item.reason}`;
     case "CurrentState":
-      return `the history of ${node} goes on from a snapshot of its metrics`;
+      return `the history of ${named(node)} goes on from a snapshot of its metrics`;
     case "EventsMissed":
-      return `the page missed ${count(item.to - item.from + 1, "event")} of ${node}, which the node no longer had`;
+      return `the page missed ${count(item.to - item.from + 1, "event")} of ${named(node)}, which the node no longer had`;
   }
+}
+
+/** The fields of events and configurations whose strings are ids. Only `RoleChanged` has roles in `from` and `to`. */
+const ID_FIELD =
+  /^(nodeId|from|to|peer|member|learner|leaderId|previousLeaderId|votedFor|by|against|silent|members|disagreeing|voters|votersOutgoing|learners)$/;
+
+/** Returns a copy of the event in which the ids are marked. */
+function withNamedNodes(event: RaftEvent, metrics: RaftMetrics | undefined): RaftEvent {
+  if (event.type === "RoleChanged" || !isEventType(event.type)) return { ...event, nodeId: named(event.nodeId) };
+  const ids = Object.keys(metrics?.membership.effective.nodes ?? {});
+  const markId = (value: unknown): unknown => {
+    if (!isName(value)) return value;
+    ids.push(value);
+    return named(value);
+  };
+  const markFields = (fields: object): Record<string, unknown> => {
+    const copy: Record<string, unknown> = { ...fields };
+    for (const [name, value] of Object.entries(copy))
+      if (ID_FIELD.test(name)) copy[name] = Array.isArray(value) ? value.map(markId) : markId(value);
+    return copy;
+  };
+  const copy = markFields(event);
+  const { configuration, message } = copy;
+  if (isObject(configuration)) copy["configuration"] = markFields(configuration);
+  if (typeof message === "string") copy["message"] = withNames(message.replace(/^this node/, named(event.nodeId)), ids);
+  return copy as unknown as RaftEvent;
 }
 
 export function severityOfItem(item: Item): Severity {

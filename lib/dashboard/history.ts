@@ -13,7 +13,7 @@ import {
   severityOfItem,
   stateItem,
 } from "./facts.js";
-import { hasItemShape, MAX_NODES } from "./shapes.js";
+import { hasItemShape, isTime, MAX_NODES } from "./shapes.js";
 import { count, duration, messageOf } from "./words.js";
 
 /** The history of one node, through all of its runs. */
@@ -47,8 +47,6 @@ const FLOODS: ReadonlySet<string> = new Set([
   "MembershipRejected",
   "TransferRejected",
 ]);
-/** These kinds count as changes although their severity is `debug`. */
-const QUIET_CHANGES: ReadonlySet<string> = new Set(["Connected", "TermAdvanced", "MembershipAppended"]);
 
 /**
  * The events of all nodes on the page's clock, and each node's metrics at any moment.
@@ -72,7 +70,7 @@ export class History {
   #bytes = 0;
   #order = 0;
 
-  constructor(private readonly maxBytes = 96 * 1024 * 1024) {}
+  constructor(private readonly maxBytes = 64 * 1024 * 1024) {}
 
   get nodes(): NodeId[] {
     return [...this.#tracks.keys()].sort();
@@ -108,12 +106,15 @@ export class History {
       if (item.type === "Connected") this.#setClock(node, track, item.clockOffsetMs);
       const ownTimeMs = saved?.timeMs ?? (isEvent(item) ? this.#timeOf(track, item, nowMs) : (nowMs ?? this.#latestMs));
       const timeMs = Math.max(ownTimeMs, track.facts.at(-1)?.timeMs ?? 0);
+      if (!isTime(timeMs)) throw new Error("its time is impossible");
       const severity = severityOfItem(item);
       const isChange =
         item.type === "CurrentState"
           ? hidesChange(track.metrics, metrics)
-          : QUIET_CHANGES.has(item.type) || (severity !== "debug" && admitChange(track, item, timeMs));
-      const nodeCount = Math.max(this.#tracks.size, metrics.membership.effective.voters.length);
+          : isQuietChange(track, item) || (severity !== "debug" && admitChange(track, item, timeMs));
+      const viewCount = isChange
+        ? Math.max(this.#tracks.size, Object.keys(metrics.membership.effective.nodes).length)
+        : 0;
       const fact: Fact = {
         timeMs,
         order: this.#order++,
@@ -122,7 +123,7 @@ export class History {
         severity,
         isChange,
         metrics: undefined,
-        bytes: 150 + 1.5 * length + (isChange ? FRAME_BYTES_PER_NODE * nodeCount : 0),
+        bytes: 150 + 1.5 * length + FRAME_BYTES_PER_NODE * viewCount,
       };
       this.#arrived.push(fact);
       this.#bytes += fact.bytes;
@@ -290,7 +291,7 @@ export class History {
     this.#hasMovedFacts = false;
   }
 
-  /** Frees a fifth of the space. Old checkpoints and links may keep a quarter of it. */
+  /** Frees a twentieth of the space, because a larger step would be a visible pause. Old checkpoints and links may keep a quarter of it. */
   #shrink(): void {
     for (const track of this.#tracks.values()) this.#checkpoint(track);
     const { facts } = this;
@@ -298,7 +299,7 @@ export class History {
     let keptBytes = 0;
     let end = 0;
     for (const fact of facts) {
-      if (this.#bytes - Math.max(0, keptBytes - this.maxBytes / 4) <= 0.8 * this.maxBytes) break;
+      if (this.#bytes - Math.max(0, keptBytes - this.maxBytes / 4) <= 0.95 * this.maxBytes) break;
       end += 1;
       if (fact.metrics === undefined && !fact.isChange) this.#bytes -= fact.bytes;
       else {
@@ -310,18 +311,22 @@ export class History {
     if (cut === undefined) return;
     const old = this.#dropOldest(kept, keptBytes - this.maxBytes / 4);
     for (const [node, track] of this.#tracks) {
-      const rest = track.facts.slice(countThrough(track.facts, cut));
+      const cutCount = countThrough(track.facts, cut);
       // The events after the cut need a checkpoint to be folded from.
-      const [first] = rest;
+      const first = track.facts[cutCount];
       if (first !== undefined && first.metrics === undefined) {
         first.metrics = this.metricsAt(first).get(node);
         const { length } = JSON.stringify(first.metrics);
         first.bytes += length;
         this.#bytes += length;
       }
-      track.facts = old.filter((fact) => fact.node === node && !isLink(fact.item)).concat(rest);
+      replaceStart(
+        track.facts,
+        cutCount,
+        old.filter((fact) => fact.node === node && !isLink(fact.item)),
+      );
     }
-    this.#facts = old.concat(facts.slice(end));
+    replaceStart(this.#facts, end, old);
     this.#changes = old.filter((fact) => fact.isChange).concat(this.#changes.slice(countThrough(this.#changes, cut)));
     this.thinnedUntilMs = Math.max(this.thinnedUntilMs ?? 0, cut.timeMs);
   }
@@ -349,6 +354,12 @@ export class History {
   }
 }
 
+/** Replaces the first `length` facts with fewer facts. Works in place, because copies of long arrays cause pauses. */
+function replaceStart(facts: Fact[], length: number, start: readonly Fact[]): void {
+  facts.splice(0, length - start.length);
+  for (const [i, fact] of start.entries()) facts[i] = fact;
+}
+
 function isRepeated({ link, metrics }: Track, item: Item): boolean {
   if (item.type === "Disconnected") return link === "Disconnected";
   return isEvent(item) && item.runId === metrics.runId && item.seq <= metrics.seq;
@@ -358,6 +369,13 @@ function isRepeated({ link, metrics }: Track, item: Item): boolean {
 function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
   const fields = ["runId", "runningState", "role", "term", "leaderId", "membership", "unreachable"] as const;
   return fields.some((field) => JSON.stringify(before[field]) !== JSON.stringify(after[field]));
+}
+
+/** True if the item counts as a change although its severity is `debug`. */
+function isQuietChange({ metrics }: Track, { type }: Item): boolean {
+  // A follower's first timeout tells when the leader fell silent.
+  if (type === "ElectionTimeoutElapsed") return metrics.leaderId !== null;
+  return type === "Connected" || type === "TermAdvanced" || type === "MembershipAppended";
 }
 
 function admitChange({ changedMs }: Track, { type }: Item, timeMs: number): boolean {

@@ -1,8 +1,8 @@
 /** Tells what has happened to a cluster, and why. Every cause comes from an event; nothing is guessed. */
 import type { EventOf, EventType, MembershipMetrics, NodeId } from "../index.js";
-import type { Frame, Tone } from "./cluster.js";
+import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment, sentenceOf } from "./facts.js";
-import { duration, list, plainError } from "./words.js";
+import { duration, list, named, plainError } from "./words.js";
 
 export interface Incident extends Moment {
   readonly tone: Tone;
@@ -30,18 +30,53 @@ const MIN_STALL_MS = 1000;
 /** Bounds the search for a cause, in changes. */
 const MAX_EVIDENCE = 300;
 
-/** Returns the incidents, oldest first. */
-export function incidentsOf(frames: readonly Frame[]): Incident[] {
+/** The end of a reign, and the frames of its cause. These frames need no incident of their own. */
+interface Succession {
+  readonly incident: Incident;
+  readonly causes: readonly Frame[];
+}
+
+/**
+ * Keeps a result for each frame. If `framesOf` replaces a frame, it replaces all later frames too. So a result holds as
+ * long as the last frame of its evidence is the same object.
+ */
+class Memo<T> {
+  readonly #results = new WeakMap<Frame, { last: Frame | undefined; value: T }>();
+
+  get(frame: Frame, last: Frame | undefined, compute: () => T): T {
+    const known = this.#results.get(frame);
+    if (known !== undefined && known.last === last) return known.value;
+    const value = compute();
+    this.#results.set(frame, { last, value });
+    return value;
+  }
+}
+
+/** The costly results of `incidentsOf`, for its next call. */
+export class Findings {
+  readonly successions = new Memo<Succession>();
+  readonly isLinkFault = new Memo<boolean>();
+  readonly warnings = new Memo<Incident>();
+}
+
+/** Returns the incidents, oldest first. With the `findings` of an earlier call, searches only new frames for causes. */
+export function incidentsOf(frames: readonly Frame[], findings = new Findings()): Incident[] {
   const reigns = reignsOf(frames);
   const told: Told = new Map();
   const [first] = reigns;
-  return [
-    ...(first?.isElected === true ? [incident(first.start, "good", `${victory(first)}.`)] : []),
-    ...reigns.flatMap((reign, i) => succession(frames, reign, reigns[i + 1], told) ?? []),
-    ...absences(frames, told),
-    ...memberChanges(frames),
-    ...warnings(frames, told),
-  ].sort(compare);
+  const incidents = first?.isElected === true ? [incident(first.start, "good", `${victory(first)}.`)] : [];
+  for (const [i, reign] of reigns.entries()) {
+    const { end } = reign;
+    if (end === undefined) continue;
+    const next = reigns[i + 1];
+    const last = (next && frames[countThrough(frames, next.start) + MAX_EVIDENCE]) ?? frames.at(-1);
+    const found = findings.successions.get(end, last, () => succession(frames, { ...reign, end }, next));
+    incidents.push(found.incident);
+    for (const frame of found.causes) told.set(frame, end.timeMs);
+  }
+  return [...incidents, ...absences(frames, told), ...memberChanges(frames), ...warnings(frames, told, findings)].sort(
+    compare,
+  );
 }
 
 export function reignsOf(frames: readonly Frame[]): Reign[] {
@@ -51,9 +86,8 @@ export function reignsOf(frames: readonly Frame[]): Reign[] {
     const last = reigns.at(-1);
     if (last !== undefined && last.end === undefined) {
       if (last.leader === leader && last.start.term === term) continue;
-      // If the page sees no node at all, the leader may well go on leading.
-      if (![...frame.nodes.values()].some((node) => node.isWitness) && frame.nodes.get(last.leader)?.absence === null)
-        continue;
+      // If the page sees no member, the leader may well go on leading.
+      if (!hasWitness(frame) && frame.nodes.get(last.leader)?.absence === null) continue;
       last.end = frame;
     }
     const isElected = last === undefined ? fact.item.type !== "CurrentState" : term > last.start.term;
@@ -62,14 +96,8 @@ export function reignsOf(frames: readonly Frame[]): Reign[] {
   return reigns;
 }
 
-/** Tells the end of a reign. Adds the frames of the cause to `told`, because they need no incident of their own. */
-function succession(
-  frames: readonly Frame[],
-  { leader, start, end }: Reign,
-  next: Reign | undefined,
-  told: Told,
-): Incident | null {
-  if (end === undefined) return null;
+function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reign | undefined): Succession {
+  const { leader, start, end } = reign;
   const at = countThrough(frames, end);
   const from = Math.max(
     countThrough(frames, start),
@@ -79,7 +107,6 @@ function succession(
   const evidence = frames.slice(from, at + MAX_EVIDENCE);
   const gapMs = (next?.start.timeMs ?? Infinity) - end.timeMs;
   const near = evidence.filter(({ timeMs }) => timeMs <= end.timeMs + Math.min(gapMs, NEAR_MS));
-  const gap = next !== undefined && gapMs >= 1 ? ` after ${duration(gapMs)} without a leader` : "";
 
   if (next !== undefined && next.leader !== leader) {
     const { term } = next.start;
@@ -88,12 +115,8 @@ function succession(
       election === undefined
         ? find(near, "LeadershipTransferStarted", (e) => e.to === next.leader) !== undefined
         : election.trigger === "transfer";
-    if (isPlanned)
-      return incident(
-        next.start,
-        "info",
-        `${leader} handed the leadership to ${next.leader}, as planned. Term ${term} began${gap}.`,
-      );
+    const text = `${named(leader)} handed the leadership to ${named(next.leader)}, as planned. Term ${term} began${outage(gapMs)}.`;
+    if (isPlanned) return { incident: incident(next.start, "info", text), causes: [] };
   }
 
   const loss = find(near, "LeadershipLost", (e) => e.nodeId === leader && e.term >= start.term)?.reason;
@@ -109,14 +132,14 @@ function succession(
   const timeout = find(near, "RoleChanged", (e) => e.reason === "electionTimeout");
   const intent = INTENDED_LOSSES.get(loss ?? "");
   let cause = UNKNOWN_CAUSE;
-  if (fatal !== undefined) cause = `failed (${fatal.error})`;
+  if (fatal !== undefined) cause = `failed (${plainError(fatal.error)})`;
   else if (stall?.fact.item.type === "EventLoopStalled")
     cause = `was blocked or paused for ${duration(stall.fact.item.stalledMs)}`;
   else if (absence.startsWith("unreachable")) cause = `became ${absence}`;
   else if (intent !== undefined) cause = intent;
   else if (loss === "quorumLost") cause = "stepped down, because a majority had stopped answering";
   else if (loss === "transferFailed") cause = "stepped down, because its handover failed";
-  else if (timeout !== undefined) cause = `fell silent: ${timeout.nodeId} heard no more heartbeats`;
+  else if (timeout !== undefined) cause = `fell silent: ${named(timeout.nodeId)} heard no more heartbeats`;
   else if (loss === "higherTerm") cause = "stepped down, because another node had begun a newer election";
 
   // The peers may need several seconds to give up their connections to a silent leader.
@@ -124,16 +147,44 @@ function succession(
   const fate = later.find(
     ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
   );
-  for (const frame of [fate, stall]) if (frame !== undefined && cause !== UNKNOWN_CAUSE) told.set(frame, end.timeMs);
-  // A leader that falls silent was gone before the nodes noticed, so the measured gap would be too short.
-  const knownGap = end.fact.node === leader || absence !== "" || gapMs > NEAR_MS ? gap : "";
-  let outcome = "No new leader has been elected.";
-  if (next !== undefined) outcome = `${next.isElected ? victory(next) : `${next.leader} went on leading`}${knownGap}.`;
-  return incident(
-    end,
-    (cause === intent || cause === UNKNOWN_CAUSE) && next !== undefined ? "info" : "error",
-    `${leader}, the leader, ${cause}. ${outcome}`,
+  // A leader that falls silent is gone before the nodes notice.
+  const isAnnounced = fatal !== undefined || cause === intent;
+  const silentMs = isAnnounced ? 0 : silenceBefore(reign, near, stall);
+  let gap = outage(gapMs + (silentMs ?? 0));
+  if (silentMs === null && (absence === "" || loss === "quorumLost"))
+    gap = gapMs > NEAR_MS ? outage(gapMs, "at least ") : "";
+
+  const sentences = [`${named(leader)}, the leader, ${cause}.`];
+  if (loss !== "quorumLost" && spareVoters(end.configuration, (id) => end.nodes.get(id)?.status !== "down") < 0)
+    sentences.push("Too few voters were left for a majority.");
+  if (next === undefined) sentences.push("No new leader is known.");
+  else sentences.push(next.isElected ? `${victory(next)}${gap}.` : `${named(next.leader)} then went on leading.`);
+  const isHarmless = (cause === intent || cause === UNKNOWN_CAUSE) && next !== undefined;
+  return {
+    incident: incident(end, isHarmless ? "info" : "error", sentences.join(" ")),
+    causes: cause === UNKNOWN_CAUSE ? [] : [fate, stall].filter((frame) => frame !== undefined),
+  };
+}
+
+/** The time for which the leader had been silent when its reign ended, in ms; null if no event tells. */
+function silenceBefore(
+  { start, end }: Required<Reign>,
+  near: readonly Frame[],
+  stall: Frame | undefined,
+): number | null {
+  const lastSignsMs = near.flatMap(({ timeMs, fact: { item } }) =>
+    item.type === "ElectionTimeoutElapsed" && item.term === start.term ? timeMs - item.timeoutMs : [],
   );
+  let sinceMs = Math.max(...lastSignsMs);
+  if (stall?.fact.item.type === "EventLoopStalled") {
+    const pausedAtMs = stall.timeMs - stall.fact.item.stalledMs;
+    sinceMs = lastSignsMs.length > 0 ? Math.min(sinceMs, pausedAtMs) : pausedAtMs;
+  } else if (lastSignsMs.length === 0) return null;
+  return Math.max(0, end.timeMs - Math.max(start.timeMs, sinceMs));
+}
+
+function outage(ms: number, qualifier = ""): string {
+  return ms >= 1 ? ` after ${qualifier}${duration(ms)} without a leader` : "";
 }
 
 const UNKNOWN_CAUSE = "stopped leading; the events that say why are missing";
@@ -145,7 +196,7 @@ const INTENDED_LOSSES: ReadonlyMap<string, string> = new Map([
 ]);
 
 function victory({ leader, start }: Reign): string {
-  return `${leader} won the election for term ${start.term}`;
+  return `${named(leader)} won the election for term ${start.term}`;
 }
 
 /** Tells when members go away and come back. */
@@ -153,7 +204,8 @@ function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
   const away = new Map<NodeId, { sinceMs: number | null; hasRestarted: boolean }>();
   for (const frame of frames) {
     const { node, item } = frame.fact;
-    for (const [id, { absence }] of frame.nodes) {
+    for (const [id, { absence, status }] of frame.nodes) {
+      if (status === "removed") continue;
       const gone = away.get(id);
       if (gone !== undefined && id === node && item.type === "NodeStarted") gone.hasRestarted = true;
       if (gone === undefined && absence !== null) {
@@ -162,15 +214,20 @@ function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
           frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
         away.set(id, { sinceMs: isNews ? (told.get(frame) ?? frame.timeMs) : null, hasRestarted: false });
         if (!isNews || told.has(frame)) continue;
-        if (absence === "stopped") yield incident(frame, "info", `${id} was shut down.`);
-        else yield incident(frame, "warn", `${id} ${absence.startsWith("unreachable") ? "became" : "was"} ${absence}.`);
+        if (absence === "stopped") yield incident(frame, "info", `${named(id)} was shut down.`);
+        else
+          yield incident(
+            frame,
+            "warn",
+            `${named(id)} ${absence.startsWith("unreachable") ? "became" : "was"} ${absence}.`,
+          );
       } else if (gone !== undefined && absence === null) {
         away.delete(id);
         if (gone.sinceMs === null) continue;
         yield incident(
           frame,
           "good",
-          `${id} ${gone.hasRestarted ? "restarted and is back" : "is reachable again"} after ${duration(frame.timeMs - gone.sinceMs)}.`,
+          `${named(id)} ${gone.hasRestarted ? "restarted and is back" : "is reachable again"} after ${duration(frame.timeMs - gone.sinceMs)}.`,
         );
       }
     }
@@ -191,13 +248,13 @@ function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
         ? { ...membership, committed: membership.effective, committedIndex: membership.effectiveIndex }
         : membership;
     const sentences = [
-      ...after.voters.filter((id) => !before.voters.includes(id)).map((id) => `${id} became a voter`),
+      ...after.voters.filter((id) => !before.voters.includes(id)).map((id) => `${named(id)} became a voter`),
       ...after.learners
         .filter((id) => !before.learners.includes(id))
-        .map((id) => `${id} ${before.voters.includes(id) ? "became" : "joined as"} a learner`),
+        .map((id) => `${named(id)} ${before.voters.includes(id) ? "became" : "joined as"} a learner`),
       ...Object.keys(before.nodes)
         .filter((id) => !Object.hasOwn(after.nodes, id))
-        .map((id) => `${id} was removed from the cluster`),
+        .map((id) => `${named(id)} was removed from the cluster`),
     ];
     if (sentences.length > 0) yield incident(frame, "info", `${list(sentences)}.`);
   }
@@ -213,13 +270,12 @@ const WORTH_TELLING: ReadonlySet<string> = new Set([
   "StorageFreed",
   "ElectionsPaused",
   "ElectionsResumed",
-
   "SnapshotInstalled",
 ]);
 
 /** Tells the remaining warnings and errors. */
-function warnings(frames: readonly Frame[], told: Told): Incident[] {
-  const groups: { first: Frame; lastMs: number }[] = [];
+function warnings(frames: readonly Frame[], told: Told, findings: Findings): Incident[] {
+  const groups: { first: Frame; last: Frame }[] = [];
   const latest = new Map<string, (typeof groups)[number]>();
   for (const [i, frame] of frames.entries()) {
     const { node, item, severity } = frame.fact;
@@ -229,27 +285,33 @@ function warnings(frames: readonly Frame[], told: Told): Incident[] {
     const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];
     if (item.type === "PeerUnreachable" || item.type === "Disconnected") {
       // A lost connection is an incident of its own only if both of its ends stay in the cluster.
-      if ([frame, ...around(frames, i)].some(({ nodes }) => ends.some((id) => nodes.get(id)?.absence !== null)))
-        continue;
+      const isLinkFault = findings.isLinkFault.get(frame, frames[i + MAX_EVIDENCE] ?? frames.at(-1), () =>
+        [frame, ...around(frames, i)].every(({ nodes }) =>
+          ends.every((id) => nodes.get(id)?.absence === null && nodes.get(id)?.status !== "removed"),
+        ),
+      );
+      if (!isLinkFault) continue;
     }
-    const key = `${item.type} ${ends.join(" ")}`;
+    const key = `${item.type} ${item.type === "MemberLostData" ? item.member : ends.join(" ")}`;
     let group = latest.get(key);
-    if (group === undefined || !isWrong || frame.timeMs - group.lastMs > REPEAT_MS) {
-      group = { first: frame, lastMs: 0 };
+    if (group === undefined || !isWrong || frame.timeMs - group.last.timeMs > REPEAT_MS) {
+      group = { first: frame, last: frame };
       groups.push(group);
       latest.set(key, group);
     }
-    group.lastMs = frame.timeMs;
+    group.last = frame;
   }
-  return groups.map(({ first, lastMs }) => {
-    const { node, item, severity } = first.fact;
-    const sentence =
-      item.type === "PeerUnreachable"
-        ? `${node} can't reach ${item.peer} (${plainError(item.error)})`
-        : sentenceOf(first.fact).replace(/^the /, "The ").replace(/\.$/, "");
-    const again = lastMs - first.timeMs >= 1000 ? ` This recurred for ${duration(lastMs - first.timeMs)}.` : "";
-    return incident(first, severity === "debug" ? "info" : severity, `${sentence}.${again}`);
-  });
+  return groups.map(({ first, last }) => findings.warnings.get(first, last, () => warning(first, last.timeMs)));
+}
+
+function warning(first: Frame, lastMs: number): Incident {
+  const { node, item, severity } = first.fact;
+  const sentence =
+    item.type === "PeerUnreachable"
+      ? `${named(node)} can't reach ${named(item.peer)} (${plainError(item.error)})`
+      : sentenceOf(first.fact).replace(/^the /, "The ").replace(/\.$/, "");
+  const again = lastMs - first.timeMs >= 1000 ? ` This recurred for ${duration(lastMs - first.timeMs)}.` : "";
+  return incident(first, severity === "debug" ? "info" : severity, `${sentence}.${again}`);
 }
 
 /** The frames near the frame at `index`. */
@@ -265,10 +327,8 @@ function find<K extends EventType>(
   type: K,
   fits: (event: EventOf<K>) => boolean,
 ): EventOf<K> | undefined {
-  return frames
-    .filter(({ fact }) => fact.item.type === type)
-    .map(({ fact }) => fact.item as EventOf<K>)
-    .find(fits);
+  const frame = frames.find(({ fact: { item } }) => item.type === type && fits(item as EventOf<K>));
+  return frame?.fact.item as EventOf<K> | undefined;
 }
 
 function incident({ timeMs, order }: Moment, tone: Tone, text: string): Incident {

@@ -93,6 +93,7 @@ function lanesOf(frames: readonly Frame[]): [NodeId, Stretch[]][] {
     const toMs = frames[i + 1]?.timeMs ?? Infinity;
     if (toMs === timeMs) continue;
     for (const [id, { status }] of nodes) {
+      if (!lanes.has(id) && lanes.size >= 2 * MAX_NODES) continue; // a file may name any number of members
       const lane = lanes.get(id) ?? [];
       const last = lane.at(-1);
       if (last?.status === status && last.toMs === timeMs) last.toMs = toMs;

@@ -1,8 +1,8 @@
 import type { ComponentChildren, VNode } from "preact";
 import type { NodeId, RaftMetrics } from "../index.js";
-import { STATUS_LABELS } from "./badges.js";
+import { Sentence, STATUS_LABELS } from "./badges.js";
 import { type ClusterView, type NodeView, ofNode } from "./cluster.js";
-import { count, duration, GLOSSARY, list } from "./words.js";
+import { count, duration, GLOSSARY, list, named } from "./words.js";
 
 interface NodeCardProps {
   readonly id: NodeId;
@@ -20,6 +20,7 @@ export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps
   // A new leader knows nothing about the log of a peer that has not answered yet.
   const matched = peer?.matched === 0 ? own?.committed.index : peer?.matched;
   const rttMs = node.absence === null ? (peer?.rttMs ?? null) : null;
+  const notes = [...notesOf(id, node, cluster, own), ...(peer?.state === "snapshot" ? ["Receives a snapshot."] : [])];
   const endIndex = Math.max(...[...metrics.values()].map(({ lastLog }) => lastLog.index));
   return (
     <article class="panel node" data-node={id} data-status={node.status} aria-label={`Node ${id}`}>
@@ -32,9 +33,7 @@ export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps
         {children}
       </header>
       <p class="muted">
-        {[...notesOf(id, node, cluster, own), ...(peer?.state === "snapshot" ? ["Receives a snapshot."] : [])].join(
-          " ",
-        )}
+        <Sentence text={notes.join(" ")} />
       </p>
       {own && (
         <div class={node.isWitness ? "numbers" : "numbers stale"}>
@@ -70,19 +69,20 @@ export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps
 }
 
 function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMetrics | undefined): Iterable<string> {
-  if (node.absence !== null) yield `${id} is ${node.absence}.`;
+  if (node.absence !== null) yield `${named(id)} is ${node.absence}.`;
   else if (node.isLost) yield "The page can't reach this node.";
   if (own === undefined || !node.isWitness) {
     yield own === undefined ? "The page has none of its events for this time." : "These are its last known numbers.";
     return;
   }
-  const { voters, nodes } = cluster.configuration;
-  if (voters.length > 0 && ofNode(nodes, id) === undefined) yield "Is not a member.";
+  if (node.status === "waiting") yield "Has no data. Waits for the other founders, or for a leader.";
+  else if (node.status === "removed") yield "Is no longer a member.";
+  else if (node.status === "unknown") yield "Its events don't tell its role.";
   else if (own.role === "leader") yield cluster.leader === id ? "Orders all writes." : "Still believes that it leads.";
   else if (own.role === "candidate" || own.role === "preCandidate") yield "Hears no leader, and asks for votes.";
-  else yield own.leaderId === null ? "Knows no leader." : `Follows ${own.leaderId}.`;
+  else yield own.leaderId === null ? "Knows no leader." : `Follows ${named(own.leaderId)}.`;
   const unreachable = Object.keys(own.unreachable);
-  if (unreachable.length > 0) yield `Can't reach ${list(unreachable)}.`;
+  if (unreachable.length > 0) yield `Can't reach ${list(unreachable.map(named))}.`;
   if (own.electionsPaused) yield "Its elections are paused.";
   if (own.isStorageFull) yield "Its disk is full.";
   if (own.isOutdated) yield "Needs a newer version.";

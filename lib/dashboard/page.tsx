@@ -2,12 +2,12 @@ import { type ComponentChildren, type ComponentType, render, type VNode } from "
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { filter, fromEvent, interval, merge } from "rxjs";
 import { Dialog, type Perform, SignIn } from "./actions.js";
-import { ToneSign } from "./badges.js";
+import { Sentence, ToneSign } from "./badges.js";
 import { Board, type StageProps } from "./board.js";
 import { History } from "./history.js";
 import { openRecording, type Recording } from "./recording.js";
 import type { Source, Update } from "./source.js";
-import { GLOSSARY, messageOf } from "./words.js";
+import { GLOSSARY, messageOf, withNames } from "./words.js";
 import "./page.css";
 import "./board.css";
 
@@ -135,7 +135,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
         {[...shown.history.problems].map(([key, text]) => (
           <p class="problem" key={key}>
             <ToneSign tone="warn" />
-            {text}
+            <Sentence text={withNames(text, shown.history.nodes)} />
           </p>
         ))}
       </div>
@@ -160,7 +160,9 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
         {notice && (
           <div class="panel notice">
             <ToneSign tone={notice.tone} />
-            <p>{notice.text}</p>
+            <p>
+              <Sentence text={withNames(notice.text, shown.history.nodes)} />
+            </p>
             {notice.tone !== "info" && <button onClick={() => setNotice(null)}>Dismiss</button>}
           </div>
         )}

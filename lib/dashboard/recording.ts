@@ -3,10 +3,10 @@
  * folded from the lines before it.
  */
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../index.js";
-import { countThrough, endOf, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
+import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
 import { History, MAX_ITEM_CHARACTERS } from "./history.js";
 import { isMetrics, isName, isObject, isTime } from "./shapes.js";
-import { count } from "./words.js";
+import { count, duration } from "./words.js";
 
 export interface Span {
   readonly fromMs: number;
@@ -27,6 +27,7 @@ const MAX_FILE_BYTES = 256 * 1024 * 1024;
 const SLICE_BYTES = 128 * 1024;
 const SLICE_LINES = 2000;
 const MAX_BROKEN_LINES = 1000;
+const MAX_SKEW_MS = 1000;
 const ADVICE = 'open a file from "Save recording" or from `rxraft events --json`';
 
 /** Returns the facts of `span` as a file, which begins with the state of each node. */
@@ -102,6 +103,7 @@ export async function openRecording(file: Blob, onProgress?: (share: number) => 
   }
   const last = history.facts.at(-1);
   if (last === undefined) throw new Error(`it has no events of rxraft; ${ADVICE}`);
+  if (!("format" in header)) nameSkew(history);
   const { lines, endMs, cursor, thinnedUntilMs } = header;
   if (isTime(thinnedUntilMs)) history.thinnedUntilMs ??= thinnedUntilMs;
   if (typeof lines === "number" && number <= lines) {
@@ -112,11 +114,28 @@ export async function openRecording(file: Blob, onProgress?: (share: number) => 
     return { history, endMs: last.timeMs, cursor: null };
   }
   const { timeMs, order } = isObject(cursor) ? cursor : {};
-  return {
-    history,
-    endMs: Math.max(last.timeMs, isTime(endMs) ? endMs : 0),
-    cursor: isTime(timeMs) && typeof order === "number" ? { timeMs, order } : null,
-  };
+  const lastMs = Math.max(last.timeMs, isTime(endMs) ? endMs : 0);
+  const hasCursor = isTime(timeMs) && timeMs <= lastMs && typeof order === "number";
+  return { history, endMs: lastMs, cursor: hasCursor ? { timeMs, order } : null };
+}
+
+/** Plain events don't say how the clocks differ. But an effect that precedes its cause proves a difference. */
+function nameSkew(history: History): void {
+  const effects = new Map<string, Fact>();
+  for (const fact of history.facts) {
+    const { node, item, timeMs } = fact;
+    let effect: Fact | undefined;
+    if (item.type === "NewLeader" && item.leaderId !== node) effects.set(`victory ${item.term}`, fact);
+    else if (item.type === "NewLeader") effect = effects.get(`victory ${item.term}`);
+    else if (item.type === "VoteReceived" && item.granted && !item.preVote)
+      effects.set(`vote ${item.term} ${item.from}`, fact);
+    else if (item.type === "VoteGranted" && !item.preVote) effect = effects.get(`vote ${item.forTerm} ${node}`);
+    if (effect !== undefined && timeMs - effect.timeMs > MAX_SKEW_MS)
+      history.problems.set(
+        "skew",
+        `The clock of ${node} is at least ${duration(timeMs - effect.timeMs)} ahead of the clock of ${effect.node}. So the order and the durations on this page may be wrong.`,
+      );
+  }
 }
 
 async function* slicesOf(file: Blob, onProgress?: (share: number) => void): AsyncIterable<string[]> {
@@ -148,6 +167,8 @@ function parse(line: string): Readonly<Record<string, unknown>> {
 /** `History` checks the item itself. */
 function addLine(history: History, line: Readonly<Record<string, unknown>>): void {
   const { nodeId, node, item, timeMs, metrics } = line;
+  // `rxraft events` prints this notice without its node. The next event of that node shows the gap.
+  if (line["type"] === "EventsMissed") return;
   if (isName(nodeId)) history.add(nodeId, line as unknown as Item, null);
   else if (isName(node) && isTime(timeMs) && (metrics === undefined || isMetrics(metrics)))
     history.add(node, item as Item, null, { timeMs, metrics });

@@ -19,10 +19,10 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
   let before = history.metricsAt(endOf(startMs));
   for (let timeMs = startMs + stepMs; timeMs <= toMs; timeMs += stepMs) {
     const after = history.metricsAt(endOf(timeMs));
-    // Counters begin at 0 in each run.
+    // Counters begin at 0 in each run. A node without new events has measured nothing.
     const pairs = [...after].flatMap(([id, now]) => {
       const then = before.get(id);
-      return then?.runId === now.runId ? [{ then, now }] : [];
+      return then?.runId === now.runId && now.seq > then.seq ? [{ then, now }] : [];
     });
     const growth = (read: (metrics: RaftMetrics) => number): number =>
       pairs.reduce((sum, { then, now }) => sum + read(now) - read(then), 0);
@@ -34,7 +34,7 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
     const committed = Math.max(0, ...[...before.values()].map((then) => then.committed.index));
     const writes = Math.max(0, ...pairs.map(({ now }) => now.committed.index - committed));
     series.timesMs.push(timeMs);
-    series.writes.push(committed > 0 ? writes / seconds : null);
+    series.writes.push(committed > 0 && pairs.length > 0 ? writes / seconds : null);
     series.reads.push(pairs.length > 0 ? growth(({ counters }) => counters.readsServed) / seconds : null);
     series.commitMs.push(mean("commit"));
     series.diskMs.push(mean("append"));

@@ -23,7 +23,7 @@ export function isTime(value: unknown): value is number {
 export function hasItemShape(value: unknown): boolean {
   if (!isObject(value)) return false;
   const { type } = value;
-  return isName(type) && (OTHER_ITEMS.get(type) ?? envelope)(value);
+  return isName(type) && (OTHER_ITEMS.get(type) ?? envelope)(value) && (EVIDENCE.get(type)?.(value) ?? true);
 }
 
 export function isMetrics(value: unknown, checked?: RaftMetrics): value is RaftMetrics {
@@ -84,6 +84,16 @@ const metrics = like(initialMetrics(), {
 });
 
 const envelope = fields({ seq: number, runId: isName, nodeId: isName, at: number, wallTime: isTime, term: number });
+
+/** The fields with which the incidents compute. */
+const EVIDENCE: ReadonlyMap<string, Check> = new Map([
+  ["EventLoopStalled", fields({ stalledMs: number })],
+  ["ElectionTimeoutElapsed", fields({ timeoutMs: number })],
+  ["PeerUnreachable", fields({ peer: isName, error: text })],
+  ["FatalErrorRaised", fields({ error: text })],
+  ["MemberLostData", fields({ member: isName })],
+  ["VoteGranted", fields({ to: isName, forTerm: number })],
+]);
 
 const OTHER_ITEMS: ReadonlyMap<string, Check> = new Map([
   ["CurrentState", fields({ metrics })],

@@ -1,7 +1,7 @@
 import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { EVENT_TYPES, type NodeId, type Severity } from "../index.js";
-import { ToneSign } from "./badges.js";
+import { Sentence, ToneSign } from "./badges.js";
 import { compare, countThrough, endOf, type Fact, type Moment, sentenceOf } from "./facts.js";
 import type { History } from "./history.js";
 import type { Span } from "./recording.js";
@@ -17,8 +17,8 @@ export interface Filter {
 const RANKS: Readonly<Record<Severity, number>> = { debug: 0, info: 1, warn: 2, error: 3 };
 const KINDS = [...EVENT_TYPES].sort().map((type) => <option>{type}</option>);
 /** The list has at most this many rows on each side of the cursor, because browsers limit the height of an element. */
-const REACH = 10_000;
-const DRAWN_ROWS = 30;
+const REACH = 2000;
+const DRAWN_ROWS = 20;
 
 /** Returns up to `limit` facts that pass the filter, from the index `start` in the given direction. */
 export function search(
@@ -59,7 +59,7 @@ export function Timeline({ history, span, cursor, filter, onFilter, onSeek }: Ti
   const rows = later.reverse().concat(earlier);
   const selected =
     cursor !== null && earlier[0] !== undefined && compare(earlier[0], cursor) === 0 ? earlier[0] : undefined;
-  const first = Math.max(0, Math.min(scroll?.row ?? 0, rows.length) - 5);
+  const first = Math.max(0, Math.min(scroll?.row ?? 0, rows.length) - 3);
   const rowHeight = (): number => box.current?.querySelector(".event")?.getBoundingClientRect().height ?? 1;
 
   useLayoutEffect(() => {
@@ -141,7 +141,7 @@ export function Timeline({ history, span, cursor, filter, onFilter, onSeek }: Ti
               <ToneSign tone={fact.severity} />
               <time class="muted">{exactClock(fact.timeMs)}</time>
               <b>{fact.node}</b>
-              <span class="sentence">{sentenceOf(fact)}</span>
+              <Sentence text={sentenceOf(fact)} />
               <span class="kind muted">{fact.item.type}</span>
             </div>
           ))}
@@ -149,7 +149,9 @@ export function Timeline({ history, span, cursor, filter, onFilter, onSeek }: Ti
       </div>
       {selected && (
         <div class="event-detail">
-          <p>{sentenceOf(selected)}</p>
+          <p>
+            <Sentence text={sentenceOf(selected)} />
+          </p>
           <code class="muted">{JSON.stringify(selected.item, null, 1).slice(0, 4000)}</code>
         </div>
       )}

@@ -30,6 +30,25 @@ export function list(names: Iterable<string>): string {
   return LISTS.format(names);
 }
 
+/** Marks a node's id in a sentence, so that `Sentence` can set it off. The marks are Unicode's invisible isolates. */
+export function named(id: string): string {
+  return `\u2068${id}\u2069`;
+}
+
+/** Splits a sentence at its marks. The parts with odd indexes are ids. */
+export function partsOf(sentence: string): string[] {
+  return sentence.split(/\u2068([^\u2068\u2069]*)\u2069/);
+}
+
+/** A word before a punctuation mark, a verb or a conjunction. The article "a" never stands there. */
+const POSSIBLE_ID =
+  /(?<=^| )[a-z][\w-]*(?=[,.;:]?$|[,.;:] | (?:is|are|was|has|had|may|can't|says|leads|leaves|rejoins|answers|jumped|and|at|an)\b)/gi;
+
+/** Marks the ids in a finished text, such as an error message. Leaves a word unmarked if in doubt. */
+export function withNames(text: string, ids: readonly string[]): string {
+  return text.replace(POSSIBLE_ID, (word) => (ids.includes(word) ? named(word) : word));
+}
+
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }

@@ -78,7 +78,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   PreVoteConcluded: [
     "debug",
     (e, node) =>
-      `${e.granted ? "a" : "no"} majority would elect ${node} (for: ${list(e.by)}; against: ${list(e.against)})`,
+      `${e.granted ? "the" : "no"} majority would elect node ${node} (for: ${list(e.by)}; against: ${list(e.against)})`,
   ],
   ElectionStarted: [
     "info",
@@ -103,9 +103,12 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     ({ leaderId, previousLeaderId: previous }) =>
       `${leaderId} leads${previous === null ? "" : ` in place of ${previous}`}`,
   ],
-  LeaderLost: ["info", (e, node) => `${node} knows no leader now; the last leader was ${e.previousLeaderId}`],
+  LeaderLost: ["info", (e, node) => `${node} knows no leader now; the last leader was node ${e.previousLeaderId}`],
   LeadershipAcquired: ["debug", (_, node) => `${node} begins to lead, and waits for a majority to confirm this`],
-  LeadershipEstablished: ["info", (_, node) => `a majority follows ${node}, so the cluster serves reads and writes`],
+  LeadershipEstablished: [
+    "info",
+    (_, node) => `the majority follows node ${node}, so the cluster serves reads and writes`,
+  ],
   LeadershipLost: [
     (e) => warnIf(!["transferred", "removed", "requested", "stopped"].includes(e.reason)),
     (e, node) => `${node} no longer leads${because(e.reason)}`,
@@ -172,9 +175,9 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ReplicationProgressed: ["debug", (e, node) => `${node} knows that ${e.peer} has the log up to entry ${e.matched}`],
   PeerContacted: [
     "debug",
-    (e, node) => `${e.peer} answered a heartbeat of ${node}${e.rttMs === null ? "" : ` in ${ms(e.rttMs)}`}`,
+    (e, node) => `${e.peer} answered the heartbeat of node ${node}${e.rttMs === null ? "" : ` in ${ms(e.rttMs)}`}`,
   ],
-  QuorumAcknowledged: ["debug", (_, node) => `a majority has confirmed that ${node} still leads`],
+  QuorumAcknowledged: ["debug", (_, node) => `the majority has confirmed that node ${node} still leads`],
 
   // — Snapshots —
   SnapshotStarted: ["debug", (e, node) => `${node} begins to save a snapshot of its state${because(e.trigger)}`],
@@ -213,12 +216,12 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ProposalsDropped: ["debug", (e, node) => `${node} has no result for ${some(e.count, "command")}${because(e.reason)}`],
   ProposalsCommitted: ["debug", (e, node) => `${node} completed ${some(e.count, "command")} within ${ms(e.commitMs)}`],
   ReadServed: ["debug", (e, node) => `${node} answered ${some(e.count, "read")} ${READ_MODES[e.mode]}`],
-  SessionOpened: ["debug", (e) => `a client opened session ${e.session}`],
+  SessionOpened: ["debug", (e) => `session ${e.session} was opened`],
   SessionExpired: [
     (e) => warnIf(e.reason === "evicted"),
     (e) => `session ${e.session} ended after ${ms(e.idleMs)} without use${because(e.reason)}`,
   ],
-  SessionClosed: ["debug", (e) => `a client closed session ${e.session}`],
+  SessionClosed: ["debug", (e) => `session ${e.session} was closed by its client`],
 
   // — Storage, network and reporter —
   StorageStalled: ["warn", (e, node) => `${node} has been waiting ${ms(e.ms)} for a write to its disk`],
@@ -248,7 +251,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ],
   SubscriberFailed: [
     "error",
-    (e, node) => `a listener to the events of ${node} threw ${some(e.count, "error")}: ${e.error}`,
+    (e, node) => `an event listener of node ${node} threw ${some(e.count, "error")}: ${e.error}`,
   ],
 };
 

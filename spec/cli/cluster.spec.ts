@@ -37,7 +37,7 @@ describe("rxraft cluster", () => {
     const first = start();
     await first.printed(/curl -i -X PUT --data 'hello' http:\/\/127\.0\.0\.1:\d+\/kv\/greeting/);
     expect(first.output).toMatch(/^Dashboard: http:\/\/127\.0\.0\.1:\d+\/\n/);
-    await first.printed(/\d\d:\d\d:\d\d\.\d{3} {2}([abc]) {2}LeadershipEstablished +term \d+ {2}a majority follows/);
+    await first.printed(/\d\d:\d\d:\d\d\.\d{3} {2}([abc]) {2}LeadershipEstablished +term \d+ {2}the majority follows/);
     expect((await send(0, "PUT", "/kv/greeting", { body: "hello" })).status).toBe(201);
     expect((await send(1, "GET", "/kv/greeting")).body.toString()).toBe("hello");
 

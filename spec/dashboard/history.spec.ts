@@ -1,9 +1,10 @@
 import { framesOf } from "../../lib/dashboard/cluster.js";
-import { endOf, isEvent, type Item, sentenceOf, stateItem } from "../../lib/dashboard/facts.js";
+import { endOf, isEvent, sentenceOf, stateItem } from "../../lib/dashboard/facts.js";
 import { History } from "../../lib/dashboard/history.js";
 import { incidentsOf } from "../../lib/dashboard/incidents.js";
 import { openRecording, saveRecording } from "../../lib/dashboard/recording.js";
 import { seriesOf } from "../../lib/dashboard/series.js";
+import { partsOf, withNames } from "../../lib/dashboard/words.js";
 import { EVENT_TYPES, initialMetrics, type RaftEvent, type RaftMetrics, reduceMetrics } from "../../lib/index.js";
 import { defined } from "../support/defined.js";
 import { event } from "../support/events.js";
@@ -115,7 +116,7 @@ describe("the history", () => {
       for (const field of Object.keys(good))
         for (const value of [null, 1e300, { toString: 1 }, [[]]]) {
           const history = new History();
-          history.add("a", { ...good, [field]: value } as Item, null);
+          history.add("a", { ...good, [field]: value }, null);
           incidentsOf(framesOf(history));
           expect(history.facts.map(sentenceOf).length + history.skipped).toBe(1);
         }
@@ -128,7 +129,46 @@ describe("the history", () => {
   });
 });
 
+describe("a sentence", () => {
+  const bracketed = (text: string): string =>
+    partsOf(text)
+      .map((part, i) => (i % 2 === 0 ? part : `[${part}]`))
+      .join("");
+
+  it("marks the node a, but not the article", () => {
+    const { facts } = historyOf([
+      new ScriptedCluster().emit("b", "SnapshotSent", { peer: "a", outcome: "acknowledged", ms: 20 }),
+    ]);
+    expect(facts.map(sentenceOf).map(bracketed)).toEqual(["[a] got a snapshot from [b] in 20 ms"]);
+    expect(bracketed(withNames("a was added as a learner; ask a.", ["a"]))).toBe(
+      "[a] was added as a learner; ask [a].",
+    );
+  });
+
+  it("marks the peers in every kind of event", () => {
+    for (const each of EVENT_TYPES.map((type) => event(1, type)).filter((some) => !("message" in some)))
+      expect(bracketed(sentenceOf(defined(historyOf([each]).facts[0])))).not.toMatch(/(^| )[bcd]\b|undefined/);
+  });
+});
+
 describe("a recording", () => {
+  it("names clocks that differ in a file of events", async () => {
+    const cluster = new ScriptedCluster();
+    for (const each of cluster.events) if (each.nodeId === "b") Object.assign(each, { wallTime: each.wallTime - 5000 });
+    const { history } = await openRecording(new Blob([cluster.lines]));
+    expect(problemsOf(history)).toContain("The clock of a is at least 5 s ahead of the clock of b.");
+  });
+
+  it.each([
+    [0, { type: "EventsMissed", from: 1, to: 9 }],
+    [1, { ...event(99, "EventLoopStalled"), stalledMs: "100" }],
+    [1, { ...event(99, "PeerUnreachable"), peer: "__proto__", error: 1 }],
+    [1, { ...event(99, "StorageFreed"), at: 9e15 }],
+  ])("counts %i broken lines for %j", async (skipped, line) => {
+    const { history } = await openRecording(new Blob([new ScriptedCluster().lines, JSON.stringify(line)]));
+    expect(history.skipped).toBe(skipped);
+  });
+
   it("keeps the metrics, the incidents and the cursor of a part of a thinned history", async () => {
     const { events, timeMs } = busyCluster(100, 30).failOver();
     const history = historyOf(events, 500_000);
@@ -137,7 +177,7 @@ describe("a recording", () => {
     expect(problemsOf(opened.history)).toBe("");
     expectExactMetrics(opened.history, events, 7);
     expect(opened.history.metricsAt(defined(opened.cursor ?? undefined))).toEqual(history.metricsAt(cursor));
-    expect(incidentsOf(framesOf(opened.history)).map(({ text }) => text)).toEqual([FAILOVER]);
+    expect(incidentsOf(framesOf(opened.history)).map(({ text }) => partsOf(text).join(""))).toEqual([FAILOVER]);
   });
 
   it("opens as far as it goes if it is cut off", async () => {

@@ -1,7 +1,8 @@
-import { framesOf, healthOf } from "../../lib/dashboard/cluster.js";
+import { type Frame, framesOf, healthOf } from "../../lib/dashboard/cluster.js";
 import { History } from "../../lib/dashboard/history.js";
-import { incidentsOf } from "../../lib/dashboard/incidents.js";
-import type { RaftEvent } from "../../lib/index.js";
+import { Findings, incidentsOf } from "../../lib/dashboard/incidents.js";
+import { partsOf } from "../../lib/dashboard/words.js";
+import { configurationOf, type RaftEvent } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
 import { FAILOVER, ScriptedCluster, START_MS } from "./scripted-cluster.js";
@@ -17,11 +18,11 @@ function accountOf(
   const frames = framesOf(history);
   const last = defined(frames.at(-1));
   return {
-    headline: healthOf(last, history.metricsAt(last)).headline,
+    headline: partsOf(healthOf(last, history.metricsAt(last)).headline).join(""),
     statuses: [...last.nodes.values()].map(({ status }) => status),
     incidents: incidentsOf(frames)
       .slice(1)
-      .map(({ text }) => text),
+      .map(({ text }) => partsOf(text).join("")),
   };
 }
 
@@ -75,8 +76,71 @@ describe("the account of a cluster", () => {
     cluster.timeMs += 3000;
     cluster.emit("a", "EventLoopStalled", { stalledMs: 4000, term: 1 });
     expect(accountOf(cluster.events).incidents).toEqual([
-      expect.stringContaining("a, the leader, was blocked or paused for 4 s"),
+      "a, the leader, was blocked or paused for 4 s. b won the election for term 2 after 1 s without a leader.",
     ]);
+  });
+
+  it("counts an outage from the last heartbeat", () => {
+    const cluster = new ScriptedCluster();
+    cluster.timeMs += 5000;
+    cluster.emit("b", "ElectionTimeoutElapsed", { timeoutMs: 300 });
+    cluster.emit("b", "RoleChanged", { reason: "electionTimeout" });
+    cluster.timeMs += 7;
+    cluster.elect("b", "c");
+    expect(accountOf(cluster.events).incidents[0]).toContain("after 307 ms without a leader");
+  });
+
+  it.each([
+    ["has a full disk", "StorageFull", {}],
+    ["was emptied", "NodeStarted", { role: "learner" }],
+  ] as const)("does not count on a voter that %s", (_, type, fields) => {
+    const cluster = new ScriptedCluster().failOver();
+    cluster.emit("c", type, fields);
+    expect(accountOf(cluster.events).headline).toBe("No majority: writes have stopped");
+  });
+
+  it("does not claim that writes have stopped if it sees only the minority of a partition", () => {
+    const cluster = new ScriptedCluster();
+    for (const peer of "bc") cluster.emit("a", "PeerUnreachable", { peer, error: "ETIMEDOUT" });
+    expect(accountOf(cluster.events, "bc").headline).toBe("No majority in reach");
+  });
+
+  it("is the same step by step as at once, also if events come late", () => {
+    const cluster = new ScriptedCluster().failOver();
+    cluster.emit("a", "EventLoopStalled", { stalledMs: 4000, term: 1 });
+    const history = new History();
+    const findings = new Findings();
+    let frames: Frame[] = [];
+    for (const event of [...cluster.events.filter(({ nodeId }) => nodeId !== "c"), ...cluster.events]) {
+      history.add(event.nodeId, event, null);
+      frames = framesOf(history, frames);
+      expect(frames).toEqual(framesOf(history));
+      expect(incidentsOf(frames, findings)).toEqual(incidentsOf(frames));
+    }
+  });
+
+  it("does not analyse old changes again", () => {
+    const cluster = new ScriptedCluster().failOver();
+    for (let i = 0; i < 400; i++) cluster.emit("b", "LogCompacted");
+    const history = new History();
+    for (const event of cluster.events) history.add(event.nodeId, event, null);
+    const findings = new Findings();
+    const before = framesOf(history);
+    const failover = defined(incidentsOf(before, findings)[1]);
+    history.add("b", cluster.emit("b", "LogCompacted"), null);
+    const after = framesOf(history, before);
+    expect(after.filter((frame, i) => frame !== before[i])).toHaveLength(1);
+    expect(incidentsOf(after, findings)[1]).toBe(failover);
+  });
+
+  it("does not believe a removed node that the leader is gone", () => {
+    const cluster = new ScriptedCluster();
+    cluster.emit("a", "MembershipCommitted", { index: 9, configuration: configurationOf({ a: "a:1", b: "b:1" }) });
+    cluster.emit("c", "LeaderLost", { previousLeaderId: "a" });
+    cluster.emit("c", "PeerUnreachable", { peer: "a" });
+    const { headline, incidents } = accountOf(cluster.events, "ab");
+    expect(headline).toBe("Only removed nodes answer");
+    expect(incidents.join()).not.toMatch(/leader|reach/);
   });
 
   it("invents no cause if the events have none", () => {
@@ -112,6 +176,11 @@ describe("the account of a cluster", () => {
     await cluster.caughtUp();
     await third.changeMembership({ remove: [second] });
     await cluster.advance(100);
+    expect(accountOf(seen.filter(({ seq }) => seq === 1))).toMatchObject({
+      headline: "No cluster yet",
+      statuses: ["waiting", "waiting", "waiting"],
+    });
+    expect(accountOf(seen).statuses[second === "a" ? 0 : 1]).toBe("removed");
     expect(accountOf(seen).incidents).toEqual([
       expect.stringContaining(`${first.id} handed the leadership to ${second}, as planned.`),
       expect.stringMatching(`^${second}, the leader, became unreachable .* ${third.id} won the election`),

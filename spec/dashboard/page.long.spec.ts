@@ -106,6 +106,22 @@ describeInBrowser("the page", (openTab) => {
     expect(await page.getAttribute(":focus", "aria-label")).toBe("Manage c");
   });
 
+  it.each([
+    [9, false],
+    [20, true],
+  ])("shows %i incidents in whole rows, and says whether the list scrolls", async (count, scrolls) => {
+    const page = await visit();
+    const cluster = new ScriptedCluster();
+    for (let i = 1; i < count; i++) cluster.emit("a", "ElectionsPaused");
+    await open(page, cluster.lines);
+    await sees(page, ".digest h2", `${count} incidents`);
+    const rows = await page
+      .locator(".digest ol")
+      .evaluate((list) => (list.children.length * list.clientHeight) / list.scrollHeight);
+    expect(Math.abs(rows - Math.min(count, 12))).toBeLessThan(0.1);
+    expect(await page.getByText("Scroll for more").isVisible()).toBe(scrolls);
+  });
+
   it("fits a screen of 360 px", async () => {
     const page = await visit();
     await page.setViewportSize({ width: 360, height: 740 });

@@ -1,5 +1,7 @@
+import { execFile } from "node:child_process";
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
+import { promisify } from "node:util";
 import express from "express";
 import type { Locator, Page } from "playwright-core";
 import { dashboardHtml } from "../../lib/dashboard/html.js";
@@ -63,6 +65,24 @@ describeInBrowser("the dashboard of real nodes", (openTab) => {
       await page.locator("input[type=file]").setInputFiles(await download.path());
       await button(page, "Close recording").waitFor();
       expect(await shownLeader(page)).toBe(old);
+    }));
+
+  it("opens the output of `rxraft events`", () =>
+    withCluster(scripts.file(COMMAND), async (cluster) => {
+      const { url, httpPort } = defined(cluster.members[0]);
+      const command = `events --json --all --since start --count 300 --endpoint 127.0.0.1:${httpPort}`;
+      const page = await openTab();
+      await page.goto(url);
+      await shownLeader(page);
+      const { stdout } = await promisify(execFile)(process.execPath, [scripts.file(COMMAND), ...command.split(" ")]);
+      await page.setInputFiles("input[type=file]", {
+        name: "events",
+        mimeType: "text/plain",
+        buffer: Buffer.from(stdout),
+      });
+      await button(page, "Close recording").waitFor();
+      expect(await page.locator(".incident").last().innerText()).toContain("won the election");
+      expect(await page.locator(".problem").allInnerTexts()).toEqual([]);
     }));
 
   it("explains a refusal, adds a member, and follows the member", () =>
