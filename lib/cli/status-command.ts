@@ -50,7 +50,7 @@ export const statusCommand: ClientCommand = {
 /** Says what to do if the command may lack the right addresses. */
 function adviceOn(nodes: readonly NodeStatus[]): string | null {
   if (!nodes.some((node) => node.reachable))
-    return "No node answered. Check that the nodes run, and that --endpoint names an HTTP port, not a Raft port.";
+    return "No node answered. Check that the nodes run, and that --endpoint has the handler's path and an HTTP port, not a Raft port.";
   const member = nodes.find(({ http }) => http === null);
   if (member === undefined) return null;
   const command = `rxraft member set-address ${member.id} ${member.address ?? "<address>"} --http <host:port>`;

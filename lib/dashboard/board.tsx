@@ -58,7 +58,7 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
     [frames],
   );
 
-  const startMs = facts[0]?.timeMs ?? endMs;
+  const startMs = Math.min(facts[0]?.timeMs ?? endMs, endMs);
   const toMs = Math.max(startMs, past?.toMs ?? endMs);
   const span = { fromMs: Math.max(startMs, toMs - zoomMs), toMs };
   const cursor = past !== null && past.cursor.timeMs < startMs ? endOf(startMs) : (past?.cursor ?? null);

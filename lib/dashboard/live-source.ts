@@ -53,6 +53,7 @@ export class LiveSource implements Source {
     subscriber.add(this.#findHome());
     return () => this.#links.forEach((link) => this.#unlink(link));
   }).pipe(share());
+  readonly delayMs = 200;
 
   readonly #updates = new Subject<Update>();
   readonly #links = new Map<NodeId, Link>();

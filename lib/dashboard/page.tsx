@@ -80,7 +80,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
   const saver = useRef<() => Promise<Blob>>(null);
   const shown = file ?? {
     history: live.history,
-    endMs: Math.max(source.now(), live.history.facts.at(-1)?.timeMs ?? 0),
+    endMs: Math.max(source.now(), live.history.facts.at(-1)?.timeMs ?? 0) - (source.delayMs ?? 0),
     cursor: null,
   };
   const isLocked = file === null && live.role === "none";

@@ -6,6 +6,11 @@ export interface Source {
   readonly updates: Observable<Update>;
   /** The page's time, in ms since 1970. The playground's time can be slow or stand still. */
   now(): number;
+  /**
+   * The live page trails `now()` by this time, so that the events of all nodes have arrived. Otherwise a follower could
+   * seem to have committed more than its leader. Default 0.
+   */
+  readonly delayMs?: number;
   /** Resolves with a sentence about the result. Rejects with an error whose message explains the refusal. */
   perform(action: Action): Promise<string>;
 }
