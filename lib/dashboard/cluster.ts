@@ -251,7 +251,7 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
     );
   }
   let margin = `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
-  if (spare === 0) margin = "Writes stop as soon as a working voter fails.";
+  if (spare === 0) margin = `${troubles.length > 0 ? "One more" : "A single"} failure can stop all writes.`;
   if (spare === Infinity) margin = "These events don't name the members.";
   if (troubles.length > 0) return report("warn", `Working, but weakened: node ${named(leader)} leads`, margin);
   if (spare === Infinity) return report("info", `Node ${named(leader)} leads`, margin);

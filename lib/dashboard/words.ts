@@ -57,7 +57,8 @@ export function messageOf(error: unknown): string {
 export function plainError(error: string): string {
   if (error.includes("ECONNREFUSED")) return "connection refused";
   if (/ECONNRESET|EPIPE/.test(error)) return "connection broken";
-  if (error.includes("ETIMEDOUT")) return "no answer in time";
+  if (error === "closed by the peer") return "it closed the connection";
+  if (/ETIMEDOUT|stopped answering/.test(error)) return "no answer in time";
   return error.slice(0, 200);
 }
 
