@@ -31,7 +31,7 @@ export const TOKEN_RULE = "at least 16 letters, digits or characters of -._~+/, 
 
 /**
  * Makes an `authorize` function that knows clients by the header `Authorization: Bearer <token>`.
- * @param tokens a token or a list of tokens for each role. `undefined` gives the role to nobody.
+ * @param tokens a token or a list of tokens for each role. With `undefined`, no client gets the role.
  * @throws {ConfigError} if a role is unknown, or a token is shorter than 16 characters or has two roles.
  * @example
  * opsHandler(node, { authorize: bearerTokens({ read: process.env.READ_TOKEN, admin: process.env.ADMIN_TOKEN }) });
