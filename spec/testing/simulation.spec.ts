@@ -59,6 +59,12 @@ test("a node that stops answers the callers that wait for a slow snapshot", asyn
   }
 });
 
+test("the operator removes a corrupt voter when only a bare majority is left and no spare server exists", async () => {
+  const seed = 376029074;
+  const { counts } = await simulate({ ...RANDOM_SIMULATIONS["sessions of a key-value store"], seed });
+  expect(counts.faults["bit rot"]).toBe(1);
+});
+
 describe("the invariants fail", () => {
   test("when a disk acknowledges writes before it has synced them", async () => {
     const failure = await failureOf({

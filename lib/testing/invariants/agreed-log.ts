@@ -180,8 +180,8 @@ export interface MembershipCall {
   readonly node: NodeId;
   readonly change: MembershipChange;
   /**
-   * Each change gives one member an address that no other change uses. This address identifies the change in the log.
-   * Null if the change is invalid.
+   * Most changes give one member an address that no other change uses. This address identifies the change in the log.
+   * Null for an invalid change, and for the removal of a lost server.
    */
   readonly uniqueAddress: string | null;
   /** The precondition: the index of the configuration that the operator wants to change. Null for no precondition. */
@@ -217,10 +217,10 @@ export class ChangeHistory {
       property,
       () => `${node} answers ${describeConfiguration(configuration)} at ${index}, which is not the end of a change`,
     );
-    const first = this.committed.findIndex(
-      (each) => uniqueAddress !== null && bears(each.configuration, uniqueAddress),
-    );
-    const before = this.committed[first - 1];
+    const before =
+      uniqueAddress === null
+        ? this.committed.filter((each) => each.index < index && !isJoint(each.configuration)).at(-1)
+        : this.committed[this.committed.findIndex((each) => bears(each.configuration, uniqueAddress)) - 1];
     must(
       before !== undefined,
       property,

@@ -204,7 +204,7 @@ interface MembershipView {
 /** A change to ask for. */
 interface WantedChange {
   readonly change: MembershipChange;
-  /** The server whose address contains the mark of this change; null if the change is invalid. */
+  /** The server whose address contains the mark of this change; null if the change has no mark. */
   readonly marked: NodeId | null;
   readonly expected?: LogIndex;
 }
@@ -290,11 +290,16 @@ const MEMBERSHIP_CHANGES: Readonly<
   },
 };
 
-/** Replaces a lost server by another server. If no other server is available, only removes the lost server. */
+/**
+ * Replaces a lost server by another server. If no other server is available, only removes the lost server.
+ *
+ * The removal carries no mark, because a mark changes a member's address. With one voter lost, the leader may find it
+ * unsafe to move another voter. The change would then wait until its timeout, and block all later attempts to repair.
+ */
 function replacement(view: MembershipView, lost: NodeId): WantedChange | null {
   const [id] = view.outsiders(1).filter((outsider) => outsider !== lost);
   if (!membersOf(view.configuration).includes(lost)) return null;
-  if (id === undefined) return removal(view, [lost]);
+  if (id === undefined) return { change: { remove: [lost] }, marked: null };
   return { change: { remove: [lost], add: { [id]: view.describe(id) } }, marked: id };
 }
 
