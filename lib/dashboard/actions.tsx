@@ -7,7 +7,7 @@ import { type ClusterView, ofNode } from "./cluster.js";
 import type { Action } from "./source.js";
 import { count, messageOf, named } from "./words.js";
 
-/** Rejects with an error that explains the refusal. */
+/** Performs an action on the cluster. If the action is refused, rejects with an error that says why. */
 export type Perform = (action: Action) => Promise<void>;
 
 export function SignIn({ perform }: { perform: Perform }): VNode {
@@ -158,7 +158,7 @@ interface ActionFormProps {
   readonly children: ComponentChildren;
 }
 
-/** Performs an action. A refusal appears in the form, which keeps its input. */
+/** A form that performs an action. If the action is refused, the form shows the reason and keeps its input. */
 function ActionForm({ label, perform, actionOf, children }: ActionFormProps): VNode {
   const [state, setState] = useState<"ready" | "waiting" | { refusal: string }>("ready");
   const submit = (form: HTMLFormElement): void => {

@@ -27,7 +27,7 @@ export function ToneSign({ tone }: { tone: Tone | "debug" }): VNode {
   return <span class="sign" data-tone={tone} data-sign={sign} role="img" aria-label={name} />;
 }
 
-/** Shows a text, and sets off the ids that `named` has marked. */
+/** Renders a text, and highlights the node ids that were marked with `named()`. */
 export function Sentence({ text }: { text: string }): VNode {
   return (
     <span class="sentence">{partsOf(text).map((part, i) => (i % 2 === 0 ? part : <bdi class="id">{part}</bdi>))}</span>

@@ -16,7 +16,7 @@ import { clock, count, duration, exactClock, list, named } from "./words.js";
 export interface StageProps {
   readonly timeMs: number;
   readonly isLive: boolean;
-  /** The last known metrics of each node at `timeMs`, also of nodes that are down. */
+  /** The last known metrics of each node at `timeMs`, including nodes that are down. */
   readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
 }
 
@@ -26,7 +26,7 @@ interface BoardProps {
   readonly Stage: ComponentType<StageProps> | undefined;
   /** Undefined if the visitor may not change the cluster. */
   readonly perform: Perform | undefined;
-  /** Gets a function that saves the time on the screen. */
+  /** The board stores a function in this ref. The function saves the visible time span as a recording. */
   readonly saver: RefObject<() => Promise<Blob>>;
 }
 
@@ -41,7 +41,8 @@ const ZOOMS = [
 /** Shows a history at the moment that the visitor has chosen. */
 export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNode {
   const { history, endMs } = shown;
-  // In the past, the span stands still too. Otherwise the slider's track would move under the pointer.
+  // While the visitor views the past, the end of the visible span (`toMs`) is frozen. Otherwise the slider's track
+  // would move under the pointer.
   const [past, setPast] = useState(shown.cursor && { cursor: shown.cursor, toMs: endMs });
   const [zoomMs, setZoomMs] = useState(isFile ? Infinity : 300_000);
   const [filter, setFilter] = useState<Filter>({ severity: "info", node: "", kind: "" });
@@ -108,7 +109,7 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
     </section>
   );
 
-  // A stage takes the first place, and the slider stays right below it.
+  // If there is a `Stage` (the playground's animation), it goes above the slider, and the summary moves below.
   return (
     <>
       {Stage ? <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} /> : summary}
@@ -187,7 +188,7 @@ interface DigestProps {
 }
 
 const MAX_INCIDENTS = 100;
-/** The list grows between these numbers of rows, so that the last minute's incidents need no scrolling. */
+/** The list grows from `MIN_ROWS` up to `MAX_ROWS` to fit the last minute's incidents without scrolling. */
 const MIN_ROWS = 4;
 const MAX_ROWS = 12;
 
@@ -205,7 +206,7 @@ function Digest({ incidents, moment, isPast, startMs, nowMs, onSeek }: DigestPro
   useLayoutEffect(() => {
     const rows = box.current;
     if (rows === null) return;
-    // In the past, the height stays. Otherwise the slider below would move while it is dragged.
+    // Keep the height fixed while the visitor views the past, or the slider below would move during a drag.
     if (!isPast || rows.style.height === "") {
       const last = rows.children[Math.min(shown.length, MAX_ROWS, Math.max(MIN_ROWS, recent)) - 1];
       rows.style.height = `${last instanceof HTMLElement ? last.offsetTop + last.offsetHeight + 1 : 0}px`;

@@ -90,7 +90,8 @@ function Chart({ title, names, data, format, timeMs }: ChartProps): VNode {
 }
 
 function optionsOf(element: HTMLElement, format: (value: number) => string): uPlot.Options {
-  // A canvas can't use the design tokens. The style sheet gives their values to these properties of the element.
+  // A canvas can't use CSS variables. So board.css assigns the chart's colours to this element's text and borders, and
+  // the chart reads them from the computed style.
   const style = getComputedStyle(element);
   const em = parseFloat(style.fontSize);
   const axis = {

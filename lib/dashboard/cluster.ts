@@ -14,7 +14,7 @@ export type Status =
 
 export interface NodeView {
   readonly status: Status;
-  /** True if the node's own events cover this moment. Otherwise the status comes from its peers. */
+  /** True if the page has the node's own events for this moment. Otherwise the status is inferred from its peers. */
   readonly isWitness: boolean;
   /** True if the page has no connection to the node. */
   readonly isLost: boolean;
@@ -37,12 +37,12 @@ export interface Frame extends ClusterView, Moment {
 
 export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: configurationOf({}) };
 
-/** The page may notice the death of a node this much later than the node's peers. */
+/** The longest expected delay between a node's peers noticing its death and the page noticing it. */
 const NOTICE_MS = 10_000;
 
 /**
- * Returns a frame for each change.
- * @param previous an earlier result. Its frames are reused, up to the first frame that the newer facts may alter.
+ * Returns a frame for each element of `history.changes`.
+ * @param previous the result of an earlier call. Its frames are reused, up to the first that new events may affect.
  */
 export function framesOf(history: History, previous: readonly Frame[] = []): Frame[] {
   let reusable = unchangedFrames(history.changes, previous);
@@ -71,7 +71,8 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
     const witnesses = [...metrics].filter(([id, own]) => {
       if (hasEnded(own)) return false;
       if ((id === node && !isLink(item)) || history.continuesAfter(id, own.runId, fact)) return true;
-      // An idle follower emits nothing. So silence counts only if the page or the peers have lost the node.
+      // The node has no later events, but it may just be an idle follower. It counts as gone only if the page or a peer
+      // has lost its connection to the node.
       if (links.get(id) === "Disconnected") return false;
       if (links.has(id) && !soonLost.some((loss) => loss.node === id)) return true;
       return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
@@ -81,9 +82,9 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
   });
 }
 
-/** The previous frames before the first new change, each at the index of its change. */
+/** Returns the frames of `previous` that are still valid, indexed like `changes`. */
 function unchangedFrames(changes: readonly Fact[], previous: readonly Frame[]): (Frame | undefined)[] {
-  // A full history replaces its oldest changes with a few facts of negative order.
+  // Skip the facts with a negative `order`. They are placeholders for old changes that the history has dropped.
   const start = changes.findIndex(({ order }) => order >= 0);
   const shift = previous.findIndex(({ fact }) => fact === changes[start]) - start;
   const firstNew = changes.findIndex(
@@ -126,7 +127,7 @@ function nextView(
   for (const id of [...ids].slice(0, MAX_NODES).sort()) {
     const own = witnesses.get(id);
     const isLost = own === undefined && links.get(id) === "Disconnected";
-    // Without any witness, nothing shows that an absent node has returned.
+    // If no member reports at this moment, assume that an absent node is still absent.
     const absence =
       absenceOf(id, metrics.get(id), own !== undefined, memberReports) ??
       (memberReports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
@@ -146,7 +147,10 @@ function nextView(
   return { nodes, leader: leads ? claimed : null, term, configuration };
 }
 
-/** A removed node may never get the configuration that removes it. So a newer committed configuration wins. */
+/**
+ * Returns the configuration of the most up-to-date report, unless some node has committed a newer configuration. The
+ * report may come from a removed node, which may never receive the entry that removed it.
+ */
 function newestConfiguration(reports: readonly RaftMetrics[], all: readonly RaftMetrics[]): Configuration | undefined {
   const best = reports.find(({ membership }) => membership.effective.voters.length > 0);
   const [newer] = all
@@ -158,7 +162,7 @@ function newestConfiguration(reports: readonly RaftMetrics[], all: readonly Raft
   return newer?.membership.committed ?? best?.membership.effective;
 }
 
-/** True if the events of some member cover this moment. */
+/** True if the page has the events of at least one member for this moment. */
 export function hasWitness({ nodes }: ClusterView): boolean {
   return [...nodes.values()].some(({ isWitness, status }) => isWitness && status !== "removed");
 }
@@ -166,7 +170,7 @@ export function hasWitness({ nodes }: ClusterView): boolean {
 function statusOf({ role, runningState, leaderId, lastLog, membership }: RaftMetrics): Status {
   const hasData = lastLog.index > 0 || membership.committedIndex > 0;
   if (runningState === "running" && role === "learner" && !hasData) return "waiting";
-  // Events that begin in the middle of a run don't tell the role until it changes.
+  // If the page has missed the node's start, "follower" is only the initial value of the metrics.
   if (runningState === "initial" && role === "follower" && leaderId === null) return "unknown";
   return role === "preCandidate" ? "candidate" : role;
 }
@@ -189,7 +193,7 @@ function hasEnded({ runningState }: RaftMetrics): boolean {
   return runningState === "stopped" || runningState === "failed";
 }
 
-/** Reads a table by a node's id, which may be a word such as "constructor". */
+/** Looks up a node's id in a table. Ignores inherited properties, because an id may be a word like "constructor". */
 export function ofNode<T>(table: Readonly<Record<NodeId, T>> | undefined, id: NodeId): T | undefined {
   return table !== undefined && Object.hasOwn(table, id) ? table[id] : undefined;
 }
@@ -264,7 +268,10 @@ export function spareVoters({ voters, votersOutgoing }: Configuration, isWorking
   return Math.min(...groups.map((group) => group.filter(isWorking).length - Math.floor(group.length / 2) - 1));
 }
 
-/** A refused or broken connection points to an ended process. Mere silence may be the network's fault. */
+/**
+ * True if the page has no events from the node, but the node may still be running. A refused or broken connection
+ * suggests that the process has ended, whereas silence may be a network fault.
+ */
 function mayRunUnseen(node: NodeView | undefined): boolean {
   return node?.isWitness === false && !/^stopped|connection (refused|broken)|closed/.test(node.absence ?? "");
 }

@@ -19,7 +19,10 @@ export interface Moment {
   readonly order: number;
 }
 
-/** A change of the page's own connection to a node. A killed node emits no last event, so these are history too. */
+/**
+ * A change in the page's own connection to a node. The history records these changes, because a killed node can't
+ * report its own death.
+ */
 export type Link =
   | { readonly type: "Connected"; readonly clockOffsetMs: number }
   | { readonly type: "Disconnected"; readonly reason: string };
@@ -34,13 +37,13 @@ export interface Fact extends Moment {
   readonly severity: Severity;
   /** True if the item may change a role or belong to an incident. */
   isChange: boolean;
-  /** The node's metrics after this item, if the fact is a checkpoint. */
+  /** The node's metrics after this item. Only some facts, the checkpoints, store them. */
   metrics: RaftMetrics | undefined;
   /** The estimated size in memory. */
   bytes: number;
 }
 
-/** The moment after all facts of this time. */
+/** Returns a moment that sorts after every fact at `timeMs`. */
 export function endOf(timeMs: number): Moment {
   return { timeMs, order: Number.MAX_SAFE_INTEGER };
 }
@@ -86,7 +89,7 @@ export function sentenceOf({ node, item, metrics }: Fact): string {
   }
 }
 
-/** The fields of events and configurations whose strings are ids. Only `RoleChanged` has roles in `from` and `to`. */
+/** Matches the fields that hold node ids. The exception is `RoleChanged`, whose `from` and `to` are roles. */
 const ID_FIELD =
   /^(nodeId|from|to|peer|member|learner|leaderId|previousLeaderId|votedFor|by|against|silent|members|disagreeing|voters|votersOutgoing|learners)$/;
 
@@ -122,7 +125,7 @@ export function fold(metrics: RaftMetrics, item: Item): RaftMetrics {
   return isEvent(item) ? reduceMetrics(metrics, item) : metrics;
 }
 
-/** @throws {Error} if the page could not show the item or the metrics after it. */
+/** Like `fold`, for untrusted items. @throws {Error} if the item or the resulting metrics are malformed. */
 export function checkedFold(before: RaftMetrics, item: Item): RaftMetrics {
   let cause: unknown;
   try {

@@ -18,28 +18,34 @@ import { count, duration, messageOf } from "./words.js";
 
 /** The history of one node, through all of its runs. */
 interface Track {
-  /** Sorted, and without links. The first fact is a checkpoint. */
+  /** Sorted, without `Connected` and `Disconnected`. The first fact is a checkpoint: it stores the metrics. */
   facts: Fact[];
   metrics: RaftMetrics;
   sinceCheckpoint: number;
   link: Link["type"] | undefined;
   clockOffsetMs: number;
   lastEvent: RaftEvent | undefined;
-  /** The sum of the jumps of the wall clock. A pause within a turn looks like two jumps that cancel each other. */
+  /**
+   * The sum of all jumps of the node's wall clock. A process pause can look like a jump forward followed by a jump
+   * back, and these cancel out in the sum.
+   */
   jumpedMs: number;
   /** The time at which each kind of event last counted as a change. */
   readonly changedMs: Map<string, number>;
 }
 
 const CHECKPOINT_EVERY = 1000;
-/** The page derives a view of all nodes from each change. Counting these views bounds both their memory and their time. */
+/**
+ * For each change, the page computes a frame with the status of every node. Charging the frames to the history's byte
+ * limit bounds both their memory and the time to compute them.
+ */
 const FRAME_BYTES_PER_NODE = 1000;
 export const MAX_ITEM_CHARACTERS = 256 * 1024;
-/** A smaller offset is mostly an error of its measurement. Correcting it would put effects before their causes. */
+/** Smaller clock offsets are mostly measurement error. Correcting them could put effects before their causes. */
 const MIN_OFFSET_MS = 50;
-/** The page names offsets and jumps of clocks above this size. */
+/** The page warns about clock offsets and clock jumps above this size. */
 const CLOCK_PROBLEM_MS = 1000;
-/** These kinds can come by the thousand. Only one event of each kind a second counts as a change. */
+/** These kinds of event can arrive in floods. For each kind, at most one event per second counts as a change. */
 const FLOODS: ReadonlySet<string> = new Set([
   "MessageRejected",
   "SubscriberFailed",
@@ -51,11 +57,15 @@ const FLOODS: ReadonlySet<string> = new Set([
 /**
  * The events of all nodes on the page's clock, and each node's metrics at any moment.
  *
- * Checkpoints keep the folded metrics after each change, each second and each 1,000 events. So a jump folds few events.
- * A full history first drops the oldest events between its checkpoints. Elections and charts thus outlast a heavy load.
+ * A fact is an event or another item, together with its time. A change is a fact that may affect a role or belong to an
+ * incident. A checkpoint is a fact that also stores the node's metrics. There is a checkpoint at every change, every
+ * second and every 1,000 events, so `metricsAt` only has to fold a few events.
+ *
+ * When the history is full, it first drops old events that are not checkpoints. Past elections and the charts therefore
+ * survive a heavy load.
  */
 export class History {
-  /** The problems that the data has shown, each under a key. */
+  /** Warnings about the data, for display. A new warning replaces an older warning with the same key. */
   readonly problems = new Map<string, string>();
   /** The page or a node has dropped routine events before this time; null if nothing was dropped. */
   thinnedUntilMs: number | null = null;
@@ -135,7 +145,7 @@ export class History {
     if (this.#bytes > this.maxBytes) this.#shrink();
   }
 
-  /** Names a broken piece of input in `problems`. */
+  /** Counts a malformed piece of input, and reports it in `problems`. */
   skip(what: string, error: unknown): void {
     this.skipped += 1;
     this.problems.set(
@@ -219,7 +229,10 @@ export class History {
     else this.problems.delete(`clock ${node}`);
   }
 
-  /** Returns the time of an event on the page's clock. Moves earlier facts if the event shows that they are misplaced. */
+  /**
+   * Returns the time of an event on the page's clock. Also corrects the times of the node's earlier facts if the event
+   * reveals that they are wrong, such as after a clock jump.
+   */
   #timeOf(track: Track, event: RaftEvent, nowMs: number | null): number {
     const { lastEvent: last, facts } = track;
     track.lastEvent = event;
@@ -291,7 +304,10 @@ export class History {
     this.#hasMovedFacts = false;
   }
 
-  /** Frees a twentieth of the space, because a larger step would be a visible pause. Old checkpoints and links may keep a quarter of it. */
+  /**
+   * Shrinks the history to 95 % of `maxBytes`. Freeing more at once would cause a visible pause. Old checkpoints and
+   * changes are spared until they take up a quarter of `maxBytes`.
+   */
   #shrink(): void {
     for (const track of this.#tracks.values()) this.#checkpoint(track);
     const { facts } = this;
@@ -312,7 +328,7 @@ export class History {
     const old = this.#dropOldest(kept, keptBytes - this.maxBytes / 4);
     for (const [node, track] of this.#tracks) {
       const cutCount = countThrough(track.facts, cut);
-      // The events after the cut need a checkpoint to be folded from.
+      // Make the first fact after the cut a checkpoint, so that later metrics can still be computed.
       const first = track.facts[cutCount];
       if (first !== undefined && first.metrics === undefined) {
         first.metrics = this.metricsAt(first).get(node);
@@ -331,7 +347,10 @@ export class History {
     this.thinnedUntilMs = Math.max(this.thinnedUntilMs ?? 0, cut.timeMs);
   }
 
-  /** Drops `bytes` of the oldest facts. Each node's last state and last link stay, as the new beginning. */
+  /**
+   * Drops `bytes` of the oldest facts. For each node, the latest metrics and connection state among these facts are
+   * kept, and become the start of the history.
+   */
   #dropOldest(facts: readonly Fact[], bytes: number): Fact[] {
     const beginning = new Map<string, Fact>();
     const targetBytes = this.#bytes - bytes;
@@ -365,7 +384,7 @@ function isRepeated({ link, metrics }: Track, item: Item): boolean {
   return isEvent(item) && item.runId === metrics.runId && item.seq <= metrics.seq;
 }
 
-/** True if more than routine events must have happened between two states. */
+/** True if the two states differ in a way that routine events can't explain, such as in the role or the term. */
 function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
   const fields = ["runId", "runningState", "role", "term", "leaderId", "membership", "unreachable"] as const;
   return fields.some((field) => JSON.stringify(before[field]) !== JSON.stringify(after[field]));

@@ -1,5 +1,5 @@
 /**
- * The dashboard as one HTML file. The build replaces this module by one with main.ts and all its imports
- * (.ci/embedded-modules.mjs). So the published package needs no path to a file, and works inside any bundle.
+ * The dashboard as one HTML file. This value is a placeholder: the build (.ci/embedded-modules.mjs) replaces it with a
+ * page that contains the bundled main.ts. Embedding the page as a string lets the package work inside any bundle.
  */
 export const dashboardHtml = "<!doctype html><title>rxraft</title>The dashboard is not built; run `npm run build`.";

@@ -9,25 +9,25 @@ export interface Incident extends Moment {
   readonly text: string;
 }
 
-/** The time in which a node led without a break. */
+/** A period during which one node led without interruption. */
 export interface Reign {
   readonly leader: NodeId;
   readonly start: Frame;
-  /** False if the node already led in this term before, or when the history began. */
+  /** False if the node resumes leading in the same term, or was already the leader when the history began. */
   readonly isElected: boolean;
   end?: Frame;
 }
 
-/** The frames that the end of a reign already tells, each with the time of that end. */
+/** The frames that are already reported as the cause of a leader's loss. Each maps to the time of that loss. */
 type Told = Map<Frame, number>;
 
-/** The nodes' reports of the same cause lie at most this far apart. */
+/** Events count as evidence of the same cause if they are at most this far apart. */
 const NEAR_MS = 2000;
-/** A warning that returns within this time is the same incident. */
+/** A warning that recurs within this time belongs to the same incident. */
 const REPEAT_MS = 30_000;
-/** A shorter pause is an incident only if it ends a reign. */
+/** A shorter stall of the event loop is reported only if it costs a node its leadership. */
 const MIN_STALL_MS = 1000;
-/** Bounds the search for a cause, in changes. */
+/** The search for a cause examines at most this many frames in each direction. */
 const MAX_EVIDENCE = 300;
 
 /** The end of a reign, and the frames of its cause. These frames need no incident of their own. */
@@ -37,8 +37,8 @@ interface Succession {
 }
 
 /**
- * Keeps a result for each frame. If `framesOf` replaces a frame, it replaces all later frames too. So a result holds as
- * long as the last frame of its evidence is the same object.
+ * Caches a result for each frame. `last` is the latest frame that the result depends on. When `framesOf` replaces a
+ * frame, it also replaces all later frames, so the result is valid as long as `last` is the same object.
  */
 class Memo<T> {
   readonly #results = new WeakMap<Frame, { last: Frame | undefined; value: T }>();
@@ -52,7 +52,7 @@ class Memo<T> {
   }
 }
 
-/** The costly results of `incidentsOf`, for its next call. */
+/** Caches the expensive results of `incidentsOf` between calls. */
 export class Findings {
   readonly successions = new Memo<Succession>();
   readonly isLinkFault = new Memo<boolean>();
@@ -147,7 +147,7 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   const fate = later.find(
     ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
   );
-  // A leader that falls silent is gone before the nodes notice.
+  // Unless the leader announced its end, the outage began before the other nodes noticed it.
   const isAnnounced = fatal !== undefined || cause === intent;
   const silentMs = isAnnounced ? 0 : silenceBefore(reign, near, stall);
   let gap = outage(gapMs + (silentMs ?? 0));
@@ -209,7 +209,8 @@ function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
       const gone = away.get(id);
       if (gone !== undefined && id === node && item.type === "NodeStarted") gone.hasRestarted = true;
       if (gone === undefined && absence !== null) {
-        // Nodes don't start at the same moment, and a snapshot of the metrics doesn't say when a node went away.
+        // Don't report a node that may simply not have started yet. Also skip an absence that is known only from a
+        // snapshot of the metrics, which doesn't say when the node went away.
         const isNews =
           frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
         away.set(id, { sinceMs: isNews ? (told.get(frame) ?? frame.timeMs) : null, hasRestarted: false });
@@ -242,7 +243,8 @@ function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
     const after = membership.committed;
     if (after.voters.length === 0 || after.votersOutgoing.length > 0) continue;
     const before = known?.committed ?? after;
-    // A restarted node commits its old configurations again. These are no news.
+    // A restarted node commits its old configurations again. Start from its latest configuration, so that the old ones
+    // are not reported as changes.
     known =
       known === undefined
         ? { ...membership, committed: membership.effective, committedIndex: membership.effectiveIndex }
@@ -273,7 +275,7 @@ const WORTH_TELLING: ReadonlySet<string> = new Set([
   "SnapshotInstalled",
 ]);
 
-/** Tells the remaining warnings and errors. */
+/** Returns incidents for the remaining warnings and errors, and for the events in `WORTH_TELLING`. */
 function warnings(frames: readonly Frame[], told: Told, findings: Findings): Incident[] {
   const groups: { first: Frame; last: Frame }[] = [];
   const latest = new Map<string, (typeof groups)[number]>();
@@ -284,7 +286,8 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
     if (isWrong ? TOLD_ELSEWHERE.has(item.type) : !WORTH_TELLING.has(item.type)) continue;
     const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];
     if (item.type === "PeerUnreachable" || item.type === "Disconnected") {
-      // A lost connection is an incident of its own only if both of its ends stay in the cluster.
+      // Report a lost connection only if the nodes involved stay up and remain members. Otherwise the node's failure or
+      // removal is the incident.
       const isLinkFault = findings.isLinkFault.get(frame, frames[i + MAX_EVIDENCE] ?? frames.at(-1), () =>
         [frame, ...around(frames, i)].every(({ nodes }) =>
           ends.every((id) => nodes.get(id)?.absence === null && nodes.get(id)?.status !== "removed"),

@@ -11,7 +11,7 @@ interface LanesProps {
   readonly frames: readonly Frame[];
   readonly span: Span;
   readonly timeMs: number;
-  /** Gets null when the slider reaches its end. */
+  /** Called with the chosen time, or with null when the slider reaches its right end. */
   readonly onSeek: (timeMs: number | null) => void;
 }
 

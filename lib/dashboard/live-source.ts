@@ -20,9 +20,12 @@ import type { Action, Source, Update } from "./source.js";
 export interface LiveSourceOptions {
   /** The URL of the handler that has served the page, without a slash at its end. */
   readonly url: string;
-  /** The origins that the page's content security policy allows, besides its own; null if no member was known yet. */
+  /**
+   * The other origins that the page's content security policy allows; null if the node knew no members when it served
+   * the page.
+   */
   readonly allowedOrigins: readonly string[] | null;
-  /** Loads the page again, which gives it a current policy. */
+  /** Reloads the page, so that its content security policy lists the current members. */
   readonly reload: () => void;
   /** Keeps the token over a reload. */
   readonly storage: Pick<Storage, "getItem" | "setItem"> | null;
@@ -44,8 +47,8 @@ interface Link {
 }
 
 /**
- * A real cluster. The source asks the node that has served the page for the members, then follows the events of each
- * member. It also polls each member: the answers show changes of the members, the node's clock and silent connections.
+ * Feeds the page from a real cluster. It gets the list of members from the node that served the page, then streams the
+ * events of each member. It also polls each member to detect membership changes, clock offsets and stalled streams.
  */
 export class LiveSource implements Source {
   readonly updates = new Observable<Update>((subscriber) => {
@@ -57,7 +60,10 @@ export class LiveSource implements Source {
 
   readonly #updates = new Subject<Update>();
   readonly #links = new Map<NodeId, Link>();
-  /** The id of each node's last event, as `runId:seq`. It outlives the link, because a member can move or return. */
+  /**
+   * The id of each node's last event, as `runId:seq`. It is kept outside `Link`, so that the stream can resume after a
+   * member changes its address or is added again.
+   */
   readonly #positions = new Map<NodeId, string>();
   #problems = new Map<string, string>();
   /** The node that has served the page. */
@@ -67,7 +73,7 @@ export class LiveSource implements Source {
   #token: string | null;
   /** The last member that the visitor has added. */
   #added: NodeId | null = null;
-  /** True once a connection was lost. The page may then have events that no node has any more. */
+  /** True once a connection was lost. A reload could then discard the only copy of a dead node's events. */
   #hasLostNode = false;
 
   constructor(private readonly options: LiveSourceOptions) {
@@ -195,7 +201,10 @@ export class LiveSource implements Source {
     else if ([...this.#links.values()].some(({ state }) => needsToken(state))) this.#setAccess("none");
   }
 
-  /** Only a reload puts new members into the page's policy. The nodes then send their past events again. */
+  /**
+   * True if the page should reload itself, which is the only way to add new members to its content security policy.
+   * After a reload, the nodes send their buffered events again.
+   */
   #shouldReload(): boolean {
     if (this.options.allowedOrigins === null) return Object.values(this.#members).some((url) => url !== null);
     if (this.#added === null || this.#hasLostNode) return false;
@@ -271,7 +280,7 @@ export class LiveSource implements Source {
   /** Publishes the node's events and keeps polling, until either fails. */
   #follow(link: Link, lastSeq: number): Observable<unknown> {
     const { node, url } = link;
-    // The summary of the time before the visit has a gap in each second. These gaps deserve no warning.
+    // A node keeps only a summary of its older events, so gaps from before the first connection are expected.
     const expectsGapsThrough = this.#positions.has(node) ? 0 : lastSeq;
     const isNews = (item: StreamItem): boolean => item.type !== "EventsMissed" || item.from > expectsGapsThrough;
     let silentPolls = 0;
@@ -311,8 +320,9 @@ export class LiveSource implements Source {
 
   #noteAnswer(link: Link, answer: Discovery, sentAtMs: number): void {
     requireNode(link, answer.node);
-    // The node read its clock between the request and the response, which gives a range for the offset. An offset in
-    // this range is kept, so a slow response can't disturb it. Both clocks are rounded to 1 ms.
+    // The node read its clock at some point between the request and the response, so the true offset lies in a range.
+    // Keep the current estimate if it is in that range: a slow response then only widens the range. The extra 1 ms
+    // allows for rounding.
     const leastMs = answer.wallTime - this.now() - 1;
     const mostMs = answer.wallTime - sentAtMs + 1;
     const isOffsetWrong = link.clockOffsetMs < leastMs || link.clockOffsetMs > mostMs;

@@ -17,7 +17,7 @@ export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps
   const leader = cluster.leader === null ? undefined : metrics.get(cluster.leader);
   const peer = ofNode(leader?.replication, id);
   const onTheWay = peer?.state === "replicate" ? Math.max(0, peer.next - 1 - peer.matched) : 0;
-  // A new leader knows nothing about the log of a peer that has not answered yet.
+  // A new leader reports `matched` as 0 until the peer answers. Use the peer's own commit index meanwhile.
   const matched = peer?.matched === 0 ? own?.committed.index : peer?.matched;
   const rttMs = node.absence === null ? (peer?.rttMs ?? null) : null;
   const notes = [...notesOf(id, node, cluster, own), ...(peer?.state === "snapshot" ? ["Receives a snapshot."] : [])];
@@ -100,7 +100,7 @@ function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | 
 const CELLS = 24;
 export const CELL_KINDS = ["in a snapshot", "applied", "committed", "not committed", "on the way"] as const;
 
-/** The newest entries of the cluster, one cell each. All cards show the same entries, so that the logs can be compared. */
+/** Draws one cell per log entry. Every card shows the cluster's newest indexes, so that the logs can be compared. */
 function LogPicture({ own, endIndex, sentIndex }: { own: RaftMetrics; endIndex: number; sentIndex: number }): VNode {
   const first = Math.max(1, endIndex - CELLS + 1);
   const ends = [own.compacted.index, own.applied.index, own.committed.index, own.lastLog.index, sentIndex];

@@ -16,7 +16,7 @@ export interface Discovery {
   readonly members: Readonly<Record<NodeId, string | null>>;
 }
 
-/** An error response that tells the outcome of the request. */
+/** An error response that explains itself, unlike a lost connection or an internal error of the server. */
 export class Refusal extends Error {
   constructor(
     message: string,
@@ -56,8 +56,8 @@ export class NodeClient {
   }
 
   /**
-   * Emits the items after `lastEventId` in batches, each with the id from which a later call can resume. A batch may be
-   * empty, such as the first. Errors when the stream ends. `EventSource` is of no use here: it can't send a token.
+   * Emits the items after `lastEventId` in batches. Each batch has an id from which a later call can resume. Batches
+   * may be empty. Errors when the stream ends. Uses `fetch`, because `EventSource` can't send a token.
    */
   events(lastEventId: string): Observable<{ readonly items: StreamItem[]; readonly id: string }> {
     const headers = lastEventId === "" ? {} : { "Last-Event-ID": lastEventId };

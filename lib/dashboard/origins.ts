@@ -1,4 +1,4 @@
-// The page and the handler must agree on these rules. An origin is a text such as `http://a.example:8101`.
+// Rules for comparing origins, such as `http://a.example:8101`. The dashboard and `opsHandler` share them.
 
 /** True if two origins are equal. `localhost` and `127.0.0.1` count as one host. */
 export function isSameServer(a: string, b: string): boolean {
@@ -6,7 +6,7 @@ export function isSameServer(a: string, b: string): boolean {
   return numeric(a) === numeric(b);
 }
 
-/** True if a browser looks for this origin on its own machine. */
+/** True if the origin points to the browser's own machine, as `http://localhost:8101` does. */
 export function isOwnMachine(origin: string): boolean {
   return /^https?:\/\/((.+\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])(:\d+)?$/.test(origin);
 }

@@ -19,7 +19,7 @@ export interface PageOptions {
   readonly Stage?: ComponentType<StageProps>;
 }
 
-/** The page is drawn at this pace, however many events arrive. Input is drawn at once. */
+/** The page redraws at this interval, however many events arrive. User input causes an immediate redraw. */
 const DRAW_EVERY_MS = 200;
 
 /** Shows a cluster in `root`. Returns a function that removes the page and unsubscribes from the source. */
@@ -42,7 +42,7 @@ export function mountPage(root: HTMLElement, source: Source, options: PageOption
   };
 }
 
-/** The reports of the source so far. They go on arriving while a recording is open. */
+/** Everything that the source has reported so far. It is kept up to date even while a recording is open. */
 interface Live {
   readonly history: History;
   role: Extract<Update, { type: "access" }>["role"] | null;

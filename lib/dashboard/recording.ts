@@ -1,6 +1,6 @@
 /**
- * A recording is a file of JSON lines: a header, then one fact a line. A line has the node's metrics if they can't be
- * folded from the lines before it.
+ * A recording is a file of JSON lines: a header, then one line for each fact (an event or another item of the history).
+ * A line also includes the node's metrics if they can't be computed from the earlier lines.
  */
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../index.js";
 import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
@@ -23,7 +23,7 @@ export interface Recording {
 const FORMAT = "rxraft-recording";
 const VERSION = 1;
 const MAX_FILE_BYTES = 256 * 1024 * 1024;
-/** The browser can draw between two slices. */
+/** Files are read and written in slices, so that the browser can redraw in between. */
 const SLICE_BYTES = 128 * 1024;
 const SLICE_LINES = 2000;
 const MAX_BROKEN_LINES = 1000;
@@ -119,7 +119,10 @@ export async function openRecording(file: Blob, onProgress?: (share: number) => 
   return { history, endMs: lastMs, cursor: hasCursor ? { timeMs, order } : null };
 }
 
-/** Plain events don't say how the clocks differ. But an effect that precedes its cause proves a difference. */
+/**
+ * Warns if the nodes' clocks differ. The output of `rxraft events` has no clock offsets, but an effect that is dated
+ * before its cause proves a difference: for example, a vote that is received before it is granted.
+ */
 function nameSkew(history: History): void {
   const effects = new Map<string, Fact>();
   for (const fact of history.facts) {
@@ -164,7 +167,7 @@ function parse(line: string): Readonly<Record<string, unknown>> {
   throw new Error("it is not a JSON object", { cause });
 }
 
-/** `History` checks the item itself. */
+/** Adds a line to the history. The item in the line is validated by `History.add`. */
 function addLine(history: History, line: Readonly<Record<string, unknown>>): void {
   const { nodeId, node, item, timeMs, metrics } = line;
   // `rxraft events` prints this notice without its node. The next event of that node shows the gap.

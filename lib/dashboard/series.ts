@@ -10,7 +10,7 @@ export interface Series extends Readonly<Record<"writes" | "reads" | "commitMs" 
 
 const MAX_POINTS = 150;
 
-/** Samples at whole seconds, where the history has checkpoints. Writes and reads are per second. */
+/** Samples at whole seconds, where the history has cached metrics. Writes and reads are rates per second. */
 export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
   const seconds = Math.max(1, Math.ceil((toMs - fromMs) / MAX_POINTS / 1000));
   const stepMs = seconds * 1000;
@@ -19,7 +19,7 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
   let before = history.metricsAt(endOf(startMs));
   for (let timeMs = startMs + stepMs; timeMs <= toMs; timeMs += stepMs) {
     const after = history.metricsAt(endOf(timeMs));
-    // Counters begin at 0 in each run. A node without new events has measured nothing.
+    // Compare two samples of a node only if it has new events and has not restarted, which resets its counters.
     const pairs = [...after].flatMap(([id, now]) => {
       const then = before.get(id);
       return then?.runId === now.runId && now.seq > then.seq ? [{ then, now }] : [];
@@ -30,7 +30,8 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
       const samples = growth(({ latencies }) => latencies[name].count);
       return samples > 0 ? growth(({ latencies }) => latencies[name].sumMs) / samples : null;
     };
-    // A node that catches up commits old entries. So only the growth of the highest commit index counts.
+    // Count only the growth of the cluster's highest commit index. Otherwise old entries would count as new writes when
+    // a lagging node commits them.
     const committed = Math.max(0, ...[...before.values()].map((then) => then.committed.index));
     const writes = Math.max(0, ...pairs.map(({ now }) => now.committed.index - committed));
     series.timesMs.push(timeMs);

@@ -3,7 +3,7 @@ import { initialMetrics, type RaftMetrics } from "../index.js";
 
 export const MAX_NODES = 32;
 
-/** `checked` is a value that has passed the same check. Parts that `value` shares with it are not checked again. */
+/** Validates `value`. As a shortcut, skips any part that is identical in `checked`, an earlier valid value. */
 type Check = (value: unknown, checked?: unknown) => boolean;
 
 export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
@@ -14,7 +14,7 @@ export function isName(value: unknown): value is string {
   return typeof value === "string" && value.length > 0 && value.length <= 128;
 }
 
-/** True for ms since 1970 that a `Date` can show. */
+/** True for a timestamp, in ms since 1970, that a `Date` can represent. */
 export function isTime(value: unknown): value is number {
   return typeof value === "number" && value >= 0 && value < 1e14;
 }
@@ -39,7 +39,7 @@ function fields(checks: Readonly<Record<string, Check>>): Check {
     );
 }
 
-/** Requires the types that the fields of `example` have, but for the fields in `exceptions`. */
+/** Builds a check that a value has the same field types as `example`. `exceptions` overrides individual fields. */
 function like(example: unknown, exceptions: Readonly<Record<string, Check>> = {}): Check {
   if (typeof example === "number") return number;
   if (!isObject(example)) return (value) => typeof value === typeof example;
@@ -85,7 +85,7 @@ const metrics = like(initialMetrics(), {
 
 const envelope = fields({ seq: number, runId: isName, nodeId: isName, at: number, wallTime: isTime, term: number });
 
-/** The fields with which the incidents compute. */
+/** Checks for the event fields that the page uses to explain incidents. */
 const EVIDENCE: ReadonlyMap<string, Check> = new Map([
   ["EventLoopStalled", fields({ stalledMs: number })],
   ["ElectionTimeoutElapsed", fields({ timeoutMs: number })],

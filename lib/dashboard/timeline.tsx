@@ -49,7 +49,7 @@ interface TimelineProps {
 /** The events of all nodes, newest first. Only the visible rows are drawn. */
 export function Timeline({ history, span, cursor, filter, onFilter, onSeek }: TimelineProps): VNode {
   const box = useRef<HTMLDivElement>(null);
-  // While the list is scrolled, it takes no new events. They would push away the rows that the visitor reads.
+  // Hold back new events while the list is scrolled down. They would push away the rows that the visitor is reading.
   const [scroll, setScroll] = useState<{ row: number; heldMs: number } | null>(null);
   const { facts } = history;
   const end = endOf(cursor === null ? (scroll?.heldMs ?? span.toMs) : span.toMs);

@@ -30,7 +30,7 @@ export function list(names: Iterable<string>): string {
   return LISTS.format(names);
 }
 
-/** Marks a node's id in a sentence, so that `Sentence` can set it off. The marks are Unicode's invisible isolates. */
+/** Wraps a node's id in invisible Unicode characters, so that the `Sentence` component can highlight it. */
 export function named(id: string): string {
   return `\u2068${id}\u2069`;
 }
@@ -40,7 +40,10 @@ export function partsOf(sentence: string): string[] {
   return sentence.split(/\u2068([^\u2068\u2069]*)\u2069/);
 }
 
-/** A word before a punctuation mark, a verb or a conjunction. The article "a" never stands there. */
+/**
+ * Matches a word that is followed by punctuation, the end of the text, or a word such as "is" or "and". This tells the
+ * node "a" ("a is down") from the article ("a learner").
+ */
 const POSSIBLE_ID =
   /(?<=^| )[a-z][\w-]*(?=[,.;:]?$|[,.;:] | (?:is|are|was|has|had|may|can't|says|leads|leaves|rejoins|answers|jumped|and|at|an)\b)/gi;
 
