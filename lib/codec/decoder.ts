@@ -26,16 +26,19 @@ interface OpenContainer {
 const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const NO_BYTES = new Uint8Array(0);
 
-/** A longer array grows as its children arrive, so that a forged header can't use much memory. */
+/** The most array elements to preallocate, so that a forged length in a header can't exhaust memory. */
 const MAX_PREALLOCATED = 1024;
 
-/** The size of the header for each token from 0xc0 to 0xdf, including the token. Numbers consist of a header only. */
+/**
+ * The header size for each token (an item's first byte) from 0xc0 to 0xdf, including the token. A number's value counts
+ * as part of its header.
+ */
 const HEADER_BYTES = [1, 1, 1, 1, 2, 3, 5, 2, 3, 5, 5, 9, 2, 3, 5, 9, 2, 3, 5, 9, 1, 1, 1, 1, 1, 2, 3, 5, 3, 5, 3, 5];
 
 /**
- * Reads one MessagePack value from untrusted bytes. It keeps a stack instead of recursing, so the bytes may arrive in
- * chunks. Each item of MessagePack has a header that begins with a token byte. Strings, bytes and extensions also have
- * a body.
+ * Reads one MessagePack value from untrusted bytes. It uses an explicit stack instead of recursion, so it can stop at
+ * the end of one chunk and resume with the next. Each item of MessagePack has a header that begins with a token byte.
+ * Strings, bytes and extensions also have a body.
  */
 export class Decoder {
   #bytes: Uint8Array = NO_BYTES;
@@ -233,7 +236,7 @@ export class Decoder {
   }
 }
 
-/** Works in blocks, because a function can take only a limited number of arguments. */
+/** Decodes in blocks, because `String.fromCharCode` can take only a limited number of arguments. */
 function readUtf16(view: DataView, start: number, end: number): string {
   let text = "";
   for (let at = start; at < end;) {

@@ -6,7 +6,7 @@ export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, timestamp: 0xff
 
 /** Small results share a buffer of this size, because a separate buffer for each makes copying eight times slower. */
 const POOL_BYTES = 8 << 10;
-/** After a larger value, the encoder lets go of its working buffer. */
+/** If the working buffer grows beyond this size, it is replaced with a small one after use. */
 const MAX_KEPT_BYTES = 256 << 10;
 
 /** Half of a surrogate pair, as in `"😀".slice(1)`. UTF-8 has no encoding for it. */
@@ -35,7 +35,7 @@ export class Encoder {
   #stack: OpenContainer[] = [];
   #values = 0;
 
-  /** @param maxValues the most values and keys in one encoded value. */
+  /** @param maxValues the limit on the total number of nested values and object keys in one input. */
   constructor(private readonly maxValues: number) {}
 
   /**
@@ -138,7 +138,8 @@ export class Encoder {
     this.#reserve(6 + 3 * text.length);
     if (text.length < 32 && this.#writeAscii(text)) return;
     if (LONE_SURROGATE.test(text)) return this.#writeUtf16(text);
-    // The size of the header depends on the size of the text. So the text is written first, then moved into place.
+    // The header's size depends on the text's UTF-8 length, which is not known yet. So encode the text after a gap for
+    // the largest header, then write the header and close the gap.
     const start = this.#length + 5;
     const { written } = UTF8.encodeInto(text, this.#bytes.subarray(start));
     this.#writeShortest(0xd9, written);
@@ -146,7 +147,7 @@ export class Encoder {
     this.#length += written;
   }
 
-  /** Writes a short text faster than `TextEncoder` does. Returns false, with no effect, unless the text is ASCII. */
+  /** Writes a short text faster than `TextEncoder` does. For non-ASCII text, has no effect and returns false. */
   #writeAscii(text: string): boolean {
     for (let i = 0; i < text.length; i += 1) {
       const code = text.charCodeAt(i);
@@ -181,7 +182,7 @@ export class Encoder {
     this.#length += 8;
   }
 
-  /** Writes `token` and a number of one byte. For numbers of two and four bytes, MessagePack uses the next two tokens. */
+  /** Writes `number` in as few bytes as possible: 1 byte after `token`, 2 after `token + 1`, or 4 after `token + 2`. */
   #writeShortest(token: number, number: number): void {
     if (number <= 0xff) this.#writeHeader(token, 1, number);
     else if (number <= 0xffff) this.#writeHeader(token + 1, 2, number);

@@ -1,8 +1,8 @@
 import { EncodingError } from "../errors.js";
 
-/** Defines plain data: the values that are the same after they were encoded and decoded. */
+/** Defines plain data: values that survive encoding and decoding unchanged. */
 
-/** The most levels of arrays and objects. `1` has no level, `[1]` has one, `[[1]]` has two. */
+/** The maximum nesting depth of arrays and objects. `1` has depth 0, `[1]` has depth 1, and `[[1]]` has depth 2. */
 export const MAX_DEPTH = 64;
 
 /** Problems that both the encoder and `freezeState` report. */
@@ -19,7 +19,7 @@ export function kindOf(value: unknown): "primitive" | "array" | "object" | "byte
   if (typeof value === "bigint") return value >= -(2n ** 63n) && value < 2n ** 64n ? "primitive" : null;
   if (typeof value !== "object" || value === null) return "primitive";
   const prototype: unknown = Object.getPrototypeOf(value);
-  if (Array.isArray(value)) return Array.isArray(prototype) ? "array" : null; // a subclass's prototype is no array
+  if (Array.isArray(value)) return Array.isArray(prototype) ? "array" : null; // refuses subclasses of Array
   if (prototype === Object.prototype || prototype === null || Object.hasOwn(prototype as object, "isPrototypeOf"))
     return "object";
   const name = classOf(value);
@@ -50,7 +50,7 @@ export function notPlainData(path: readonly (string | number)[], problem: string
 /**
  * Checks that a state is plain data, and freezes all its arrays and objects. A snapshot can then read the state while
  * later actions are applied. JavaScript can't freeze the content of a `Date` or a `Uint8Array`.
- * @param previous a state that has passed this check. Parts that are still in the same array or object are skipped.
+ * @param previous an earlier, already checked state. Parts reused from it under the same parent path are skipped.
  * @throws {EncodingError} if a snapshot would not bring the state back unchanged.
  */
 export function freezeState<S>(state: S, previous?: S): S {
@@ -70,8 +70,9 @@ interface Walk {
 function freeze(value: unknown, previous: unknown, walk: Walk): void {
   const { path } = walk;
   const kind = kindOf(value);
-  // A command may contain a `Buffer` or an object without a prototype, because all nodes decode the command alike. In a
-  // state, these values would change only on nodes that restore a snapshot.
+  // Decoding turns a `Buffer` into a `Uint8Array`, and a null-prototype object into an ordinary one. That is harmless
+  // in a command, which every node decodes. But only nodes that restore a snapshot decode the state, so their state
+  // would differ from the others'.
   if (kind === null || (kind === "bytes" && classOf(value as object) === "Buffer"))
     throw notPlainData(path, problemOf(value));
   if (kind !== "array" && kind !== "object") return;
@@ -95,7 +96,8 @@ function freezeChildren(container: Container, previous: Container, walk: Walk): 
     if (typeof child === "object") {
       if (child === null || child === previous[key]) continue;
       if (Object.isFrozen(child)) {
-        // The child may only have moved, as after `filter`. But the reducer may also have frozen a new child.
+        // Being frozen does not prove that the child was checked, because the reducer may have frozen it. Skip it only
+        // if it moved within this container (as after `filter`), or was already checked at this depth or deeper.
         previousChildren ??= new Set<unknown>(Array.isArray(previous) ? previous : Object.values(previous));
         if (previousChildren.has(child) || path.length <= (depths.get(child) ?? 0)) continue;
         depths.set(child, path.length);

@@ -59,9 +59,12 @@ export interface ScheduleOptions extends JobOptions {
   readonly timeZone?: string;
   /** A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5. */
   readonly maxAttempts?: number;
-  /** A slot that is later than this, in ms, is skipped if a newer slot is due. May be Infinity. Default 60 000. */
+  /**
+   * A slot that is overdue by more than this many ms is skipped if a newer slot is due. May be Infinity.
+   * Default 60 000.
+   */
   readonly catchUpMs?: number;
-  /** A new leader waits this long for the former leader to finish a slot, ms. Then it runs the slot. Default 5 000. */
+  /** How long a new leader waits for the former leader to finish a slot before rerunning it, in ms. Default 5 000. */
   readonly handoverMs?: number;
 }
 
@@ -72,9 +75,10 @@ const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs",
  * is a slot. The leader records the start of a slot in the replicated state, runs the job, and records that the slot is
  * finished. Slots run in order, one at a time. A finished slot never runs again.
  *
- * A slot runs again if its job throws, or if its leader fails before it has recorded the end. A job that returns has
- * finished its slot, even after an abort: leave early with `signal.throwIfAborted()`. `onError` receives the errors of
- * the job, and a `JobError` when slots are skipped or given up.
+ * A slot runs again if its job throws, or if its leader fails before it has recorded the end. If the job returns
+ * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, throw, for
+ * example with `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError` when slots are
+ * skipped or given up.
  *
  * @param expression five fields from minute to weekday, or six fields that begin with the second.
  * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.
@@ -107,7 +111,10 @@ export function onSchedule(
   return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
 }
 
-/** Two schedules with the same name would both run each slot. Returns a function that releases the name. */
+/**
+ * Reserves a name on this node, and returns a function that releases it. Names must be unique, or two schedules would
+ * share one progress record and both run each slot.
+ */
 function reserveName(node: ScheduleNode, name: string): () => void {
   const names = node.scheduleNames ?? null;
   if (names === null) throw noSessionsError(node);
@@ -126,7 +133,7 @@ type Settings = JobSettings & Required<Pick<ScheduleOptions, "name" | "maxAttemp
 
 /** A waiting schedule reads the wall clock this often, because the clock can be set while a timer runs. */
 const CLOCK_CHECK_MS = 10_000;
-/** A finished slot that is more than this far in the future is reported as a wrong clock. */
+/** If the last finished slot is more than this far in the future, the schedule reports that a clock is wrong. */
 const MAX_CLOCK_DIFFERENCE_MS = 60_000;
 /** The pause before a command is proposed again. */
 const REPEAT_MS = 100;
@@ -176,7 +183,10 @@ class Schedule {
     }
   }
 
-  /** Reads the progress. If a slot is unfinished, gives the former leader `handoverMs` to finish it. */
+  /**
+   * Reads the schedule's progress from the replicated state. If a slot is unfinished, gives the former leader
+   * `handoverMs` to finish it.
+   */
   private async takeOver(signal: AbortSignal): Promise<ScheduleProgress> {
     const { clock, name, handoverMs } = this.settings;
     const deadline = clock.now() + handoverMs;
@@ -242,7 +252,10 @@ class Schedule {
     }
   }
 
-  /** Records the end of a slot. This goes on after the abort, so that the next leader does not repeat the slot. */
+  /**
+   * Records the end of a slot. Keeps trying for a while even if the signal aborts, so that the next leader does not
+   * repeat the slot.
+   */
   private async finish(slot: number, signal: AbortSignal): Promise<ScheduleProgress> {
     const { clock, name } = this.settings;
     const deadline = clock.now() + FINISH_MS;

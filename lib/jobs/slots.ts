@@ -1,7 +1,7 @@
 import { Cron } from "croner";
 import { ConfigError } from "../errors.js";
 
-/** The times that a cron expression names. All times are in ms since 1970. */
+/** The times ("slots") that match a cron expression. All times are in ms since 1970. */
 export class Slots {
   private readonly cron: Cron;
 
@@ -13,7 +13,7 @@ export class Slots {
       throw new ConfigError([{ option: "timeZone", value: timeZone, allowed: 'a name such as "Europe/Berlin"' }]);
     }
     try {
-      // With "no-wildcard", `30 2,14 * * *` runs twice a day also when the clocks change.
+      // With "no-wildcard", `30 2,14 * * *` runs exactly twice a day, even when daylight saving time starts or ends.
       this.cron = new Cron(expression, { timezone: timeZone, fixedTimeRule: "no-wildcard" });
       if (this.cron.getOnce() !== null) throw new Error("this is a date");
       if (this.after(0) === Infinity) throw new Error("this day does not exist");
@@ -29,8 +29,8 @@ export class Slots {
   }
 
   /**
-   * Chooses among the slots from `first` to `now`. Returns the oldest slot that is at most `catchUpMs` late. If all are
-   * later than that, returns the newest slot.
+   * Chooses which of the slots from `first` to `now` to run: the oldest that is overdue by at most `catchUpMs`. If
+   * every slot is more overdue than that, returns the newest.
    */
   due(first: number, now: number, catchUpMs: number): number {
     if (now - first <= catchUpMs) return first;

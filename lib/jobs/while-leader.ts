@@ -26,8 +26,8 @@ export interface JobContext extends ActiveLeadership {
 
 export interface JobOptions {
   /**
-   * Receives every error of an async job, also after its signal has aborted. The abort itself is not an error. Receives
-   * the failure of the node, too, unless the job has a subscriber. Default: `console.error`.
+   * Receives every error that an async job throws, even after its signal has aborted, except the abort error itself. If
+   * the job has no subscriber, also receives the node's fatal error. Default: `console.error`.
    */
   readonly onError?: (error: unknown) => unknown;
   /** The pause after an error, ms. It doubles with each further error. Default 1 000. */
@@ -41,8 +41,8 @@ export interface JobOptions {
 /** A job that runs whenever this node leads. It ends with the node. */
 export interface Job {
   /**
-   * Ends the job on this node for good, and aborts its signal. Resolves once the current run has ended, so the job
-   * itself must not await this call. Never rejects. The node keeps its leadership.
+   * Ends the job on this node for good, and aborts its signal. Resolves once the current run has ended. Don't await it
+   * inside the job, which would then wait for itself. Never rejects. The node keeps its leadership.
    */
   stop(): Promise<void>;
 }
@@ -85,7 +85,7 @@ export function whileLeader<T>(
   return Object.assign(runner.values, { stop: () => runner.stop() });
 }
 
-/** A run that delays the next run for this long is reported. */
+/** If an aborted run holds up the next run for this long, `onError` receives a `JobError`. */
 const STUCK_MS = 10_000;
 
 /** One subscription to a job, and the runs that it causes. */
@@ -100,7 +100,7 @@ export class JobRunner<T> implements Job {
   private readonly stopped = new ReplaySubject<void>(1);
   /** True once `values` has had a subscriber. */
   private wasSubscribed = false;
-  /** Keeps the job alive until it gets a subscriber, or turns out to be an Observable. */
+  /** Runs the job while nobody has subscribed. Ends with the first subscriber, or if the job returns an Observable. */
   private readonly ownSubscription = new Subscription();
   /** The runs that all subscribers share. Null until the job has returned a promise. */
   private readonly asyncRuns = new BehaviorSubject<Observable<T> | null>(null);
@@ -117,8 +117,8 @@ export class JobRunner<T> implements Job {
       this.runsFor(subscriber).subscribe(subscriber);
       this.ownSubscription.unsubscribe();
     });
-    // An async job needs no subscriber, but only a call reveals whether a job is async. So every job starts here,
-    // unless the caller has subscribed meanwhile.
+    // An async job must run even without a subscriber, and the only way to tell whether a job is async is to call it.
+    // So start the job in a microtask, unless the caller has subscribed by then.
     void Promise.resolve().then(() => {
       if (this.wasSubscribed) return;
       this.ownSubscription.add(this.runsFor(this.ownSubscription).subscribe({ error: settings.report }));
@@ -179,7 +179,7 @@ export class JobRunner<T> implements Job {
 
     try {
       const result = this.job({ ...leadership, signal: controller.signal });
-      if (result === undefined) return; // a plain function in JavaScript; it may still use its signal
+      if (result === undefined) return; // a JavaScript job may return nothing and just watch its signal
       if (isPromise(result)) {
         this.running = Promise.resolve(result)
           .finally(() => (this.running = null))
@@ -189,7 +189,8 @@ export class JobRunner<T> implements Job {
       }
       const values = from(result);
       this.ownSubscription.unsubscribe();
-      // After an error, `share` ends the run too late: the subscriber's `retry()` would start the next run first.
+      // Tie the run directly to the outer subscription. `share` passes an error on before it tears the run down, so a
+      // downstream `retry()` would otherwise start the next run while this one is still active.
       if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The leadership may have ended during the call of the job.
       if (this.wasSubscribed && !subscriber.closed) values.subscribe(subscriber);
@@ -216,7 +217,10 @@ function isPromise<T>(value: ObservableInput<T>): value is PromiseLike<T> {
   return typeof (value as Partial<PromiseLike<T>> | undefined)?.then === "function";
 }
 
-/** True if the error only says that the signal has aborted. `fetch` throws the reason; Node's own modules wrap it. */
+/**
+ * True if `error` is just the signal's abort. `fetch` throws `signal.reason` itself, while Node.js modules throw an
+ * `AbortError` with that reason as its `cause`.
+ */
 export function isAbort(error: unknown, signal: AbortSignal): boolean {
   if (!signal.aborted) return false;
   const { name, cause } = (error ?? {}) as Partial<Error>;

@@ -73,7 +73,7 @@ export class AdminCalls {
   ): Promise<CommittedMembership> {
     if (typeof force !== "boolean")
       throw new ConfigError([{ option: "force", value: force, allowed: "true or false" }]);
-    // A forwarded request is JSON, which turns NaN into null. The leader would then ignore `expected`.
+    // Refuse NaN here. Forwarding the request as JSON would turn NaN into null, and the leader would skip the check.
     if (!Number.isFinite(expected ?? 0)) {
       const reason = `\`expected\` is ${String(expected)}; give the index of a configuration`;
       throw new MembershipChangeError(reason, this.node.core.configuration, "refused");
@@ -106,9 +106,8 @@ export class AdminCalls {
   }
 
   /**
-   * Ends all pending calls, because the node ends. The calls may still take effect. Another leader may still commit a
-   * membership change that is in the log. The target of a transfer may still become leader, if it was already told to
-   * campaign.
+   * Settles all pending calls when the node stops or fails. The calls may still take effect: the next leader can commit
+   * a membership change that is already in the log, and the target of a transfer can still win its election.
    */
   end(state: "stopped" | "failed"): void {
     for (const { request, call } of this.pending.values())
@@ -167,14 +166,14 @@ export class AdminCalls {
     else call?.resolve(outcome);
   }
 
-  /** Creates a negative answer on this node. Used when no answer arrives from the leader's core. */
+  /** Builds a failure answer locally, for a request that got no usable answer from the leader's core. */
   private failure(request: AdminRequest, outcome: TransferError["outcome"], reason: string): AdminAnswer {
     if (request.type === "transfer") return { outcome, to: request.to, reason };
     return { index: 0, configuration: this.node.core.configuration, refusal: reason, hasBegun: outcome !== "refused" };
   }
 }
 
-/** Finds misspelt fields. Otherwise the change would ignore them and succeed. The core checks the types. */
+/** Finds misspelt field names, which the change would silently ignore. The core checks the values. */
 function unknownFields(change: unknown): ConfigProblem[] {
   const { add, nodes } = (change ?? {}) as { readonly add?: object; readonly nodes?: object };
   return [

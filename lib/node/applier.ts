@@ -29,7 +29,7 @@ export class Applier {
     private readonly onApplied: (range: AppliedRange, applyMs: number) => void,
   ) {}
 
-  /** True between batches. A state machine that calls `takeSnapshot()` inside `apply` finds the applier busy. */
+  /** True between batches. False inside `apply`, so a snapshot requested from there waits for `apply` to finish. */
   get isIdle(): boolean {
     return this.busy === null && !this.isInside;
   }
@@ -91,8 +91,8 @@ export class Applier {
       const slice = loaded.slice(start, start + this.slices.length);
       await this.applyEntries(slice);
       next += slice.length;
-      // Storage and state machine may both answer from memory. Then the whole loop runs in microtasks, and without a
-      // pause it would block every timer until the last entry is applied.
+      // Storage and state machine may both answer from memory. In that case no `await` above yields to the event loop,
+      // so yield here to let timers run.
       if (next > to || clock.now() - heldSince < MAX_BUSY_MS) continue;
       await new Promise<void>((resolve) => clock.yield(resolve));
       heldSince = clock.now();
@@ -122,23 +122,23 @@ export class Applier {
 
 export const BLOCKED_MS = Symbol("blockedMs");
 
-/** A state machine that runs in another thread reports for how long its latest `apply` blocked that thread. */
+/** A state machine in another thread. `BLOCKED_MS` is how long its latest `apply` blocked that thread. */
 export interface RemoteMachine {
   readonly [BLOCKED_MS]?: number;
 }
 
 /** One slice should block the state machine's thread for at most this time. */
 const SLICE_MS = 4;
-/** The length of the first slice of a burst of commands, whose cost is still unknown. */
+/** The number of commands in the first slice of a burst. It is small because their cost is not known yet. */
 const FIRST_SLICE_LENGTH = 16;
 
 /** Chooses the number of commands in the next slice from the time that the latest slice took. */
 class SliceLength {
   length = FIRST_SLICE_LENGTH;
   /**
-   * An estimate of the fixed cost of each `apply`, such as a synchronous commit to a database. Short slices would only
-   * multiply this cost, so a slice may take twice `fixedMs`. The estimate is the time of a slice with one command. It
-   * fades, because that command may have been slow by chance.
+   * The estimated overhead of one `apply` call, such as a synchronous database commit. Every slice pays this overhead,
+   * however short it is, so a slice is allowed `2 * fixedMs` even if that exceeds `SLICE_MS`. The estimate comes from
+   * timing a one-command slice. It decays with each longer slice, in case that measurement was an outlier.
    */
   private fixedMs = 0;
 

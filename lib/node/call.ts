@@ -39,8 +39,8 @@ export class PendingCall<T> {
   }
 
   /**
-   * Calls `release` once the call is settled, so that the owner can remove the call from its tables. A second
-   * `whenDone` replaces the first `release`.
+   * Calls `release` once the call is settled, so that the owner can remove the call from its tables. Calling `whenDone`
+   * again replaces the previous callback.
    */
   whenDone(release: () => void): void {
     this.release = release;
@@ -76,8 +76,9 @@ const SHARED_LISTENERS = new WeakMap<
 >();
 
 /**
- * Calls `onAbort` when the signal aborts, unless the returned function was called before. All calls with the same
- * `AbortSignal` share one listener, because Node searches all listeners of a signal whenever one is added.
+ * Calls `onAbort` when the signal aborts, and returns a function that stops listening. All callbacks for one
+ * `AbortSignal` share a single listener, because Node.js scans a signal's whole listener list on each
+ * `addEventListener`.
  */
 export function listen(signal: CallSignal | undefined, onAbort: () => void): () => void {
   if (!(signal instanceof AbortSignal)) {
@@ -100,9 +101,7 @@ export type InterruptReason = "timeout" | "aborted" | "stopped" | "fatalError";
 /** A call that can be forwarded to the leader. The caller is on this node or on another node. */
 export abstract class ClientCall<T> extends PendingCall<T> {
   abstract readonly operation: "propose" | "read" | "admin";
-  /**
-   * True if another node forwarded this call. Then this node answers or refuses the call, and never forwards it again.
-   */
+  /** True if another node forwarded this call here. Such a call is answered or refused, never forwarded again. */
   isRemote = false;
 
   /**
@@ -130,7 +129,7 @@ export const CALL_OPTIONS: readonly string[] = Object.keys({
  * @throws {ConfigError} if an option is unknown, `signal` is not a signal, or `timeoutMs` is not above 0.
  */
 export function timeoutOf(options: CallOptions, defaultMs: number, knownNames = CALL_OPTIONS): number {
-  // Every proposal passes here, so valid options must cause no allocation.
+  // This runs for every proposal, so it must not allocate when the options are valid.
   if (typeof options !== "object" || (options as unknown) === null) refuseUnknownOptions(options, knownNames);
   for (const name in options) if (!knownNames.includes(name)) refuseUnknownOptions(options, knownNames);
   const { timeoutMs, signal } = options;
@@ -142,7 +141,7 @@ export function timeoutOf(options: CallOptions, defaultMs: number, knownNames = 
 }
 
 /**
- * One timer for the deadlines of many calls. A separate timer for each call would cost more than the rest of a
+ * One timer for the deadlines of many calls. Setting a timer per call would cost more than all the other work of a
  * proposal. The owner stores the calls. When the timer fires, `expire` must end the calls whose deadline has passed,
  * and return the next deadline, or Infinity if there is none.
  */

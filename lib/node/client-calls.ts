@@ -30,7 +30,7 @@ import { PendingRead, ReadTable } from "./reads.js";
 /** The greatest size of the entries in `ClientCalls.recent`. */
 const MAX_RECENT_BYTES = 256 << 10;
 
-/** `expire` visits every pending call. So with 5,000 calls, it runs at most every 5 ms. */
+/** Throttles `expire`, which scans all pending calls: it waits at least 1 ms per 1,000 calls between scans. */
 const CALLS_PER_PAUSE_MS = 1_000;
 
 /**
@@ -56,8 +56,9 @@ export class ClientCalls {
   /** The index of the latest command that this node has appended for another node. */
   private lastRemoteIndex = 0;
   /**
-   * The latest results, while forwarded calls wait for their replies. If a transport reorders messages, this node may
-   * apply a command before the leader's reply tells it the command's index.
+   * Recently applied entries and their results, kept while any forwarded call awaits a reply. If the transport reorders
+   * messages, this node may apply a forwarded command before the leader's reply reveals the command's index. `expect`
+   * then finds the result here.
    */
   private readonly recent = new Queue<AppliedRange>();
   private recentBytes = 0;
@@ -74,16 +75,16 @@ export class ClientCalls {
   }
 
   /**
-   * The number of proposals and forwarded reads that this node remembers. Some of them may already have timed out or
-   * been aborted.
+   * The number of proposals and forwarded calls that this node tracks. Some of them may already have timed out or been
+   * aborted.
    */
   get pendingCount(): number {
     return this.proposals.count + this.forwarder.count;
   }
 
   /**
-   * True if no proposal and no forwarded read is pending, and the commands of other nodes are committed. `stop()` waits
-   * for this.
+   * True if no proposal or forwarded call is pending, and every command appended for another node is committed.
+   * `stop()` waits for this condition.
    */
   isDrained(): boolean {
     return (
@@ -92,8 +93,8 @@ export class ClientCalls {
   }
 
   /**
-   * The greatest possible age of the state that a stale read sees, ms. Infinity until this node has answered a
-   * linearizable or lease read since its start, or since the last suspension of the machine.
+   * An upper bound on the age of the state that a stale read sees, in ms. Infinity until this node answers a
+   * linearizable or lease read. Suspending the machine resets it to Infinity.
    */
   get stalenessMs(): number {
     const { clock, loop } = this.node;
@@ -159,7 +160,7 @@ export class ClientCalls {
   settle(output: TurnOutput): void {
     if (!this.node.core.isLeader) this.lastRemoteIndex = 0;
     this.forwarder.followLeader();
-    this.forwarder.sendWindow(); // calls that have timed out leave room
+    this.forwarder.sendWindow(); // timed-out calls may have freed room for more requests
     this.noteRestored();
     this.abandonUnreachable();
     for (const outcome of output.proposals) this.settleBatch(outcome);
@@ -182,15 +183,15 @@ export class ClientCalls {
   }
 
   /**
-   * While a snapshot from the leader takes long to install, refuses the calls that would wait for it. Their callers can
-   * ask another node instead.
+   * Sets whether a slow snapshot installation is in progress. Meanwhile, calls that would have to wait for the snapshot
+   * are refused, so that their callers can try another node.
    */
   setInstalling(isInstalling: boolean): void {
     this.isInstalling = isInstalling;
     if (isInstalling) this.reads.rejectConfirmed(() => this.installingError());
   }
 
-  /** Rejects the reads that need entries which this follower can't receive, because its disk is full. */
+  /** Rejects reads that are waiting for new entries. This follower's disk is full, so it can't store them. */
   refuseBlockedReads(): void {
     const { appliedIndex, commitIndex } = this.node.core;
     if (appliedIndex < commitIndex) return;
@@ -239,7 +240,10 @@ export class ClientCalls {
     this.interrupt(this.values(), reason, cause);
   }
 
-  /** The core reports every refusal but `notLeader`. That refusal counts only for proposals that can't be forwarded. */
+  /**
+   * Handles the core's decision about a batch. The core emits `ProposalRejected` itself, except for `notLeader`. Those
+   * proposals are normally forwarded, so this method emits the event only if forwarding fails.
+   */
   private settleBatch(outcome: ProposalOutcome): void {
     const refused = this.proposals.settle(outcome);
     for (const proposal of refused) this.handleRefused(proposal, outcome.refusal);
@@ -259,7 +263,7 @@ export class ClientCalls {
     if (refusal === "transferring")
       return proposal.reject(new ProposalRejectedError("leadership is being transferred"));
     try {
-      // A leader in a worker thread has no codec, so it can't check the command as `serve` does.
+      // Check that the command decodes before forwarding it. A leader in a worker thread has no codec to check it with.
       this.node.commandCodec.decode(proposal.payload);
     } catch (error) {
       return proposal.reject(error);
@@ -267,7 +271,7 @@ export class ClientCalls {
     this.forwarder.forward(proposal, (index, term) => this.expect(proposal, index, term));
   }
 
-  /** Lets a forwarded proposal wait until this node applies the entry that the leader has named. */
+  /** The leader has appended a forwarded proposal at `index`. Keeps it pending until this node applies that entry. */
   private expect(proposal: Proposal, index: LogIndex, term: Term): void {
     const { clock, core } = this.node;
     this.proposals.expect(proposal, index, term);
@@ -279,7 +283,8 @@ export class ClientCalls {
   /** Rejects the calls that wait for entries which this node will never apply. */
   private abandonUnreachable(): void {
     const { history, isRemoved } = this.node.core;
-    // An empty node can join one cluster and then another. An index of the first means nothing in the second.
+    // `history` identifies the cluster, and can change while this node has no data. Log indexes from the old cluster
+    // mean nothing in the new cluster.
     const hasLeftCluster = isRemoved || (this.knownHistory !== 0 && history !== this.knownHistory);
     this.knownHistory = history;
     if (hasLeftCluster) this.reads.rejectConfirmed(() => notLeaderError(this.node.core));
@@ -304,7 +309,7 @@ export class ClientCalls {
   /** Handles a call that another node has forwarded to this node, and sends the outcome back. */
   private serve(from: NodeId, request: ForwardRequest): void {
     const { clock, commandCodec, core, transport } = this.node;
-    const { timeoutMs } = request; // the caller's time limit counts, not this node's `requestTimeoutMs`
+    const { timeoutMs } = request; // use the caller's time limit, not this node's `requestTimeoutMs`
     const arrivedAt = clock.now();
     const reply = (outcome: ForwardOutcome): void => {
       if (request.traceparent !== undefined) this.reportTraced(from, request.traceparent, outcome, arrivedAt);

@@ -56,7 +56,7 @@ export function committedEntries<C>(
           if (next <= log.appliedIndex) follow();
           else if (hasStopped) subscriber.complete();
         },
-        // A stopped node has closed its storage, so this read may fail. That is not an error of the stream.
+        // A stopped node has closed its storage, so this read may fail. In that case, complete the stream normally.
         (error: unknown) => (hasStopped ? subscriber.complete() : subscriber.error(error)),
       );
     };
@@ -79,8 +79,8 @@ export function committedEntries<C>(
 }
 
 /**
- * A handler may unsubscribe between two entries. This check is a function, because TypeScript would otherwise assume
- * that `closed` never changes after the first check.
+ * A subscriber can unsubscribe between two entries. Reading `closed` through a function stops TypeScript from narrowing
+ * it to `false` after the first check.
  */
 function isClosed(subscriber: { readonly closed: boolean }): boolean {
   return subscriber.closed;

@@ -64,7 +64,10 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
-  /** See `ScheduleNode`. Only a state machine with sessions has `notices`. */
+  /**
+   * The names that `onSchedule` has reserved on this node. Null if the state machine has no sessions, which schedules
+   * need. A state machine with sessions is recognized by its `notices` stream.
+   */
   readonly scheduleNames: Set<string> | null;
 
   private readonly clock: Clock;
@@ -327,7 +330,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     else this.nodeEvents.publish(lastEvents, this.clock.now());
   }
 
-  /** TypeScript would reject this comparison inside `finish`: it assumes that an `await` leaves `state` unchanged. */
+  /** A method, because TypeScript narrows `state` in `finish` and misses that it can change during an `await`. */
   private hasFailed(): boolean {
     return this.state === "failed";
   }
@@ -372,8 +375,8 @@ function configurationOfPeers(peers: Readonly<Record<NodeId, NewNode>>): Configu
 }
 
 /**
- * The system clock, with one lookup of the global `performance` for the life of the node. In Node.js this global is a
- * getter, and calling the getter for every timestamp took 5 % of the time of a proposal in memory.
+ * The system clock, but with the global `performance` cached. In Node.js that global is a getter, and calling it for
+ * every timestamp took 5 % of the time of an in-memory proposal.
  */
 function defaultClock(): Clock {
   const { performance } = globalThis;

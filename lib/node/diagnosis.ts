@@ -13,7 +13,7 @@ import type { RaftMetrics } from "./metrics.js";
 /** A node's knowledge of its cluster. */
 interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreachable"> {
   readonly configuration: Configuration;
-  /** Null unless the node tries to found a cluster. */
+  /** The progress of founding (bootstrapping) a new cluster; null if the node is not founding one. */
   readonly founding: Readonly<Founding> | null;
 }
 
@@ -39,8 +39,8 @@ export function diagnose(view: ClusterView): string {
 }
 
 /**
- * Like `diagnose`, for code outside the node. The error of the last attempt of a call may know more than the metrics,
- * for example the missing founders.
+ * Like `diagnose`, but works from the metrics, for code outside the node. `lastError` is the error from the call's
+ * latest attempt. It may have details that the metrics lack, such as which peers of a new cluster have not answered.
  */
 export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): string {
   const { nodeId, leaderId, unreachable, membership } = metrics;

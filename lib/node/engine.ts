@@ -32,12 +32,12 @@ export interface NodeContext {
   readonly fail: (operation: string, error: unknown) => void;
 }
 
-/** Calls wait this long for the installation of a snapshot. After that, they are refused until it is installed. */
+/** Once a snapshot installation has run this long, calls are refused until it finishes. */
 const PATIENCE_MS = 100;
 
 interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "transport"> {
   readonly transport: Transport;
-  /** The servers with which this node founds a cluster if it has no data; null if it waits to be added. */
+  /** The members of the cluster to found if this node has no data. Null if the node waits to be added to a cluster. */
   readonly founders: Configuration | null;
   readonly events: NodeEvents;
   readonly turnObserver?: TurnObserver | undefined;
@@ -59,8 +59,8 @@ export class Engine {
   readonly admin: AdminCalls;
   readonly snapshots: SnapshotKeeper;
   /**
-   * Emits when entries were applied, and when an answer may have settled pending calls. Completes when the node stops,
-   * and errors if the node fails.
+   * Emits when entries were applied, and when a reply, a refusal or a connection change may have settled pending calls.
+   * Completes when the node stops, and errors if the node fails.
    */
   readonly progress: Observable<void>;
 
@@ -86,7 +86,7 @@ export class Engine {
   private hasEnded = false;
   /** True once the log needs a newer version of the state machine. */
   private isOutdated = false;
-  /** The earliest time of the next attempt of `handOver`. */
+  /** The earliest time at which `handOver` may try again. */
   private handOverAt = -Infinity;
 
   constructor(private readonly options: EngineOptions) {
@@ -223,7 +223,7 @@ export class Engine {
     for (const { to, message } of output.messages) transport.send(to, message);
     this.answerApplied(now);
     this.calls.settle(output);
-    if (output.messages.length > 0) transport.flush(); // the replies to forwarded commands share a write with the appends
+    if (output.messages.length > 0) transport.flush(); // after `settle`, so its replies go out with the appends
     this.admin.settle(output);
     for (const read of output.logReads) this.readLog(read);
     this.transferSnapshots(output, now);
@@ -244,8 +244,8 @@ export class Engine {
       () => {
         this.writes.complete();
         const input: Input = { type: "persisted", writeId: write.id, ioMs: clock.now() - now };
-        // To commit, the leader also needs an acknowledgement from another voter. So `persisted` can usually share the
-        // turn that handles this acknowledgement.
+        // The leader can't commit until another voter has acknowledged the entries too. So `persisted` is not urgent,
+        // and can usually wait for the turn that handles the acknowledgement.
         if (core.isLeader && core.configuration.voters.length > 1) this.loop.enqueueLazily(input);
         else this.loop.enqueue(input);
       },
@@ -289,8 +289,8 @@ export class Engine {
   }
 
   /**
-   * Settles the calls that waited for applied entries. In a turn, this happens after the core has processed the input
-   * `applied`, so that a caller in this thread already finds its entry in the metrics and in `committed()`.
+   * Settles the calls that waited for applied entries. A turn calls this after the core has processed the `applied`
+   * input. That way, when a caller in this thread resumes, the metrics and `committed()` already include its entry.
    */
   private answerApplied(now: number): void {
     if (this.appliedRanges.length === 0) return;
@@ -301,7 +301,8 @@ export class Engine {
 
   /**
    * Queues a message for the next turn. Drops the message if the queue is full. Dropping is safe, because Raft sends
-   * lost messages again. Forwarded calls and their replies don't use this queue: their senders limit their number.
+   * lost messages again. Forwarded calls and their replies bypass the queue, because each follower already limits how
+   * many calls it forwards.
    */
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
@@ -332,7 +333,10 @@ export class Engine {
     this.enqueue({ type: "pauseElections", paused: true });
   }
 
-  /** True if this leader has refused proposals while its disk is stalled and lacks committed entries. */
+  /**
+   * True if this leader's own disk is the bottleneck: a write is stalled, some committed entries are not on this disk
+   * yet, and this turn refused proposals as `overloaded`.
+   */
   private isDiskInTheWay({ proposals }: TurnOutput): boolean {
     const { core } = this.options;
     const isBehind = this.writes.isStalled && core.persistedIndex < core.commitIndex;
@@ -389,14 +393,14 @@ export class Engine {
     this.hasEnded = true;
     this.loop.close();
     this.applier.close();
-    // Fake timers in tests would hold back a callback of `queueMicrotask`.
+    // Use a promise, because fake timers in tests would intercept `queueMicrotask`.
     void Promise.resolve().then(() => this.options.onFault(operation, error));
   }
 }
 
 /**
- * Ends leadership in the core and returns the events of this turn. If the core has thrown before, it may throw again.
- * Then there are no events to publish.
+ * Ends leadership in the core and returns the events of this turn. Returns no events if the core throws, as it may
+ * after an earlier exception.
  */
 function halt(core: RaftCore, now: number, reason: "stopped" | "fatalError"): readonly RaftEventBody[] {
   try {

@@ -139,7 +139,10 @@ export function recent(node: ObservedNode, capacity: number, options: RecentOpti
 }
 
 export interface RecentOptions {
-  /** The oldest events are also dropped while the estimated total size is above this. Default: no limit. */
+  /**
+   * A limit on the estimated total size of the kept events. The oldest are dropped to stay within it. Default: no
+   * limit.
+   */
   readonly maxBytes?: number;
   /** The greatest estimated size of the summary of dropped events; see `summarizedSince`. Default: no summary. */
   readonly maxSummaryBytes?: number;
@@ -163,10 +166,11 @@ export class RecentEvents extends Observable<StreamItem> {
   }
 
   /**
-   * Like `since`, but fills in for dropped events from the summary, if `maxSummaryBytes` is set. The summary has the
-   * events of elections, members, snapshots and faults. Routine events and floods, such as `MessageRejected`, are
-   * sampled once a second. An `EventsMissed` and a `CurrentState` fill each gap, so the fold of the stream stays exact.
-   * @param seq null begins with the oldest `CurrentState`.
+   * Like `since`, but also replays the summary: a selection of older events that is kept if `maxSummaryBytes` is set.
+   * It has the events about elections, membership, snapshots and faults. Frequent events, such as `MessageRejected`,
+   * are sampled once a second. Each gap is filled with an `EventsMissed` and a `CurrentState`, so metrics computed from
+   * the stream stay exact.
+   * @param seq the last event already seen, or null to begin with the oldest `CurrentState`.
    */
   summarizedSince(seq: number | null, runId?: string): Observable<StreamItem> {
     return new Observable((subscriber) =>
@@ -274,7 +278,7 @@ class EventHistory {
     this.live.complete();
   }
 
-  /** Subscribes to the node. If events were published without being recorded, forgets the events before this gap. */
+  /** Subscribes to the node. If events were missed while unsubscribed, discards the kept events and starts afresh. */
   private record(): Subscription {
     const metrics = this.node.metrics.value;
     if (metrics.seq > this.keptAfter + this.kept.length) {
@@ -298,8 +302,8 @@ class EventHistory {
   }
 
   private keep(event: RaftEvent): void {
-    // If this history was created in an event handler, its first metrics already contain the later events of the same
-    // turn.
+    // Skip events that the initial metrics already include. This happens if recording began in an event handler,
+    // because the node updates its metrics for a whole turn before it publishes the turn's events.
     if (event.seq <= this.keptAfter + this.kept.length) return;
     const oldest = this.kept.push(event);
     this.fold(oldest);
@@ -335,7 +339,7 @@ const ROUTINE_EVENTS: ReadonlySet<EventType> = new Set([
   "SnapshotReceived",
   "MessagesDropped",
 ]);
-/** Clients or strangers can cause these kinds by the thousand. The summary keeps one event of each kind a second. */
+/** Clients or unknown senders can flood a node with these events. The summary keeps one per kind per second. */
 const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
   "MessageRejected",
   "SubscriberFailed",
@@ -345,11 +349,11 @@ const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
   "TransferRejected",
 ]);
 const SAMPLE_EVERY_MS = 1000;
-/** No event has a smaller estimated size. */
+/** A lower bound on `estimatedBytes` of any event. */
 const MIN_EVENT_BYTES = 128;
 
 interface SummaryEntry {
-  /** The metrics before the event. Never null in the oldest entry, or in the first entry after a gap. */
+  /** The metrics before the event. Always set in the oldest entry, and in the first entry after a gap. */
   readonly before: RaftMetrics | null;
   readonly event: RaftEvent;
 }
@@ -358,14 +362,14 @@ interface SummaryEntry {
 class Summary {
   private readonly entries: Ring<SummaryEntry>;
   private nextSampleAtMs = -Infinity;
-  /** The flooding kinds that were kept since the last sample. */
+  /** The kinds in `FLOODING_EVENTS` that already have an entry in the current sampling interval. */
   private readonly floods = new Set<EventType>();
 
   constructor(private readonly maxBytes: number) {
     this.entries = new Ring<SummaryEntry>(Math.ceil(maxBytes / MIN_EVENT_BYTES), estimatedBytes);
   }
 
-  /** @param state the fold of all events before `event`. */
+  /** @param state the metrics just before `event`. */
   offer(event: RaftEvent, state: MetricsFold): void {
     const isSample = event.at >= this.nextSampleAtMs;
     if (!isSample && (ROUTINE_EVENTS.has(event.type) || this.floods.has(event.type))) return;

@@ -18,7 +18,7 @@ export interface EventPublisherOptions extends EventSource {
   readonly onUnhandledError: (error: unknown) => void;
 }
 
-/** Receives a node's events more cheaply than a subscriber does: turn by turn, and without their common fields. */
+/** A cheaper alternative to subscribing: receives each turn's events as one array, without `seq`, ids and times. */
 export interface EventSink {
   /** @param atMs the turn's monotonic time. */
   publish(events: readonly RaftEventBody[], atMs: number): void;
@@ -77,7 +77,7 @@ export class NodeEvents {
 
 /**
  * Adds the common fields (`seq`, ids and times) to each event, then passes the event to the reporter and to the
- * subscribers of `events`, in order. Without a reporter and subscribers, the publisher only counts the events.
+ * subscribers of `events`, in order. If nobody is listening, the publisher only counts the events.
  *
  * An exception in one listener (the reporter or a subscriber) does not affect the others. If the reporter throws, the
  * exception is counted and the reporter stays registered. If a subscriber throws, RxJS rethrows the exception from a
@@ -196,9 +196,9 @@ export class EventPublisher {
 }
 
 /**
- * Returns the published event: the common fields, then the fields of `body`. Creating these objects is most of the cost
- * of observing a busy node. So the most frequent kinds of event are written out field by field. An object literal takes
- * 27 ns, a spread 74 ns. The compiler reports a missing field.
+ * Builds the published event from the common fields and `body`. Building these objects is the main cost of observing a
+ * busy node, so the most frequent kinds list their fields explicitly: an object literal takes 27 ns, and a spread
+ * 74 ns. The compiler catches any field that is left out.
  */
 export function stamped(
   body: RaftEventBody,

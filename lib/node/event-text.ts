@@ -23,8 +23,8 @@ export function severityOf(event: RaftEvent): Severity {
 }
 
 /**
- * Describes an event in a sentence: "a no longer leads, because a majority has stopped answering". For an unknown kind,
- * lists the event's fields. The wording is meant for people, and may change in any version.
+ * Describes an event in a sentence, such as "n1 no longer leads, because a majority has stopped answering". For an
+ * unknown kind, lists the event's fields. The wording is meant for people, and may change in any version.
  */
 export function describeEvent(event: RaftEvent): string {
   return kindOf(event)?.[1](event, event.nodeId) ?? `${event.nodeId} reports ${event.type} ${fieldsOf(event)}`.trim();
@@ -51,7 +51,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
         : `${node} started as ${ROLES[role]}, with a log up to entry ${lastLog.index} and ${members(configuration)}`,
   ],
   ClusterBootstrapped: ["info", (e, node) => `${node} founded a new cluster with ${members(e.configuration)}`],
-  // Founders rarely start at the same moment, so it is no fault if some are silent or ahead.
+  // The nodes of a new cluster rarely start together, so a delay is normal. Warn only if their `peers` disagree.
   FoundingDelayed: [(e) => warnIf(e.disagreeing.length > 0), (e) => e.message],
   PeersIgnored: ["warn", (e) => e.message],
   RoleChanged: ["info", (e, node) => `${node} is now ${ROLES[e.to]}${because(e.reason)}`],
@@ -285,7 +285,7 @@ const READ_MODES = {
 
 const CORRUPTION_ACTIONS = { refusedToStart: "refused to start", stopped: "stopped", discarded: "discarded it" };
 
-/** The words after "because" for each reason. "It" is the subject of the sentence. */
+/** The words after "because" for each reason. "It" refers to the sentence's subject, usually the node. */
 const REASONS = {
   aborted: "the call was cancelled",
   alreadyVoted: "it has voted for another node",
@@ -333,12 +333,12 @@ const REASONS = {
   votedForOther: "it has voted for another node",
 };
 
-/** Takes only listed reasons, so that the compiler asks for the words of a new reason. */
+/** Accepts only keys of `REASONS`, so a new reason does not compile until it has a text there. */
 function because(reason: keyof typeof REASONS): string {
   return becauseText(reason);
 }
 
-/** Also takes free text, and the reasons of newer versions. */
+/** Like `because`, but accepts any string, such as free text or a reason from a newer version of rxraft. */
 function becauseText(reason: string): string {
   return Object.hasOwn(REASONS, reason) ? `, because ${REASONS[reason as keyof typeof REASONS]}` : `: ${reason}`;
 }

@@ -39,14 +39,17 @@ interface ForwardedCall {
   sentAt: number | null;
 }
 
-/** The most bytes in commands that are sent and unanswered. Further commands wait, so that no transport drops them. */
+/** The limit on forwarded bytes in flight. Further commands wait here, because a full transport would drop them. */
 const WINDOW_BYTES = 8 << 20;
-/** Each request adds this to its size, so that a burst of small commands can't occupy the leader for long. */
+/**
+ * The overhead that each request counts towards `WINDOW_BYTES`. It limits the number of requests in flight, so that a
+ * burst of tiny commands can't tie up the leader.
+ */
 const REQUEST_BYTES = 2 << 10;
 
 /**
- * A command that another node has forwarded to this leader. The leader replies as soon as the command has its place in
- * the log. So the caller does not depend on the leader's state machine, which may be busy.
+ * A command that another node has forwarded to this leader. The leader replies as soon as the command is appended to
+ * its log, so a busy state machine on the leader does not delay the caller.
  */
 export class RemoteProposal extends Proposal {
   override isRemote = true;
@@ -266,8 +269,8 @@ export class Forwarder {
       case "stopped":
         return new StoppedError("stopping (the leader)", "the leader is stopping; retry shortly");
       case "indeterminate":
-        // If the leader's reason `stopped` were passed on, the caller would think that this node has stopped. So such
-        // reasons become `leadershipLost`.
+        // Report every reason except a timeout as `leadershipLost`. A reason such as `stopped` describes the leader,
+        // but the caller would take it to mean this node.
         return new ProposalIndeterminateError(message === "timeout" ? message : "leadershipLost");
       case "tooLarge":
         return new CommandTooLargeError(call instanceof Proposal ? call.payload.length : 0, Number(message));
@@ -325,8 +328,8 @@ const REMEMBERED = 4096;
 
 /**
  * Detects forwarded requests that a transport delivers twice. Without this check, a command could be in the log twice.
- * Or the core could refuse one copy and commit the other, so that the caller wrongly learns that the command had no
- * effect. Each peer has two sets of ids. When `recent` is full, it replaces `older`, so the memory is bounded.
+ * The core could also refuse one copy and commit the other, and the caller would be told that a committed command had
+ * failed. Each peer has two sets of ids. When `recent` is full, it replaces `older`, so the memory is bounded.
  */
 export class SeenRequests {
   private readonly peers = new Map<NodeId, { recent: Set<number>; older: Set<number> }>();

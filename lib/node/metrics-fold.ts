@@ -67,7 +67,7 @@ export interface MetricsDraft extends Omit<
   readonly latencies: { readonly [K in keyof RaftLatencies]: Mutable<LatencySummary> };
 }
 
-/** Written out field by field: a spread copy of frozen metrics took about half of the time of `reduceMetrics`. */
+/** Copies each field explicitly, because spreading the frozen metrics took about half the time of `reduceMetrics`. */
 function draftOf(metrics: RaftMetrics): MetricsDraft {
   const { replication, counters, latencies } = metrics;
   return {

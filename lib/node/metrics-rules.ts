@@ -42,7 +42,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
       committedIndex: event.committedConfigurationIndex,
     });
   },
-  /** `NodeStarted` sets the log and the configuration. */
+  /** `LatestLog` and `MembershipAppended` report the new cluster's first entry and its configuration. */
   ClusterBootstrapped: changesNothing,
   FoundingDelayed: changesNothing,
   PeersIgnored: changesNothing,
@@ -107,7 +107,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   ElectionStarted(draft) {
     draft.counters.electionsStarted += 1;
   },
-  /** `votedFor` is the vote on disk, so `HardStatePersisted` sets it. */
+  /** `votedFor` changes only once the vote is on disk; see `HardStatePersisted`. */
   VoteGranted: changesNothing,
   VoteRejected: changesNothing,
   VoteReceived: changesNothing,
@@ -283,7 +283,8 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
 };
 
 /**
- * `FOLD_RULES` as a `Map`. In the plain object, an unknown kind such as `constructor` would find an inherited property.
+ * `FOLD_RULES` as a `Map`. With a plain object, looking up an event type named "constructor" would return an inherited
+ * property.
  */
 const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map(
   Object.entries(FOLD_RULES) as [string, FoldRule<EventType>][],
@@ -336,7 +337,7 @@ function afterInstall(
   );
 }
 
-/** Removes from `unreachable` all peers that are not in the configuration in force. */
+/** Drops peers from `unreachable` once they are no longer in the effective configuration. */
 function forgetRemovedPeers(draft: MetricsDraft): void {
   const members = membersOf(draft.membership.effective);
   for (const id of Object.keys(draft.unreachable))

@@ -64,9 +64,9 @@ export interface RaftMetrics {
   readonly lastQuorumAckAt: number | null;
   readonly counters: RaftCounters;
   readonly latencies: RaftLatencies;
-  /** The number of proposals of this node's callers that are in the leader's log and have no result yet. */
+  /** The number of proposals made on this node that are in the leader's log but have no result yet. */
   readonly pendingProposals: number;
-  /** The longest delay of a timer that was reported as `EventLoopStalled`, ms; 0 if there was none. */
+  /** The longest stall reported by `EventLoopStalled`, in ms; 0 if there was none. */
   readonly eventLoopStallMaxMs: number;
 }
 
@@ -309,8 +309,8 @@ export class MetricsStream {
     try {
       this.subject.next(value);
     } catch (error) {
-      // RxJS catches exceptions of ordinary handlers. This exception comes from a `Subscriber` object that was passed
-      // to `subscribe`. The turn must go on, so let RxJS report the exception as if an ordinary handler had thrown it.
+      // RxJS catches exceptions from ordinary handlers, but not from a custom `Subscriber` object. Such an exception
+      // must not abort the turn, so hand it to RxJS to report as an unhandled error.
       throwError(() => error).subscribe();
     }
   }

@@ -192,9 +192,9 @@ export interface ActiveLeadership {
 export function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
   return defer(() => {
     const { seq, leadership } = node.metrics.value;
-    // `of(null)` makes `scan` emit the initial leadership. `of(null)` comes last, so that `node.events` is already
-    // subscribed when the first job starts. If the subscription happens in an event handler, the metrics already
-    // include later events of the same turn. The comparison with `seq` skips these events.
+    // `of(null)` makes `scan` emit the initial leadership, which may start a job. It is merged last, so that no event
+    // caused by that job is missed. Events up to `seq` are skipped, because the initial leadership already reflects
+    // them. They can still arrive if this subscription was made inside an event handler.
     return merge(node.events, of(null)).pipe(
       scan<RaftEvent | null, Leadership | null>(
         (now, event) => (event === null || event.seq <= seq ? now : reduceLeadership(now, event, event.at)),
@@ -214,7 +214,10 @@ export function activeLeadership(node: ObservedNode): Observable<ActiveLeadershi
   });
 }
 
-/** False while the state machine lacks commands. A job would see old state then, and could repeat finished work. */
+/**
+ * True if the state machine has applied every command from earlier terms and is still applying. A job that started
+ * sooner would see old state, and could repeat finished work.
+ */
 function isCurrent({ applied, isOutdated }: RaftMetrics, { noopIndex }: Leadership): boolean {
   return !isOutdated && applied.index >= noopIndex - 1;
 }

@@ -8,7 +8,7 @@ import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
 export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<CoreOptions, "id" | "seed">> {
-  /** The id of this server, unique in the cluster. A data directory can't be used with another id. */
+  /** The id of this server, unique in the cluster. A data directory is tied to the id that created it. */
   readonly id: NodeId;
   /**
    * The node's durable state. `start()` opens the storage and `stop()` closes it. No other node may use the same
@@ -61,14 +61,14 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
    */
   readonly maxCommandBytes?: number;
   /**
-   * The memory for the node's queues and caches, bytes. The state machine's own memory comes on top. This option sets
-   * the defaults of four others: `maxPendingBytes`, `maxUncommittedBytes` and `logCacheBytes` get a quarter each, and
-   * `maxInflightBytes` a sixteenth. Default 256 MiB.
+   * The memory for the node's queues and caches, bytes. It does not include the state machine's memory. This option
+   * sets the defaults of four others: `maxPendingBytes`, `maxUncommittedBytes` and `logCacheBytes` get a quarter each,
+   * and `maxInflightBytes` a sixteenth. Default 256 MiB.
    */
   readonly maxMemoryBytes?: number;
   /**
-   * The greatest total size of the commands of pending proposals. A further proposal rejects with OverloadedError. If
-   * nothing is pending, a larger command is accepted. Default 64 MiB.
+   * The greatest total size of the commands of pending proposals. A further proposal rejects with OverloadedError. A
+   * single command may exceed the limit if nothing else is pending. Default 64 MiB.
    */
   readonly maxPendingBytes?: number;
   /** The greatest number of pending proposals. A further proposal rejects with OverloadedError. Default 100 000. */
@@ -232,7 +232,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   };
 }
 
-/** Returns a UUID of version 4. Browsers have `crypto.randomUUID` only on pages that are served with TLS. */
+/** Returns a version 4 UUID. Avoids `crypto.randomUUID`, which browsers provide only on secure (HTTPS) pages. */
 function randomUuid(): string {
   const digits = Array.from(crypto.getRandomValues(new Uint8Array(30)), (byte) => (byte & 15).toString(16));
   return digits.join("").replace(/(.{8})(.{4})(.{3})(.{3})/, "$1-$2-4$3-8$4-");
@@ -280,7 +280,7 @@ function checkTimes(numbers: Numbers, problems: ConfigProblem[]): void {
       allowed: `at most half of electionTimeoutMinMs (${electionTimeoutMinMs}), so that one lost heartbeat starts no election`,
     });
   } else if (heartbeatIntervalMs * 1.5 > leaseMs) {
-    // The last third of the lease is for the round trip of the heartbeat.
+    // The next heartbeat must start within two thirds of the lease, which leaves one third for its round trip.
     problems.push({
       option: "heartbeatIntervalMs",
       value: heartbeatIntervalMs,
@@ -349,7 +349,9 @@ function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: C
   check("id", id, false, `a key of peers (${ids.join(", ")}), because peers must include this node; ${advice}`);
 }
 
-/** Checks the settings of a founder. Wrong settings would make the first entry of the log unreadable. */
+/**
+ * Checks one member of `peers`. Its settings go into the first log entry, which invalid values would make unreadable.
+ */
 function memberProblems(member: NodeInfo, path: string): ConfigProblem[] {
   const problems = unknownOptions(member, MEMBER_OPTIONS, path);
   const { priority = 0, autoPromote = false, metadata = {} } = member;
@@ -384,8 +386,9 @@ export interface SnapshotPolicy {
    */
   readonly keepEntries: number;
   /**
-   * While a peer receives a snapshot and catches up, the leader keeps the entries after this snapshot on disk, up to
-   * about this size. Beyond this size, the leader compacts its log, and the peer gets a newer snapshot. Default 1 GiB.
+   * Roughly how many bytes of log the leader retains for a peer that is catching up from a snapshot. If the entries
+   * after that snapshot outgrow this limit, the leader compacts them anyway and sends the peer a newer snapshot.
+   * Default 1 GiB.
    */
   readonly catchUpBytes: number;
 }

@@ -11,13 +11,13 @@ import type { TurnLoop } from "./turn-loop.js";
 export class Proposal extends ClientCall<Applied<unknown>> {
   readonly operation = "propose";
   /**
-   * - `queued`: the command waits for the next turn, or for its turn to be forwarded.
+   * - `queued`: the command waits for the next turn, or is waiting to be forwarded.
    * - `submitted`: the current turn has handed the command to the core.
    * - `forwarded`: this node has sent the command to the leader.
-   * - `appended`: the leader has appended the command to its log, and this node knows where.
+   * - `appended`: the leader has appended the command to its log, and this node knows its index.
    */
   stage: "queued" | "submitted" | "appended" | "forwarded" = "queued";
-  /** The caller's span, which a forwarded proposal carries to the leader. */
+  /** The caller's W3C trace context, which a forwarded proposal carries to the leader. */
   traceparent: string | null = null;
 
   constructor(
@@ -90,13 +90,13 @@ export class ProposalTable {
     },
   ) {}
 
-  /** True if no caller waits. Takes constant time on average, because `stop()` asks after every answer. */
+  /** True if no proposal is pending. Runs in amortized constant time, because `stop()` checks after every result. */
   isDrained(): boolean {
     while (this.appended.first?.proposals.every(isDone) === true) this.release(this.appended.shift()?.proposals ?? []);
     return this.count === 0;
   }
 
-  /** Queues a proposal for the next turn. Proposals of this node and of other nodes never share a batch. */
+  /** Queues a proposal for the next turn. Local and forwarded proposals never share a batch. */
   add(proposal: Proposal): void {
     this.count += 1;
     this.bytes += proposal.payload.length;
@@ -159,12 +159,12 @@ export class ProposalTable {
   }
 
   /**
-   * Settles proposals after the state machine has applied `range`. A proposal has succeeded if the entry at its index
-   * has the term of the proposal. It has failed if this entry has another term. It has also failed if an earlier entry
-   * has a higher term, because the terms in a log never fall.
+   * Settles proposals after the state machine has applied `range`. A proposal appended at index i in term t has
+   * succeeded if the applied entry i has term t, and has failed otherwise. It fails sooner if an applied entry before i
+   * has a term above t: terms in a log never decrease, so entry i can no longer have term t.
    *
-   * It is not enough that a new leader removes a proposal's entry from this node's log. Another node may still have the
-   * entry and commit it (paper, figure 8).
+   * A proposal does not fail just because a new leader removes its entry from this node's log. Another node may still
+   * have the entry and commit it (paper, figure 8).
    */
   applied({ entries, results }: AppliedRange, now: number): void {
     const last = entries[entries.length - 1];

@@ -7,7 +7,7 @@ import type { Applied, RaftNode } from "./raft-node.js";
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
 
 export interface ProposeToOptions {
-  /** The greatest number of proposed commands whose results were not emitted yet. Default 64. */
+  /** The maximum number of commands in flight. A command counts until its result is emitted. Default 64. */
   readonly concurrency?: number;
   /**
    * The greatest number of commands that wait in the queue because `concurrency` is reached. A further command ends the
@@ -168,8 +168,8 @@ class ProposalLine<C, R> {
   }
 
   /**
-   * A subscriber may unsubscribe during `advance`. This check is a method, because TypeScript would otherwise assume
-   * that `isOver` never changes after the first check.
+   * A subscriber may unsubscribe during `advance`. Reading `isOver` through a method stops TypeScript from narrowing it
+   * to `false` after the first check.
    */
   private mayGoOn(): boolean {
     return !this.isOver;

@@ -24,7 +24,7 @@ export interface CallOptions {
   /** The time limit, in ms and above 0. Default: the node's `requestTimeoutMs`. */
   readonly timeoutMs?: number;
   /**
-   * The span of a proposal, which `traceProposals` sets. Null keeps the proposal out of every trace.
+   * The proposal's W3C trace context, set by `traceProposals`. Null keeps the proposal out of every trace.
    * @internal
    */
   readonly traceparent?: string | null;
@@ -66,7 +66,7 @@ export interface MembershipOptions extends CallOptions {
   readonly force?: boolean;
 }
 
-/** An open snapshot. It stays open until a loop over `chunks` ends. */
+/** An open snapshot. To close it, iterate over `chunks` to the end or break out of the loop. */
 export interface ExportedSnapshot {
   readonly meta: SnapshotMeta;
   readonly chunks: AsyncIterable<Uint8Array>;
@@ -145,8 +145,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Answers a query from this node's state machine (thesis §6.4). Unless the read is `stale`, a follower asks the
-   * leader for the read index, and waits until its own state machine has applied the log up to this index. While
-   * a follower installs a snapshot that takes longer than 100 ms, it refuses such reads and all proposals.
+   * leader for the read index, and waits until its own state machine has applied the log up to this index. Once a
+   * follower has spent 100 ms installing a snapshot, it refuses these reads and all proposals until it is done.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */
@@ -177,9 +177,9 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Transfers leadership to a voter (thesis §3.10). Resolves with the id of the new leader. Works on any member.
-   * Proposals are refused during the transfer. Once the target was told to start an election, the leader has no lease.
-   * If the transfer then fails, the leader starts an election at once, because it can get a lease again only in a new
-   * term.
+   * Proposals are refused during the transfer. The leader gives up its lease for the rest of the term when it tells the
+   * target to start an election. If the transfer fails after that point, the leader at once starts an election itself,
+   * to get a new term and a new lease.
    * @param to the new leader. Default: the voter with the longest log among those that answer and accept leadership.
    * @param options the time limit is `electionTimeoutMaxMs` by default.
    * @throws {TransferError} `outcome` is `refused` if the transfer did not begin, else `aborted` or `timedOut`.
@@ -200,14 +200,14 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * §9.6). Does nothing on the leader, on a learner, or while a snapshot is being restored.
    *
    * While this node hears from a leader, it refuses to start an election and publishes `VoteRejected`, because the
-   * leader's lease may be valid (thesis §6.4.1). To replace a healthy leader, call `transferLeadership` on the leader.
+   * leader's lease may be valid (thesis §6.4.1). To replace a healthy leader, call `transferLeadership`.
    * @throws {StoppedError} if the node is not running.
    */
   campaign(): void;
   /**
-   * Pauses this node's elections, for example during maintenance. Until `resumeElections()` or the end of the node, the
-   * node leaves elections to the other voters and accepts no transfer of leadership. It still votes and replicates the
-   * log. A leader remains the leader. `campaign()` still starts an election. See `metrics.electionsPaused`.
+   * Pauses this node's elections, for example during maintenance. Until `resumeElections()` or a restart, the node
+   * leaves elections to the other voters and accepts no transfer of leadership. It still votes and replicates the log.
+   * A leader remains the leader. `campaign()` still starts an election. See `metrics.electionsPaused`.
    *
    * After five election timeouts without a leader, the node campaigns anyway, because it may be the only voter that can
    * win. If it wins, it transfers leadership as soon as another voter can take over.

@@ -7,7 +7,7 @@ import type { NodeContext } from "./engine.js";
 import type { ReadOptions } from "./raft-node.js";
 import { SlotMap } from "./slot-map.js";
 
-/** The query of a read that only waits until the state is new enough. The state machine never sees this query. */
+/** A placeholder query: the read waits for up-to-date state as usual, but does not query the state machine. */
 export const NO_QUERY = Symbol("no query");
 
 /** The error of a read from a state machine without `query`. */
@@ -50,8 +50,8 @@ export class PendingRead extends ClientCall<unknown> {
  */
 export class ReadTable {
   /**
-   * The start of the latest linearizable or lease read that was answered, in monotonic ms. The applied state includes
-   * every write that was acknowledged before this time. -Infinity before the first such read.
+   * The latest start time of any answered linearizable or lease read, in monotonic ms. The applied state includes every
+   * write that was acknowledged before this time. -Infinity before the first such read.
    */
   freshAt = -Infinity;
   private readonly pending = new SlotMap<PendingRead>();

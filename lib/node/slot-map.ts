@@ -9,16 +9,14 @@ interface Page<T> {
 
 /**
  * Stores short-lived values under increasing ids. A `Map` is slow when thousands of values are added and deleted every
- * second. Each time the `Map` grows, it leaves its old table to the major garbage collection. For the table of pending
- * reads, this garbage collection took longer than all other work for the reads. `SlotMap` stores the values in pages,
- * and drops a page when it is empty.
+ * second. Each resize leaves behind an old hash table that only a major garbage collection frees. With pending reads in
+ * a `Map`, those collections took longer than the reads themselves. `SlotMap` stores the values in pages, and drops a
+ * page when it is empty.
  */
 export class SlotMap<T> {
   /** The page with the highest ids. Kept even if it is empty. */
   #newest: Page<T> = newPage(0);
-  /**
-   * The page of the last lookup. The next lookup is usually for a neighbouring id, so it needs no search in `#pages`.
-   */
+  /** Caches the page of the last lookup, because consecutive lookups usually hit the same page. */
   #lastUsed = this.#newest;
   readonly #pages = new Map([[0, this.#newest]]);
   #nextId = 1;

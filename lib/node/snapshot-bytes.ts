@@ -1,10 +1,10 @@
 import type { Clock, Storage } from "../ports.js";
 import type { NodeContext } from "./engine.js";
 
-/** The pace for bytes that are only copied. */
+/** How many bytes `paced` passes on between pauses, when the bytes are only being copied. */
 export const PACE_BYTES = 256 << 10;
 
-/** The pace for a state machine, which may need 2 ms to encode or decode this many bytes of small objects. */
+/** Like `PACE_BYTES`, when a state machine encodes or decodes the bytes: 64 KiB of small objects can take 2 ms. */
 export const MACHINE_PACE_BYTES = 64 << 10;
 
 /** `paced` counts each piece as at least this many bytes, because many tiny pieces also block the thread. */

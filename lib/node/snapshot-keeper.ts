@@ -8,7 +8,7 @@ import type { RaftNode, ReadOptions } from "./raft-node.js";
 import { NO_QUERY } from "./reads.js";
 import { checkStorage, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 
-/** While a snapshot must wait, the keeper checks again after this time. */
+/** The polling interval while a snapshot waits for the state machine or the disk. */
 const RETRY_MS = 1;
 
 /**
@@ -19,8 +19,9 @@ const RETRY_MS = 1;
  */
 export class SnapshotKeeper {
   /**
-   * Set once the log or a snapshot needs a newer version of the state machine. No snapshot is taken from then on,
-   * because `applied` may name a snapshot from the leader that the state machine could not restore.
+   * Set once the log or a snapshot needs a newer version of the state machine. No more snapshots are taken, because
+   * they could be mislabelled: `applied` advances to a leader's snapshot even if the state machine was too old to
+   * restore it.
    */
   outdated: OutdatedError | null = null;
   /** The last entry that the state machine has applied. */
@@ -28,9 +29,9 @@ export class SnapshotKeeper {
   /** The number and the size of the entries that were applied since the last snapshot began. */
   private entries = 0;
   private bytes = 0;
-  /** The log's size, divided at the snapshots. */
+  /** The size of each stretch of log between two snapshots. `through` is the last index of the stretch. */
   private spans: { readonly through: LogIndex; readonly bytes: number }[] = [];
-  /** Begins the requested snapshot. Null unless a snapshot is requested and has not begun. */
+  /** Starts the requested snapshot. Set only while a snapshot is waiting to start. */
   private begin: (() => void) | null = null;
   private taking: Promise<SnapshotMeta> | null = null;
   private isClosed = false;
@@ -87,8 +88,9 @@ export class SnapshotKeeper {
   }
 
   /**
-   * False while a snapshot from the leader is being restored. Also false if the configuration at the last applied entry
-   * is unknown, because the core keeps only the latest committed configuration.
+   * False while a snapshot from the leader is being restored. Also false until the latest committed configuration entry
+   * is applied: a snapshot must record the configuration as of its last entry, and the core no longer has the older
+   * configuration.
    */
   private get isTakeable(): boolean {
     const { committedMembership, restoring } = this.node.core;
@@ -152,7 +154,7 @@ export class SnapshotKeeper {
       const meta = { last, configuration, configurationIndex: index };
       const chunks = this.untilDurable(paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES), last.index);
       const saved = await storage.saveSnapshot(meta, chunks, { replaceLog: false });
-      // A newer snapshot from the leader is in force. `SnapshotReceiver` tells the core about it.
+      // A newer snapshot from the leader was saved in the meantime. `SnapshotReceiver` tells the core about it.
       if (saved.last.index !== last.index) return saved;
       loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms: clock.now() - startedAt });
       if (policy !== null) loop.enqueue({ type: "compact", through: this.compactionIndex(last.index, policy) });
@@ -168,13 +170,19 @@ export class SnapshotKeeper {
     }
   }
 
-  /** Ends the chunks only when the log is durable through `index`. A snapshot must not be ahead of the log on disk. */
+  /**
+   * Yields `chunks`, then holds the stream open until the log is durable through `index`. Storage completes the
+   * snapshot when the stream ends, and a snapshot must never be ahead of the log on disk.
+   */
   private async *untilDurable(chunks: AsyncIterable<Uint8Array>, index: LogIndex): AsyncGenerator<Uint8Array> {
     yield* chunks;
     while (this.node.core.persistedIndex < index) await this.pause();
   }
 
-  /** Returns the last entry to remove after a snapshot through `last`. */
+  /**
+   * Returns the index through which to compact the log after a snapshot at `last`. Keeps `keepEntries` entries. Also
+   * keeps the entries that peers need to catch up from an earlier snapshot, if they fit in `catchUpBytes`.
+   */
   private compactionIndex(last: LogIndex, { keepEntries, catchUpBytes }: SnapshotPolicy): LogIndex {
     const { catchUpIndex } = this.node.core;
     const neededBytes = this.spans.reduce((sum, { through, bytes }) => sum + (through > catchUpIndex ? bytes : 0), 0);

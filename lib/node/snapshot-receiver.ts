@@ -9,10 +9,10 @@ import type { NodeContext } from "./engine.js";
 import { ByteQueue, checkStorage, crc32, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 import type { SnapshotKeeper } from "./snapshot-keeper.js";
 
-/** If more bytes than this wait for the disk, no further bytes are acknowledged. Then the leader stops sending. */
+/** While more than this many bytes await the disk, the receiver stops acknowledging, which pauses the leader. */
 const MAX_WAITING_BYTES = 1 << 20;
 
-/** After a snapshot did not fit on the disk, chunks are ignored for this time. The leader then sends them again. */
+/** How long to ignore chunks after running out of disk space. The leader resends them later. */
 const FULL_DISK_PAUSE_MS = 2_000;
 
 /** Cancels the reception of a snapshot, because ordinary replication has delivered the snapshot's entries. */
@@ -76,7 +76,7 @@ export class SnapshotReceiver {
     return this.current?.startedAt ?? Infinity;
   }
 
-  /** True shortly after a snapshot did not fit on the disk. */
+  /** True for `FULL_DISK_PAUSE_MS` after a snapshot has failed for lack of disk space. */
   get isOutOfSpace(): boolean {
     return this.node.clock.now() < this.pausedUntil;
   }
@@ -197,7 +197,7 @@ export class SnapshotReceiver {
       await stateMachine.reset();
       if (this.hasEnded()) return;
       const outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES));
-      if (outdated !== null) fail("restore", outdated); // the node goes on: its log continues after the snapshot
+      if (outdated !== null) fail("restore", outdated); // not fatal: the node stops applying but keeps replicating
       this.keeper.noteRestored(saved.last);
       loop.enqueue({ type: "snapshotInstalled", snapshot: saved });
       if (this.current === reception) this.current = null;
@@ -207,8 +207,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * `close` may run during an `await`. This check is a method, because TypeScript would otherwise assume that
-   * `isClosed` never changes after the first check.
+   * `close` may run during an `await`. Reading `isClosed` through a method stops TypeScript from narrowing it to
+   * `false` after the first check.
    */
   private hasEnded(): boolean {
     return this.isClosed;

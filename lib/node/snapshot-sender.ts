@@ -15,9 +15,7 @@ import { crc32, paced } from "./snapshot-bytes.js";
  */
 const MAX_PROBES = 4;
 
-/**
- * The data of a probe. A probe is a chunk without data. The peer replies with the number of bytes that it has received.
- */
+/** A probe is an empty chunk. The peer replies to it with the number of bytes received so far. */
 const NO_BYTES = new Uint8Array(0);
 
 /** The outcome of a transfer that was not cancelled. */
@@ -100,7 +98,7 @@ export class SnapshotSender {
     try {
       while (!transfer.isOver) {
         transfer.skipAhead();
-        // An older snapshot is of use only while the log still has the entries after it.
+        // Keep sending the open snapshot only while the log still has the entries that the peer will need after it.
         if (source?.canReadFrom(transfer.sent) === true && source.meta.last.index >= this.node.core.compactedIndex) {
           if (!(await this.sendChunks(transfer, source))) return "failed";
           continue;
@@ -113,7 +111,8 @@ export class SnapshotSender {
         source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
         transfer.meta ??= snapshot.meta;
         if (snapshot.meta.last.index !== transfer.meta.last.index && !transfer.isOver) return "superseded";
-        // Only a faulty storage returns such a snapshot. Without this check, the loop would open it for ever.
+        // Only faulty storage returns a snapshot older than the compaction point. Fail, or this loop would reopen it
+        // forever.
         if (snapshot.meta.last.index < compactedIndex) return "failed";
       }
       return "acknowledged";
@@ -219,9 +218,9 @@ export class SnapshotSender {
 }
 
 /**
- * An open snapshot that keeps its unacknowledged chunks, so that the sender can repeat them. Storage opens only the
- * latest snapshot. If every lost chunk made the sender open the snapshot again, a long transfer under load would
- * begin anew with each newer snapshot, and never end.
+ * An open snapshot that buffers its unacknowledged chunks for resending. Reopening the snapshot after a lost chunk
+ * would not work, because storage opens only the latest snapshot. On a busy leader that is often a newer one, so a long
+ * transfer would keep starting over.
  */
 class SnapshotSource {
   private readonly kept = new Queue<{ readonly offset: number; readonly data: Uint8Array }>();
@@ -254,7 +253,9 @@ class SnapshotSource {
     while (kept.first !== undefined && kept.first.offset + kept.first.data.length <= offset) kept.shift();
   }
 
-  /** The file closes only when an iteration over the chunks ends, so an iteration must have begun. */
+  /**
+   * Closes the snapshot. Starts the generator if necessary, because `return()` on an unstarted one skips its cleanup.
+   */
   async close(): Promise<void> {
     if (!this.hasBegun) await this.chunks.next();
     await this.chunks.return();
@@ -271,9 +272,9 @@ export const WINDOW_BYTES = 1 << 20;
  *     bytes      0 ······ acknowledged ▓▓▓▓▓▓▓▓ sent ······ meta.bytes
  *                                      in flight
  *
- * A new attempt begins each time the sender goes back. A reply contains the attempt of the chunk that it answers. The
- * sender ignores the byte counts in replies to earlier attempts. So it goes back at most once in each round trip, even
- * if the network delays, duplicates or reorders messages.
+ * A new attempt begins each time the sender goes back. Each chunk carries its attempt number, and the reply echoes it.
+ * The sender ignores the byte counts in replies to earlier attempts. So it goes back at most once in each round trip,
+ * even if the network delays, duplicates or reorders messages.
  */
 export class SnapshotTransfer {
   /** The snapshot that is being sent; null until storage has opened it. */

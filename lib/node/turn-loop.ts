@@ -23,8 +23,8 @@ export interface ObservedTurn {
 export type TurnObserver = (turn: ObservedTurn) => void;
 
 /**
- * An input, or a function that creates the input when the turn begins. Batches of proposals need such a function,
- * because they grow until then.
+ * An input, or a function that creates the input when the turn begins. A batch of proposals is queued as a function,
+ * because more proposals can join it until the turn begins.
  */
 type QueuedInput = Input | (() => Input);
 
@@ -42,8 +42,8 @@ interface TurnLoopOptions {
 }
 
 /**
- * While a node has work, it pauses after this many ms, so that I/O and timers can run. A pause costs about 1 µs. Each
- * node knows only its own pauses, so several nodes in one thread can together block the thread for longer than this.
+ * While a node has work, it pauses after this many ms, so that I/O and timers can run. A pause costs about 1 µs. The
+ * limit is per node, so several nodes in one thread can together block the thread for longer than this.
  */
 export const MAX_BUSY_MS = 2;
 
@@ -81,7 +81,7 @@ export class TurnLoop {
     this.lastYieldAt = options.clock.now();
   }
 
-  /** Queues an input for the next turn, which begins soon after the current code has ended. */
+  /** Queues an input for the next turn, which begins soon, but never synchronously. */
   enqueue(input: QueuedInput): void {
     this.queue.push(input);
     this.isTurnDue = true;
@@ -89,9 +89,9 @@ export class TurnLoop {
   }
 
   /**
-   * Queues an input that usually changes nothing for other nodes and callers, so the input can wait. If something else
-   * causes a turn, the input shares this turn. Otherwise it gets its own turn after pending I/O has run. When one
-   * caller proposes commands one at a time, sharing saves a quarter of all turns.
+   * Queues an input that is not urgent for peers or callers. The input joins the next turn that runs for another
+   * reason. If no such turn comes first, it gets its own turn after pending I/O has run. When one caller proposes
+   * commands one at a time, this saves a quarter of all turns.
    */
   enqueueLazily(input: Input): void {
     this.queue.push(input);
@@ -220,7 +220,7 @@ export class TurnLoop {
     return !this.isClosed() && (this.isTurnDue || this.reports.length > 0);
   }
 
-  /** TypeScript would reject this comparison inside `run`: it assumes that a turn leaves `phase` unchanged. */
+  /** A method, because TypeScript narrows `phase` in `run` and misses that a turn can change it. */
   private isClosed(): boolean {
     return this.phase === "closed";
   }
