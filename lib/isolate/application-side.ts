@@ -34,8 +34,8 @@ export class WorkerCall extends PendingCall<unknown> {
     /** The length of the encoded command. */
     readonly bytes = 0,
   ) {
-    // Only reads need a deadline in this thread. For other calls, the start time is 0, because reading the clock costs
-    // as much as the rest of this constructor.
+    // Only reads need a deadline in this thread. Other calls pass a dummy start time of 0, because reading the clock
+    // would double the cost of this constructor.
     super(kind === "read" ? systemClock.now() : 0, timeoutMs);
   }
 }
@@ -118,11 +118,14 @@ export class WorkerCalls {
 
 type Answer = Extract<ToApplication, { type: "readable" | "answered" | "refused" }>;
 
-/** Settles the application's calls with the answers of the node. `MachineHost` settles successful proposals. */
+/**
+ * Settles the application's calls with the answers of the node. The exception is a successful proposal, which
+ * `MachineHost` resolves.
+ */
 export class Answers<C, R, Q, A> {
   /** The last time at which the state machine was known to be up to date, in monotonic milliseconds. */
   private freshAt = -Infinity;
-  /** The same moment by the wall clock, which goes on while the machine is suspended. */
+  /** `freshAt` as wall-clock time. Unlike the monotonic clock, the wall clock runs while the computer is suspended. */
   private freshWallTime = -Infinity;
 
   constructor(
@@ -211,7 +214,7 @@ export class MachineHost<C, R, Q, A> {
       const blockedMs = systemClock.now() - startedAt;
       const finish = (values: readonly R[]): void => {
         this.options.post({ type: "applied", count: values.length, blockedMs });
-        if (values.length === entries.length) this.answer(runs, values); // otherwise the node fails
+        if (values.length === entries.length) this.answer(runs, values); // a wrong count makes the node fail
       };
       if (isPromise(results)) results.then(finish).catch((error: unknown) => this.failed(0, error));
       else finish(results);
@@ -231,7 +234,7 @@ export class MachineHost<C, R, Q, A> {
       entries.push({ index: index + i, term, command: calls.commandOf(run.id + i) as C });
   }
 
-  /** Gives the application's own proposals their results. */
+  /** Resolves the `propose` calls that were made on this node with the results of their commands. */
   private answer(runs: readonly ApplyRun[], results: readonly R[]): void {
     let at = 0;
     for (const run of runs) {
@@ -246,7 +249,8 @@ export class MachineHost<C, R, Q, A> {
     const { machine, streams, errors, post } = this.options;
     if (operation === "snapshot") {
       try {
-        void streams.send(request, paced(machine.snapshot(), systemClock, MACHINE_PACE_BYTES)); // `send` never rejects: it sends the error to the node
+        // `send` never rejects: it sends any error to the node.
+        void streams.send(request, paced(machine.snapshot(), systemClock, MACHINE_PACE_BYTES));
       } catch (error) {
         post({ type: "streamEnded", stream: request, error: errors.encode(error) });
       }
@@ -274,8 +278,9 @@ interface LogRequest {
 }
 
 /**
- * The node's log, for the subscribers of `committed()`. One read is under way at a time, and its entries serve every
- * subscriber that waits for them. So neither the memory nor the traffic grows with the number of subscribers.
+ * The node's log, for the subscribers of `committed()`. Only one read at a time is sent to the node's thread, and its
+ * result is shared by all subscribers that need those entries. This keeps memory use and traffic between the threads
+ * independent of the number of subscribers.
  */
 export class RemoteLog implements AppliedLog {
   readonly progress: Observable<void>;
@@ -312,7 +317,8 @@ export class RemoteLog implements AppliedLog {
     if (asked?.call.isDone === false)
       asked.call.reject(new StorageError("readEntries", `storage did not return entry ${asked.from}`));
     this.requests = this.requests.filter(({ call }) => !call.isDone);
-    // Every second read serves the subscriber that is furthest ahead, so that replays don't starve a live subscriber.
+    // On every other read, move the request with the highest index to the front. Otherwise subscribers that replay old
+    // entries could starve a subscriber that follows the end of the log.
     if (++this.answers % 2 === 0 && this.requests.length > 1) {
       const furthest = this.requests.reduce((a, b) => (b.from > a.from ? b : a));
       this.requests = [furthest, ...this.requests.filter((request) => request !== furthest)];
@@ -320,7 +326,7 @@ export class RemoteLog implements AppliedLog {
     this.sendFirst();
   }
 
-  /** Resolves when no subscriber reads any more. After a stop, the subscribers still get the last entries. */
+  /** Resolves when no reads are pending. A stopping node waits for this, so that subscribers get the last entries. */
   async whenIdle(): Promise<void> {
     do {
       await Promise.allSettled(this.requests.map(({ call }) => call.promise));
@@ -333,7 +339,10 @@ export class RemoteLog implements AppliedLog {
     for (const { call } of this.requests.splice(0)) call.reject(error);
   }
 
-  /** Asks for more than a batch of the state machine, so that a subscriber that has fallen behind catches up. */
+  /**
+   * Sends the first waiting read, with its size limit doubled. To catch up, a lagging subscriber must get more entries
+   * per read than the state machine applies per batch.
+   */
   private sendFirst(): void {
     const [first] = this.requests;
     if (first !== undefined) this.post({ type: "readLog", from: first.from, maxBytes: 2 * first.maxBytes });

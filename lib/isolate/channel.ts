@@ -25,15 +25,15 @@ const FRAME_BYTES = 64 << 10;
  */
 const LAZY_MS = 2;
 /**
- * Each frame begins with an acknowledgement of this length. The acknowledgement says how many bytes the sender has
- * received since it sent its previous frame.
+ * The length of a frame's header. The header is an acknowledgement: the number of bytes that the sending thread has
+ * received since it last sent a frame.
  */
 const HEAD_BYTES = 8;
 
 /**
  * Carries messages between two threads, in order. Messages travel in batches, called frames. One frame carries all
  * messages from one task of the event loop, unless they exceed `FRAME_BYTES`. Each side acknowledges the bytes that it
- * has received. So the sender knows how many bytes the receiver has not handled yet.
+ * has handled, which tells the sender how far behind the receiver is.
  */
 export class Channel<In extends Message, Out extends Message> {
   #sentBytes = 0;
@@ -41,7 +41,7 @@ export class Channel<In extends Message, Out extends Message> {
   /** Bytes that this side has received and not acknowledged yet. */
   #unacknowledgedBytes = 0;
   #isScheduled = false;
-  /** Sends a frame that has only lazy messages. Null unless such messages wait. */
+  /** The timer that flushes messages from `postLazily`; null if no such timer is running. */
   #lazyTimer: NodeJS.Timeout | null = null;
   #isClosed = false;
   readonly #writer = new BatchWriter();
@@ -236,7 +236,7 @@ const KIND = {
   readable: 6,
   apply: 7,
   entries: 8,
-  /** A traceparent, followed by the proposal to which it belongs. */
+  /** A W3C `traceparent` string, followed by the proposal that it traces. */
   traced: 9,
 } as const;
 

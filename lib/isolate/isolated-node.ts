@@ -91,7 +91,10 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
-  /** See `ScheduleNode`. Only a state machine with sessions has `notices`. */
+  /**
+   * The names of the schedules in use on this node (see `ScheduleNode`). Null if the state machine has no sessions. The
+   * constructor detects sessions by the state machine's `notices` property.
+   */
   readonly scheduleNames: Set<string> | null;
 
   private readonly resolved: ResolvedOptions;
@@ -178,7 +181,8 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       signal?.throwIfAborted();
       const { commandCodec, stateMachine } = this.options;
       const payload = commandCodec.encode(stateMachine.prepare?.(command) ?? command);
-      // The state machine gets this copy. Decoding it now also keeps a command that can't be decoded out of the log.
+      // Decode the payload now, so that an undecodable command fails here and never enters the log. The state machine
+      // later applies this decoded copy.
       const copy = commandCodec.decode(payload);
       const call = this.calls.add(new WorkerCall("propose", signal, copy, timeoutMs, payload.length));
       // An abort does not reject the call in this thread. Instead, the node is asked to reject the call, because only
@@ -219,7 +223,10 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     return this.admin("takeSnapshot", null, {}) as Promise<SnapshotMeta>;
   }
 
-  /** Reads the file in this thread. That is safe, because the node never changes a snapshot file: it replaces the file. */
+  /**
+   * Reads the snapshot file directly from the application's thread. This is safe, because the node replaces snapshot
+   * files and never modifies them in place.
+   */
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
     await takeFreshSnapshot(this, options);
     const reader = await openSnapshot(this.setup.dataDir);
@@ -461,7 +468,7 @@ function plainOptions<C, R, Q, A>(
   return { ...limits, ...core, snapshotPolicy, clusterId, runId, ...(peers === undefined ? {} : { peers }) };
 }
 
-/** Derives the bounds from the options. `failBytes` leaves room for several large commands on their way. */
+/** Derives the default backlog limits. `failBytes` is large enough for several maximum-size commands in transit. */
 function backlogBounds({ maxMemoryBytes, maxCommandBytes }: NodeLimits): BacklogBounds {
   return {
     holdBytes: maxMemoryBytes / 4,
@@ -501,7 +508,7 @@ function plainTls({ ca, cert, key, passphrase }: TlsOptions): TlsOptions {
 
 /** The thread of a node, and the channel to this thread. */
 export class NodeThread {
-  /** Resolves with null when the thread has ended after `end(null)`. Otherwise resolves with an error. */
+  /** Resolves with null after a clean shutdown, or with an error if the thread crashed or closing failed. */
   readonly ended: Promise<Error | null>;
   private readonly worker: Worker;
   private readonly channel: Channel<ToApplication, ToWorker>;
@@ -543,7 +550,8 @@ export class NodeThread {
   end(error: Error | null): void {
     this.isClosed = true;
     void this.worker.terminate();
-    // If the disk hangs, the thread ends only when the disk answers. It keeps the directory locked until then.
+    // Report a failure without waiting for the thread to exit. If the disk hangs, the thread lives on, and keeps the
+    // directory locked, until the disk responds.
     if (error !== null) this.settle(error);
   }
 }

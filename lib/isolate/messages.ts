@@ -15,9 +15,9 @@ export type AdminMethod = "changeMembership" | "transferLeadership" | "takeSnaps
 export type CommandMethod = "stepDown" | "campaign" | "pauseElections" | "resumeElections" | "compactLog";
 
 /**
- * Committed commands for the state machine. Either one command as bytes, or `count` consecutive proposals of the
- * application, whose ids count up from `id`. The ids are enough, because the application's thread still has the
- * commands of its proposals. That thread answers these proposals as soon as it has applied them.
+ * Committed commands for the state machine. A run is either one encoded command, or `count` consecutive commands that
+ * were proposed on this node. The second form carries only call ids (`id`, `id + 1`, …), because the application's
+ * thread still holds the commands. That thread resolves the calls as soon as it has applied the commands.
  */
 export type ApplyRun =
   | { readonly index: LogIndex; readonly term: Term; readonly command: Uint8Array }
@@ -65,7 +65,7 @@ export type ToWorker =
    */
   | { readonly type: "machineDone"; readonly request: number; readonly error: EncodedError | null }
   | { readonly type: "notice"; readonly notice: MachineNotice }
-  /** The function in the option `tls` has returned other certificates, or has thrown an error with this message. */
+  /** New certificates from the application's `tls` function or, as a string, the error that the function threw. */
   | { readonly type: "tls"; readonly tls: TlsOptions | string }
   /** Asks for applied entries. The answer is `entries` or `readFailed`. */
   | { readonly type: "readLog"; readonly from: LogIndex; readonly maxBytes: number }
@@ -96,17 +96,17 @@ export type ToApplication =
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
   | { readonly type: "entries"; readonly entries: readonly Entry[] }
   | { readonly type: "readFailed"; readonly error: EncodedError }
-  /** Messages of other nodes were dropped because too many messages wait for the application. */
+  /** The node has dropped `count` messages from its peers, because the application was too far behind. */
   | { readonly type: "dropped"; readonly count: number }
-  /** The application answers with `pong`. Then it has handled all earlier messages. */
+  /** Asks for a `pong`, which proves that the application has handled all earlier messages. */
   | { readonly type: "ping" }
   | { readonly type: "started" }
   | { readonly type: "startFailed"; readonly error: EncodedError }
   /** The node has failed. */
   | { readonly type: "failed"; readonly error: EncodedError }
   /**
-   * The node has stopped. This is the last message. `error` is null if the storage and the transport were closed
-   * without an error.
+   * The node has stopped. It still answers `readLog` until its thread is terminated. `error` is null if the storage and
+   * the transport were closed without an error.
    */
   | { readonly type: "closed"; readonly error: EncodedError | null }
   | StreamMessage;
@@ -119,7 +119,7 @@ type PlainNodeOptions = Omit<
   "storage" | "transport" | "stateMachine" | "commandCodec" | "reporter" | "onUnhandledError" | "clock" | "turnObserver"
 >;
 
-/** Limits for the messages that wait for a busy application. */
+/** Limits for the backlog: the messages from the node's thread that a busy application has not handled yet. */
 export interface BacklogBounds {
   /**
    * While at least this many bytes wait, the node drops entries from the leader and refuses forwarded commands.
@@ -127,7 +127,7 @@ export interface BacklogBounds {
   readonly holdBytes: number;
   /** At this size, the node stops with a fatal error. Otherwise it would run out of memory or lose events. */
   readonly failBytes: number;
-  /** A leader hands over if its application handles no message for this long, because the application seems to hang. */
+  /** If the application handles no message for this long, it is considered hung, and a leader transfers leadership. */
   readonly hungMs: number;
 }
 
@@ -151,8 +151,8 @@ interface EncodedError {
   readonly fields: Readonly<Record<string, unknown>>;
   readonly cause: EncodedError | null;
   /**
-   * The id under which the application's thread keeps the thrown object. It is −1 for `ABORTED`, and null for other
-   * errors of the node's thread.
+   * For an error thrown in the application's thread, the id by which that thread can look up the original object. For
+   * an error thrown in the node's thread, null, except that `ABORTED` has the id −1.
    */
   readonly originalId: number | null;
 }
@@ -181,8 +181,8 @@ const CLASSES: Readonly<Record<string, { readonly prototype: object } | undefine
 /**
  * Encodes errors for the other thread. If the class of an error is in `CLASSES`, the error arrives as an instance of
  * this class. Any other error arrives as an `Error` with the same name. Fields and causes are kept. The application's
- * thread keeps the errors that it has sent recently. If such an error comes back, the application gets the original
- * object.
+ * thread keeps the errors that it has sent recently. If the node's thread sends one of them back, for example as the
+ * cause of a fatal error, the application gets the original object.
  */
 export class ErrorCodec {
   readonly #originals = new Map<number, unknown>();

@@ -102,13 +102,13 @@ interface BackpressureTransportOptions {
   readonly post: (message: ToApplication) => void;
   /** True if the application is too far behind for the node to accept more entries and commands. */
   readonly isBehind: () => boolean;
-  /** Resolves when the application has seen the events of the current turn, or has had enough time to see them. */
+  /** Resolves when the application has handled the events of the current turn, or after a timeout. */
   readonly whenInformed: () => Promise<void>;
 }
 
 /**
- * While the application is too far behind, drops appends with entries, and refuses forwarded commands. The leader later
- * sends the entries again.
+ * Wraps a transport to apply backpressure. While the application's thread is too far behind, the wrapper refuses
+ * forwarded commands and drops incoming appends that carry entries. The leader resends those entries later.
  */
 export class BackpressureTransport implements Transport {
   readonly messages: Observable<Inbound>;
@@ -145,7 +145,8 @@ export class BackpressureTransport implements Transport {
 
   send(to: NodeId, message: PeerMessage): void {
     const { inner, whenInformed } = this.options;
-    // `timeoutNow` makes the successor campaign. The job of `whileLeader` must end first, in the application's thread.
+    // `timeoutNow` tells the next leader to start its election. Hold it back until the application has learned of the
+    // transfer and stopped its `whileLeader` jobs. Otherwise a job could run on both nodes at once.
     if (message.type === "timeoutNow") void whenInformed().then(() => inner.send(to, message));
     else inner.send(to, message);
   }

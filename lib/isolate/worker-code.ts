@@ -1,5 +1,6 @@
 /**
- * The script that the node's thread runs. The build replaces this file by one whose script contains worker.ts and all
- * its imports (.ci/embedded-modules.mjs). So the package needs no path to a file, and works inside any bundle.
+ * The script that the node's thread runs. In the built package, this string holds the bundled source of worker.ts and
+ * all its imports instead (.ci/embedded-modules.mjs). The package thus never loads the worker from a file, and works
+ * with any bundler.
  */
 export const workerCode = `import(${JSON.stringify(new URL("./worker.js", import.meta.url))})`;

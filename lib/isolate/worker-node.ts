@@ -28,9 +28,12 @@ import { BackpressureTransport, MachineProxy } from "./worker-adapters.js";
 type Node = LocalNode<Uint8Array, unknown, number, void>;
 type Limited = Pick<CallOptions, "signal">;
 
-/** The number of checks of the application within `hungMs`. */
+/** How many times per `hungMs` this thread checks that the application still responds. */
 const HUNG_CHECKS = 15;
-/** A state machine that needs longer for a batch may be behind, so its next batch must not wait. */
+/**
+ * A state machine counts as fast if its last batch took less than this. A slower state machine may be falling behind,
+ * so `#postBatch` never delays its batches.
+ */
 const FAST_BATCH_MS = 1;
 
 /**
@@ -46,14 +49,14 @@ export class WorkerNode {
   readonly #own = new OwnProposals((id, error) => {
     this.#callers -= 1;
     if (error === null) this.#aborters.delete(id);
-    else queueMicrotask(() => this.#refuse(id, error)); // after the events of the current turn
+    else queueMicrotask(() => this.#refuse(id, error)); // let the current turn post its events first
   });
-  /** For each unanswered `ping`, the function that the answer calls. */
+  /** The callbacks of the unanswered pings, oldest first. Each `pong` calls the oldest. */
   readonly #pings = new Queue<() => void>();
   /** The number of the application's unanswered proposals and reads. */
   #callers = 0;
   #isBatchLazy = false;
-  /** The current certificates, or the reason why the application has none. */
+  /** The current certificates, or an error message if the application could not provide them. */
   #tls: TlsOptions | string;
   /** The signals that abort the application's unanswered calls, by call id. */
   readonly #aborters = new Map<number, Interruption>();
@@ -83,7 +86,8 @@ export class WorkerNode {
     this.#node = createNode<Uint8Array, unknown, number, void>(
       {
         ...options,
-        // The application's thread enforces these limits. It answers proposals before this thread forgets them.
+        // Set these two limits to their maximum, because the application's thread enforces them. A proposal stays
+        // pending here for a moment after its caller has the result, so a second check could refuse valid proposals.
         maxPendingProposals: RANGES.maxPendingProposals[1],
         maxPendingBytes: RANGES.maxPendingBytes[1],
         clock: this.#clock,
@@ -113,8 +117,9 @@ export class WorkerNode {
   }
 
   /**
-   * If no caller waits on this node, a batch for a fast state machine may wait 2 ms. Then the threads of a follower wake
-   * each other once for several writes. With a single caller, this saves the cluster a tenth of its CPU time.
+   * Sends committed commands to the application. The message may be delayed by up to 2 ms if the state machine is fast
+   * and this node has no pending proposals or reads. On a follower, several writes then share one wake-up of the
+   * application's thread. With a single client, this saves a tenth of the cluster's CPU time.
    */
   #postBatch(batch: readonly Committed<Uint8Array>[]): void {
     const message: ToApplication = { type: "apply", runs: this.#own.runsOf(batch) };
@@ -137,14 +142,15 @@ export class WorkerNode {
 
   #whenInformed(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
-      queueMicrotask(() => this.#ping(resolve)); // after the events of the current turn
+      queueMicrotask(() => this.#ping(resolve)); // let the current turn post its events first
       this.#clock.schedule(timeoutMs, resolve);
     });
   }
 
   /**
-   * Transfers leadership if the application hangs, or is so far behind that this node refuses commands. Otherwise the
-   * heartbeats of this thread would keep a leader in office that runs no job and accepts no writes.
+   * Transfers leadership if the application hangs, or is so far behind that this node refuses commands. Otherwise this
+   * thread would keep sending heartbeats, and the cluster would be stuck with a leader that can't run jobs or accept
+   * writes.
    */
   #watchApplication(hungMs: number, isBehind: () => boolean): void {
     let silentChecks = 0;
@@ -255,8 +261,8 @@ export class WorkerNode {
   }
 
   /**
-   * Runs a command that has no answer. Ignores the command if the node has ended: the application may send a command
-   * before it learns of the end.
+   * Calls a node method that returns nothing, such as `stepDown`. Does nothing if the node is no longer running: the
+   * application may have sent the message before it learned that the node stopped.
    */
   #command({ method, args }: Extract<ToWorker, { type: "command" }>): void {
     if (this.#node.metrics.value.runningState !== "running") return;
@@ -305,8 +311,8 @@ interface OwnRun {
 
 /**
  * Finds the application's own proposals among the committed commands. The application's thread gets the ids of these
- * proposals instead of their bytes, and answers their callers as soon as it has the results. So a proposal crosses
- * between the threads only twice before its answer.
+ * proposals instead of their bytes, and answers their callers as soon as it has the results. A proposal thus needs only
+ * one round trip between the threads.
  */
 export class OwnProposals {
   /** The pending proposals whose places in the log are known, by term and then by index. */
@@ -361,12 +367,12 @@ export class OwnProposals {
   }
 }
 
-/** A proposal of the application. It needs no promise in this thread. */
+/** A proposal made by this node's application. The caller's promise lives in the application's thread. */
 export class OwnProposal extends Proposal {
   /** The command's place in the log; both 0 while it is unknown. */
   index: LogIndex = 0;
   term: Term = 0;
-  /** True once an `apply` message has named this proposal. */
+  /** True once this proposal's id has been sent to the application in an `apply` message. */
   isHandedOver = false;
 
   constructor(
@@ -387,7 +393,11 @@ export class OwnProposal extends Proposal {
     if (!this.isDone) this.own.add(this);
   }
 
-  /** After a reconnect, the leader's reply can come after the command was applied. Then the result is lost. */
+  /**
+   * Normally the application already has the result. But a follower learns the index of a forwarded command from the
+   * leader's reply, and after a reconnect that reply may arrive late. If the command was applied in the meantime, it
+   * was not recognised as this proposal, and its result is lost.
+   */
   override resolve(): void {
     this.#end(this.isHandedOver ? null : new ProposalIndeterminateError("resultLost"));
   }

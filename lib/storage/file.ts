@@ -25,7 +25,7 @@ export interface FileStorageOptions {
   readonly aroundWrite?: AroundWrite;
 }
 
-/** Together with the default `drainTimeoutMs`, this lets a node stop within 5 s. */
+/** How long `close` waits for the disk. This plus the node's default `drainTimeoutMs` bounds a shutdown at 5 s. */
 const CLOSE_TIMEOUT_MS = 2_000;
 
 type State =
@@ -49,12 +49,13 @@ type State =
  * Appends that arrive during a write are collected and then written together (file/log-writer.ts). The storage makes
  * its file calls in threads of its own (file/disk.ts).
  *
- * **When the disk hangs,** `close` rejects after 2 seconds. A write may still reach the disk, so the directory stays
- * locked until the disk has answered. Until then only a signal can end the process: Node waits for all its threads,
- * even in `process.exit()`.
+ * **When the disk hangs,** `close` rejects after 2 seconds. The directory stays locked until the disk responds, because
+ * a pending write may still complete. In the meantime, only a signal can end the process: even `process.exit()` waits
+ * for the thread that is blocked on the disk.
  *
- * **When the disk is full,** `full` says so, and an append that does not fit waits until there is space. Calls also
- * wait while the process has no free file descriptor (file/shortages.ts). `close` rejects the waiting calls.
+ * **When the disk is full,** `full` emits the error message, and an append that does not fit waits until there is
+ * space. Calls also wait while the process has no free file descriptor (file/shortages.ts). `close` rejects the waiting
+ * calls.
  *
  * **When a write to the log fails** for another reason, the storage writes nothing more, and the node stops:
  *
@@ -86,7 +87,7 @@ export class FileStorage implements Storage {
   readonly full: Observable<string | null> = this.#disk.shortages.full;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
-  /** Settles when the latest call of `#publish` has ended. The next call waits for this. */
+  /** Settles when the latest `#publish` call has finished. Each call waits for it, so the calls never overlap. */
   #publishing: Promise<unknown> = Promise.resolve();
   /** Resolves when all calls of `compact` have ended. */
   #compacting: Promise<unknown> = Promise.resolve();
@@ -116,7 +117,8 @@ export class FileStorage implements Storage {
 
   async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
     const { segments, writer, reader } = this.#store("read");
-    // On a full disk, pending writes may wait for long. The durable entries before them must stay readable.
+    // On a full disk, a pending write may be stuck for a long time. Rather than wait for it, return only the entries
+    // that are already durable.
     const durable = writer.state.last.index;
     const end = from <= durable && this.#disk.shortages.isFull ? Math.min(to, durable) : to;
     if (writer.isChanging(end)) await writer.submit({ type: "barrier" });
@@ -213,7 +215,7 @@ export class FileStorage implements Storage {
       return state;
     } catch (error) {
       this.#state = { type: "closed" };
-      await lock?.release().catch(() => undefined); // the caller gets the first error
+      await lock?.release().catch(() => undefined); // don't mask the original error
       this.#disk.close();
       if (isOutOfSpace(error))
         throw new StorageFullError(`${this.#directory} can't be opened (${error.message})`, { cause: error });
@@ -255,12 +257,13 @@ export class FileStorage implements Storage {
       await prepared.publish();
     } catch (error) {
       if (error instanceof StorageFullError) throw error;
-      // A restart may find either the old or the new snapshot. The log must work with both, so all writing stops.
+      // The rename may or may not be durable, so a restart could find either the old or the new snapshot. Stop all
+      // writes, so that the log stays usable with either snapshot.
       throw store.writer.fail(toRaftError("saveSnapshot", error));
     }
     store.snapshot = prepared.meta;
     if (replaceLog) {
-      // If the process dies here, the next `open` resets the log, unless the log contains the snapshot's last entry.
+      // A crash before the reset is safe: the next `open` resets a log that lacks the snapshot's last entry.
       await store.writer.submit({ type: "reset", last: prepared.meta.last });
       await store.writer.removeCompacted();
     }

@@ -11,7 +11,7 @@ export class LogSummary {
     const { index, term, kind } = entry;
     if (term !== this.#term) this.terms.push({ term, first: index });
     this.#term = term;
-    // Copied, because a view would keep the whole read buffer in memory.
+    // Copy the payload. It may be a view of a large read buffer, and would keep that whole buffer in memory.
     if (kind === "configuration")
       this.configurations.push({ index, term, kind, payload: new Uint8Array(entry.payload) });
   }

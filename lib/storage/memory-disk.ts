@@ -10,7 +10,7 @@ import { LogSummary } from "./log-summary.js";
 const RESOLVED = Promise.resolve();
 
 export interface MemoryDiskOptions {
-  /** The clock for `syncLatencyMs`. Default: no clock; each sync then takes one microtask. */
+  /** The clock that times `syncLatencyMs`. Default: none, which makes each sync take one microtask. */
   readonly clock?: Clock;
   /** The duration of each sync, or a function that returns it. Default 0. */
   readonly syncLatencyMs?: number | (() => number);
@@ -69,8 +69,8 @@ export class MemoryDisk {
   }
 
   /**
-   * Simulates a power cut. Unsynced writes are lost, except for the first `survivingWrites` (default 0): these count as
-   * written just before the power cut.
+   * Simulates a power cut. The oldest `survivingWrites` unsynced writes (default 0) reach the disk just in time. All
+   * other unsynced writes are lost.
    */
   crash(options: { readonly survivingWrites?: number } = {}): void {
     const survivors = this.#unsynced.slice(0, options.survivingWrites ?? 0);
@@ -135,7 +135,7 @@ export class MemoryDisk {
     return this.#poison;
   }
 
-  /** Resolves when the operation is durable, in the order of the calls. */
+  /** Resolves when the operation is durable. Operations complete in the order they were submitted. */
   submit(operation: MemoryOperation): Promise<void> {
     if (this.#poison !== null) return Promise.reject(this.#poison);
     return new Promise<void>((resolve, reject) => {
@@ -213,7 +213,7 @@ export class MemoryDisk {
 /** A snapshot and its bytes. */
 export interface MemorySnapshot {
   readonly meta: SnapshotMeta;
-  /** The bytes in chunks. Joining them would block the thread. */
+  /** The data is kept in chunks, because copying a large snapshot into one buffer would block the thread. */
   readonly chunks: readonly Uint8Array[];
 }
 

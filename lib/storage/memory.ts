@@ -12,8 +12,8 @@ const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 
 /**
  * A deterministic storage in memory, for tests, simulations and benchmarks. The data is in `disk`, a `MemoryDisk` that
- * can simulate faults and crashes. After `disk.crash()`, pending writes and all later reads and writes of this instance
- * never settle, because they belong to a process that is dead.
+ * can simulate faults and crashes. After `disk.crash()`, this instance behaves like a dead process: its pending writes
+ * never settle, and neither do later reads and writes.
  *
  * ```ts
  * const storage = new MemoryStorage();
@@ -100,7 +100,8 @@ export class MemoryStorage implements Storage {
   }
 
   /**
-   * Returns null if the call may proceed. Otherwise returns the promise for the caller, which rejects or never settles.
+   * Returns null if the call may proceed. Otherwise returns the promise to give to the caller: a rejected promise or,
+   * after a simulated crash, a promise that never settles.
    */
   #refusal<T>(operation: string): Promise<T> | null {
     if (this.#state !== "open") {
@@ -134,7 +135,7 @@ export class MemoryStorage implements Storage {
     return entries;
   }
 
-  /** Returns the entry at `index` as it is after all submitted operations, durable or not. Null if there is none. */
+  /** Returns the entry at `index`, or null if there is none. Takes unsynced operations into account. */
   #entryAt(index: LogIndex): Entry | null {
     const { image } = this.disk;
     let entry: Entry | null = index > image.compacted.index && index <= image.lastLog.index ? image.read(index) : null;
@@ -143,7 +144,7 @@ export class MemoryStorage implements Storage {
   }
 }
 
-/** Returns the entry at `index` after an operation. `before` is the entry at `index` before the operation. */
+/** Returns what the log holds at `index` once `operation` is applied, given that it held `before` until then. */
 function entryAfter(operation: MemoryOperation, index: LogIndex, before: Entry | null): Entry | null {
   switch (operation.type) {
     case "append": {

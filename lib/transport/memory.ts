@@ -48,9 +48,9 @@ const NO_FAULTS: LinkFaults = Object.freeze({
  * partitioned. All random choices come from one seed. Messages are not copied. Without faults, they are delivered at
  * once.
  *
- * When a call such as `isolate` returns, the transports have emitted the change in `connections`. The exception is a
- * call from inside a subscriber of `connections`: its change is emitted after the subscriber has returned. A delayed
- * message is lost if its link is down at the time of delivery.
+ * Calls such as `isolate` make the affected transports emit on `connections` before the call returns. If a subscriber
+ * of `connections` makes the call, they emit after that subscriber has returned. A delayed message is lost if its link
+ * is down at the time of delivery.
  *
  * @example
  * const network = new MemoryNetwork({ seed: 7 });
@@ -88,7 +88,7 @@ export class MemoryNetwork {
 
   /**
    * Sets the faults of one direction of a link. Without `link`, sets the default for all links that have no setting of
-   * their own. Omitted faults are off.
+   * their own. Any fault missing from `faults` is turned off.
    */
   setFaults(faults: Partial<LinkFaults>, link?: { readonly from: NodeId; readonly to: NodeId }): void {
     const whole = { ...NO_FAULTS, ...faults };
@@ -129,7 +129,7 @@ export class MemoryNetwork {
     this.refresh();
   }
 
-  /** Cuts all links of a node, in both directions, also to nodes that start later. */
+  /** Cuts all links of a node in both directions, including links to nodes that start later. */
   isolate(id: NodeId): void {
     this.#isolated.add(id);
     this.refresh();
@@ -168,7 +168,7 @@ export class MemoryNetwork {
     this.refresh();
   }
 
-  /** For `MemoryTransport`: sends a message, with the faults of the link and the hook. @internal */
+  /** For `MemoryTransport`: sends a message, subject to the `intercept` hook and the link's faults. @internal */
   transmit(from: MemoryTransport, to: NodeId, message: PeerMessage): void {
     const fromId = from.identity?.nodeId ?? "";
     const receiver = this.#receiver(from, to);
@@ -354,9 +354,7 @@ export class MemoryTransport implements Transport {
     this.#connections.next(change);
   }
 
-  /**
-   * For `MemoryNetwork`: simulates a crash of the process. The streams stay open and emit nothing any more. @internal
-   */
+  /** For `MemoryNetwork`: simulates a crash of the process. The streams stay open and go silent. @internal */
   disconnect(): void {
     this.#isStopped = true;
     this.routes.clear();

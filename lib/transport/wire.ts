@@ -33,8 +33,7 @@ import {
  *
  * `…` stands for the header, which every message has: the fields `history` and `incarnation` of `MessageHeader`.
  *
- * The numbers of the kinds are part of the protocol. Never change such a number, and never use it again for another
- * kind.
+ * The numbers below are part of the protocol. Never change or reuse them.
  */
 export const WIRE_KIND = Object.freeze({
   preVoteRequest: 1,
@@ -56,7 +55,7 @@ export const WIRE_KIND = Object.freeze({
 
 /** Messages that carry commands or other data of any length. */
 type VariableMessage = Extract<PeerMessage, { type: "append" | "installSnapshot" | "forwardRequest" | "forwardReply" }>;
-/** Messages that consist of numbers and booleans. */
+/** "Fixed" messages consist only of numbers and booleans. */
 type FixedMessage = Exclude<PeerMessage, VariableMessage>;
 
 type FieldType<T> = T extends number ? "uint" : T extends boolean ? "boolean" : "logId";
@@ -64,7 +63,7 @@ type FieldTypes<T> = { readonly [Name in keyof T]: FieldType<T[Name]> };
 
 /**
  * The fields of each fixed message, in the order in which they are sent. A log id is sent as its index and its term.
- * The replies of a follower with a full disk end with one more element, `true`.
+ * A follower whose disk is full appends one extra element, `true`, to its `appendReply` and `heartbeatReply`.
  */
 const FIXED_FIELDS: {
   readonly [Type in FixedMessage["type"]]: FieldTypes<
@@ -123,8 +122,8 @@ const ENTRY_FIELDS = 4;
 /**
  * True if a message must not wait behind bulk data. Heartbeats, votes and acknowledgements are urgent. An append is
  * never urgent, even without entries: the leader sends an empty append to ask if the earlier appends have arrived, so
- * the empty append must not overtake them. A `forwardReply` is urgent, because it must arrive before the appends and
- * heartbeats that were sent after it.
+ * the empty append must not overtake them. A `forwardReply` is urgent so that later appends and heartbeats can't
+ * overtake it: a follower must learn the index of its forwarded command before it applies that command.
  */
 export function isUrgent({ type }: PeerMessage): boolean {
   return type !== "append" && type !== "installSnapshot" && type !== "forwardRequest";
@@ -246,8 +245,8 @@ function fixedElements(message: FixedMessage): unknown[] {
 }
 
 /**
- * Encodes all entries as one flat array. Writes into a buffer of the exact size instead of using the packer. So each
- * payload is copied only once, and the packer's buffer stays small.
+ * Encodes all entries as one flat array. Bypasses the packer and writes into a buffer of the exact size, so that each
+ * payload is copied only once and the packer's buffer stays small.
  */
 function encodeEntries(entries: readonly Entry[]): Uint8Array {
   let size = 5;
@@ -318,8 +317,8 @@ const TYPES: ReadonlyMap<unknown, PeerMessage["type"]> = new Map(
  * Decodes a message and checks the type and the range of every field. Whether the values make sense in Raft is checked
  * later, by the core.
  *
- * @param isOwned true if `bytes` will not change any more, so that the message may keep views of these bytes; false if
- * the message needs a copy
+ * @param isOwned true if the caller hands over `bytes` for good, so the message may point into them. If false, the
+ * bytes are copied where necessary.
  * @throws {Error} that says what is wrong
  */
 export function decodeMessage(packer: WirePacker, bytes: Uint8Array, isOwned: boolean): PeerMessage {

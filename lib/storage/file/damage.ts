@@ -2,10 +2,10 @@ import type { LogIndex } from "../../core/entry.js";
 import { CorruptLogError } from "../../errors.js";
 
 /**
- * The advice for a server with damaged data. If the server starts with an empty directory, the cluster notices the
- * loss, and the server has no vote until the leader has sent it the log. If the server started from an old copy of its
- * data, it would keep its vote although it lacks acknowledged writes. Leaving out `peers` prevents the empty server
- * from founding a second cluster.
+ * The advice for a server with damaged data. Restarting with an empty directory is safe: the cluster notices the data
+ * loss, and the server can't vote until the leader has sent it the log. Restarting from an old copy is unsafe: the
+ * server would still vote, although it has lost writes that it acknowledged. The operator must omit `peers`, or the
+ * empty server could bootstrap a second cluster.
  */
 export const START_EMPTY =
   "If the other voters have a leader (rxraft status), move this node's data directory aside, " +

@@ -24,8 +24,9 @@ const MAX_SOCKET_PATH_BYTES = 100;
  * remains, but refuses connections: the file is "dead". (Node.js has no `flock`. A file with a process id doesn't work
  * either, because each container numbers its processes separately.)
  *
- * Reusing a dead file would be unsafe: two processes could do so at the same time. Instead, each process
- * creates a socket with a new name ("announces" itself). Then it looks for the sockets of other processes:
+ * Taking over a dead file would be unsafe, because two processes could both find it dead and both take it over.
+ * Instead, each process creates a socket with a new name ("announces" itself). Then it looks for the sockets of other
+ * processes:
  *
  * ```
  * A  announce ───── look ── sees B: withdraw
@@ -33,8 +34,8 @@ const MAX_SOCKET_PATH_BYTES = 100;
  * ```
  *
  * Two processes can't both get the lock: if B announces itself after A, then B always sees A. If two processes start at
- * the same moment, both may withdraw. A socket file gets its final name, `lock-…`, only when the socket listens. So a
- * `lock-…` file that refuses connections is dead.
+ * the same moment, both may withdraw. A socket is created as `starting-…` and is renamed to `lock-…` once it is
+ * listening. This way, a socket that is still starting is never mistaken for a dead `lock-…` file.
  *
  * On Windows the lock is a named pipe, which can have only one owner.
  */
@@ -77,7 +78,7 @@ export class DirectoryLock {
       } catch (error) {
         await lock.release();
         if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-        // The process that holds the lock has removed the socket file of this process.
+        // Another process got the lock first. It took our `starting-…` socket for a dead file and removed it.
         throw new StorageError(
           "open",
           `${directory} was being opened by another process at the same moment; try again`,
@@ -93,7 +94,10 @@ export class DirectoryLock {
 const NETWORK_FILE_SYSTEMS =
   /^(nfs4?|cifs|smb3|ceph|afs|lustre|gfs2|ocfs2|gpfs|beegfs|fuse\.(sshfs|glusterfs|ceph(-fuse)?|juicefs|s3fs|gcsfuse|rclone))$/;
 
-/** The lock is a local socket. Another machine can't connect to it, and would conclude that the directory is free. */
+/**
+ * The lock doesn't work across machines: a second machine can't connect to the socket, and would conclude that the
+ * directory is free.
+ */
 async function refuseNetworkFileSystem(directory: string, files: Files): Promise<void> {
   const mounts = await fromProc(files.readFile("/proc/self/mounts", "utf8"));
   const type = fileSystemOf(await files.realpath(directory), mounts ?? "");
@@ -115,7 +119,7 @@ function fileSystemOf(path: string, mounts: string): string {
   return found.type;
 }
 
-/** Returns null if the system has no `/proc`, or if a sandbox hides it. */
+/** Awaits a file call on `/proc`. Returns null if the system has no `/proc`, or if a sandbox hides it. */
 async function fromProc<T>(call: Promise<T>): Promise<T | null> {
   try {
     return await call;
@@ -139,15 +143,15 @@ async function removeStaleSockets(directory: string, shortPath: string, own: str
       `${directory} is in use by process ${id}; stop it, or give this node a directory of its own`,
     );
   }
-  // This process now holds the lock, so it may remove dead files. This may also remove the socket of a process that is
-  // just starting and does not listen yet. That process then reports an error, as it should.
+  // This process now holds the lock, so it may remove dead files. A socket that another process has just created also
+  // looks dead until it listens. Removing it is harmless: its owner would have failed to get the lock anyway.
   for (const [i, name] of others.entries())
     if (alive[i] === false) await files.rm(join(directory, name), { force: true });
 }
 
 /**
- * False if the connection is refused or the file is missing. After any other error, such as a full backlog or a missing
- * permission, a process may still be listening.
+ * Returns false only if the connection is refused or the file is missing. Any other error, such as a full backlog or a
+ * denied permission, returns true, because a process may still be listening.
  */
 function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
@@ -165,7 +169,7 @@ function isListening(path: string): Promise<boolean> {
 async function listen(path: string, directory: string): Promise<Server> {
   const server = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve, reject) => {
-    // The listener stays, because the server also emits an error if it has no descriptor for a connection.
+    // Use `on`, not `once`: the server may emit more errors later, when it has no file descriptor for a connection.
     server.on("error", (error: NodeJS.ErrnoException) => {
       const problem =
         error.code === "EADDRINUSE"
@@ -180,8 +184,8 @@ async function listen(path: string, directory: string): Promise<Server> {
 }
 
 /**
- * Returns a path to `directory` that is short enough for a socket. On Linux, each open descriptor has a short path.
- * Other systems need a symbolic link in the temporary directory.
+ * Returns a path to `directory` that is short enough for a socket. On Linux, a long path is shortened by opening the
+ * directory and using `/proc/self/fd/<descriptor>`. Other systems need a symbolic link in the temporary directory.
  */
 async function shortPath(
   directory: string,

@@ -31,24 +31,25 @@ export interface OpenFile {
   close(): Promise<void>;
 }
 
-/** Makes its calls in Node's thread pool. For work outside a `FileStorage`, such as backups and repairs. */
+/** File calls that run in Node's thread pool. Used for work outside a `FileStorage`, such as backups and repairs. */
 export const POOL: Files = promises;
 
-/** A thread without calls and without open files ends after this time, to free its memory. */
+/** A thread exits, to free its memory, once it has had no calls and no open files for this long. */
 const IDLE_MS = 10_000;
-/** The wait before the next attempt to start a thread that could not start. */
+/** How long to wait before trying again after a thread has failed to start. */
 const RESTART_MS = 60_000;
 
 /**
- * The threads that make the file calls of one storage. Node's thread pool is shared with the application: there, eight
- * calls of `crypto.scrypt` delay an append from 0.24 ms to 123 ms. Each thread starts with its first call.
+ * The threads that make the file calls of one storage. The storage avoids Node's thread pool, because the application
+ * can saturate it: with eight `crypto.scrypt` calls in the pool, an append takes 123 ms instead of 0.24 ms. Each thread
+ * starts on first use.
  */
 export class Disk {
   readonly shortages = new Shortages();
   readonly #threads = {
     /** Opens the storage and writes the log. */
     log: new DiskThread(this.shortages),
-    /** Creates the next segment. Appends will need that segment, so it must not wait behind a read, either. */
+    /** Creates the next log file in advance. Appends will soon need the file, so this must not queue behind reads. */
     nextSegment: new DiskThread(this.shortages),
     /** Reads old entries, reads and writes snapshots, and removes segments. */
     background: new DiskThread(this.shortages),
@@ -105,7 +106,7 @@ class DiskThread implements Files {
     return this.shortages.withDescriptor(() => this.#attempt(inWorker, inPool));
   }
 
-  /** A worker can't start if the process has too many threads or open files. Node's pool then makes the call. */
+  /** Falls back to Node's pool if the worker can't start, as when the process has too many threads or open files. */
   async #attempt<T>(inWorker: (worker: DiskWorker) => Promise<T>, inPool: () => Promise<T>): Promise<T> {
     if (performance.now() < this.#usesPoolUntil) return await inPool();
     let worker: DiskWorker | undefined;
@@ -113,7 +114,7 @@ class DiskThread implements Files {
       worker = this.#running();
       return await inWorker(worker);
     } catch (error) {
-      if (worker?.hasStarted === true) throw error; // the call may have had an effect
+      if (worker?.hasStarted === true) throw error; // don't retry: the call may already have taken effect
       this.#usesPoolUntil = performance.now() + RESTART_MS;
       return await inPool();
     }
@@ -126,15 +127,16 @@ class DiskThread implements Files {
 }
 
 /**
- * The memory that a worker shares with its owner. Calls travel as messages, but a write travels through this memory if
- * it fits and no other call is pending. This saves about a fifth of the CPU time of a small append.
+ * Memory shared between a worker and the thread that created it. Calls are normally sent as messages. As a shortcut, a
+ * write is passed through this memory if its data fits and no other call is pending. This saves about a fifth of the
+ * CPU time of a small append.
  */
 class SharedMemory {
   /** The worker sets this to 1 before its first call. */
   readonly started = new Int32Array(new SharedArrayBuffer(4));
   /** The number of calls that the worker has not begun. The worker sleeps while it is 0. */
   readonly calls = new Int32Array(new SharedArrayBuffer(4));
-  /** The descriptor, length and position of a write of `data`. The length is 0 unless this write is the next call. */
+  /** The arguments for writing `data`: descriptor, length, position. A length of 0 means that no such write waits. */
   readonly write = new Float64Array(new SharedArrayBuffer(3 * 8));
   readonly data = new Uint8Array(new SharedArrayBuffer(2 * 1024 * 1024));
 }
@@ -188,7 +190,7 @@ class DiskWorker {
     this.#worker = new Worker(WORKER_CODE, {
       eval: true,
       workerData: this.#shared,
-      // Without options and without NODE_OPTIONS, the worker doesn't run the application's preloaded modules.
+      // Clear the command-line flags and NODE_OPTIONS, so the worker doesn't run the application's preloaded modules.
       execArgv: [],
       env: {},
       resourceLimits: { maxYoungGenerationSizeMb: 1 },
@@ -196,7 +198,7 @@ class DiskWorker {
     let reason = "it was terminated";
     this.#worker.on("message", (answer: Answer) => this.#settle(answer));
     this.#worker.on("error", (error) => (reason = error.message));
-    // Calls are rejected only at the exit, because no write can reach the disk afterwards.
+    // Reject pending calls on `exit` rather than on `error`: until the thread exits, a write may still reach the disk.
     this.#worker.on("exit", () => {
       this.#ended = new Error(`the disk thread has ended: ${reason}`);
       for (const call of this.#pending.splice(0)) call.reject(this.#ended);
@@ -212,8 +214,8 @@ class DiskWorker {
   }
 
   /**
-   * Node closes a worker's files when the worker ends, and the system reuses their descriptors. So only this worker may
-   * use the descriptor, and only until the file is closed.
+   * Opens a file whose calls all run in this worker, and fail once the file is closed or the worker has exited. Node
+   * closes a worker's files on exit, and a closed descriptor may be reused for an unrelated file.
    */
   async open(path: string, flags: string | number, mode?: number): Promise<OpenFile> {
     let fd = await this.call<number>("openSync", [path, flags, mode]);

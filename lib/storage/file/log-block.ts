@@ -77,7 +77,8 @@ export function blockHeader(
 }
 
 /**
- * Verifies a block and reads its entries. `next()` moves to the next entry, and the fields then describe this entry.
+ * Verifies a block and reads its entries. The reader is a cursor: each `next()` loads the following entry into `index`,
+ * `term`, `kind` and `payload`.
  */
 export class BlockReader implements Entry {
   index: LogIndex;
@@ -146,9 +147,9 @@ export class BlockReader implements Entry {
 }
 
 /**
- * Returns the index of the first entry with a wrong parity or an impossible length. The parity is wrong if the XOR of
- * the entry's 32-bit words is not 0. If all entries look intact, the damage is probably in the header of the block, and
- * the result is `first`.
+ * Locates the damage in a block that failed its checksum: returns the index of the first entry with a wrong parity or
+ * an impossible length. The parity is wrong if the XOR of the entry's 32-bit words is not 0. If all entries look
+ * intact, the damage is probably in the header of the block, and the result is `first`.
  */
 function damagedIndex(view: DataView, first: LogIndex): LogIndex {
   let offset = BLOCK_HEADER_BYTES;

@@ -8,8 +8,8 @@ import { blocksIn, type LogState } from "./log-record.js";
 import type { Extent, Segments } from "./segments.js";
 
 /**
- * The maximum size of the entries that one `read` returns, unless the first entry is larger. Reading this much takes
- * about a millisecond.
+ * The maximum total size of the entries that one `read` returns. A single larger entry is still returned. Reading 1 MiB
+ * takes about a millisecond.
  */
 const MAX_READ_BYTES = 1024 * 1024;
 
@@ -72,7 +72,10 @@ export class LogReader {
   }
 }
 
-/** Yields the verified blocks of an extent, beginning with the block that holds `index`. Their entries have no gap. */
+/**
+ * Yields the verified blocks of an extent (a byte range of one log file), starting with the block that holds `index`.
+ * Throws if an entry is missing.
+ */
 function* blocksFrom(index: LogIndex, extent: Extent, bytes: Uint8Array): Generator<BlockReader, void, undefined> {
   if (extent.first > index) throw missing(index);
   let next = index;

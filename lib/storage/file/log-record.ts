@@ -29,7 +29,7 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  * state           u32  CRC-32 of the rest of the state
  *                 u8   format version
  *                 u8   length of votedFor in bytes, 255 for no vote
- *                 u16  promiseMs, 0 for none
+ *                 u16  promiseMs: how long to refuse votes after a restart, 0 for none
  *                 f64  current term
  *                 f64  index of the last compacted entry
  *                 f64  term of the last compacted entry
@@ -53,8 +53,8 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  */
 export interface LogRecord {
   /**
-   * The index of the entry before the record's first entry. If earlier records have entries after this index, this
-   * record removes them, even if it has no entries itself.
+   * The index of the entry before the record's first entry. The record truncates the log after this index before it
+   * adds its own entries, if it has any.
    */
   readonly previousIndex: LogIndex;
   readonly entries: readonly Entry[];
@@ -69,7 +69,7 @@ export interface LogState {
   readonly last: LogId;
 }
 
-/** A disk writes a sector as a whole or not at all. So each record takes whole sectors. */
+/** The unit that a disk writes atomically. Records are padded to whole sectors, so no two records share a sector. */
 export const SECTOR_BYTES = 512;
 
 const SECTOR_WORDS = SECTOR_BYTES / 4;
@@ -136,9 +136,12 @@ function writeHeader(
   view.setFloat64(32, header.previousIndex);
 }
 
-/** The place of a record in the log. The header's checksum covers the place, so a copy elsewhere is invalid. */
+/**
+ * The place of a record in the log. The header's checksum depends on these values, so a record that is copied to
+ * another place fails its checksum.
+ */
 interface RecordPlace {
-  /** The segment's random number. */
+  /** A random number from the segment's header. */
   readonly salt: number;
   /** Offset in the segment, in bytes. */
   readonly offset: number;
@@ -184,8 +187,8 @@ export function readRecordHeader(segment: Uint8Array, salt: number, offset: numb
 
 /**
  * True if a crash interrupted the write of this record. A new segment is filled with zeros, so sectors that were not
- * written still hold zeros. The record is torn if it has more sectors of zeros than its header says. This assumes that
- * a disk never damages a sector by filling it with zeros.
+ * written still hold zeros. The header stores how many all-zero sectors the complete record has. Finding more means
+ * that some sectors were never written. This assumes that a disk never damages a sector by filling it with zeros.
  */
 export function isTorn(segment: Uint8Array, { offset, length, zeroSectors }: RecordHeader): boolean {
   return countZeroSectors(segment.subarray(offset, offset + length)) > zeroSectors;

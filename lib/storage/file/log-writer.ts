@@ -38,7 +38,8 @@ interface PendingChange {
  * resolve           a           b c d    e
  * ```
  *
- * After a write has failed, nothing more is written (see `fail`). A write that lacks space waits (shortages.ts).
+ * After a write has failed, nothing more is written (see `fail`). If the disk is merely full, the write waits for space
+ * (shortages.ts).
  */
 export class LogWriter {
   #state: LogState;
@@ -47,9 +48,7 @@ export class LogWriter {
   /** The changes of the record that is being written. */
   #writing: readonly PendingChange[] = [];
   #failure: Error | null = null;
-  /**
-   * Null until `finish` is called. Changes that are submitted after that call are rejected with this error.
-   */
+  /** The error for changes that are submitted after `finish`; null until `finish` is called. */
   #closed: StorageError | null = null;
   /** Resolves when all submitted changes are written or rejected; null when nothing is left to write. */
   #run: Promise<void> | null = null;
@@ -264,7 +263,7 @@ class RecordBuilder {
     this.#previousIndex = Math.min(this.#previousIndex, index);
   }
 
-  /** Null if the term of the last entry must be read from the disk. */
+  /** Returns the id of the log's last entry after all changes, or null if its term must be read from the disk. */
   #last(): LogId | null {
     const entry = this.#entries.at(-1);
     if (entry !== undefined) return { index: entry.index, term: entry.term };

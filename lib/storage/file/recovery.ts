@@ -55,9 +55,8 @@ const NEW_STATE: LogState = { hardState: { term: 0, votedFor: null }, compacted:
  *
  * - If the last record was written only in part ("torn"), it is overwritten with zeros. No caller was told that this
  *   record is durable.
- * - If the last record is complete, it is written again, because it may be only in the memory of the operating system.
- * - If the log ends before the last entry of the snapshot, or has another entry at the same index, all entries are
- *   removed from the log (§7).
+ * - If the last record is complete, it is written again, because it may have reached only the page cache, not the disk.
+ * - If the log lacks the snapshot's last entry, or has a different term at that index, the whole log is discarded (§7).
  *
  * @throws {CorruptLogError} when anything else is damaged, or when the snapshot or a part of the log is missing. The
  * data of the snapshot is verified later, when it is read.
@@ -100,7 +99,7 @@ export async function recover(
     const { store, state: verified } = await verifyLog(directory, segments, state ?? NEW_STATE, aroundWrite, disk);
     return { store, state: { ...verified, incarnation, ...(move === null ? {} : { move }) } };
   } catch (error) {
-    await segments.close().catch(() => undefined); // the caller gets the first error
+    await segments.close().catch(() => undefined); // don't mask the original error
     throw error;
   }
 }
@@ -251,8 +250,8 @@ class LogScan {
   ahead: SegmentHeader | null = null;
   /**
    * The last record, or the end mark that closes a full segment, whichever was written later. If the process was killed
-   * or the disk failed during this write, the data may be only in the memory of the operating system. All earlier
-   * writes are durable.
+   * or the disk failed during this write, the data may have reached only the page cache. All earlier writes are
+   * durable.
    */
   lastWrite: Write | null = null;
   readonly #slice = new TimeSlice();
@@ -303,9 +302,9 @@ class LogScan {
 }
 
 /**
- * Finds the end of the log, in a segment without an end mark. `records` are the segment's records before `offset`, and
- * no valid record begins at `offset`. If the last record is torn, removes it from `records`. Only the last record can
- * be torn, because each record is durable before the next record is written.
+ * Finds the end of the log, in a segment without an end mark. The caller has read `records` and stopped at `offset`,
+ * where it found no valid header. If the last record is torn, removes it from `records`. Only the last record can be
+ * torn, because each record is durable before the next record is written.
  */
 function findEnd(
   bytes: Uint8Array,
@@ -328,8 +327,8 @@ function findEnd(
     if (readRecordHeader(bytes, segment.salt, later) !== null)
       throw damagedRecord(file, offset, "there is no valid record, but later records follow");
   }
-  // An interrupted write can't cause a wrong header: the header is in one sector, and a disk writes a sector as a whole
-  // or not at all.
+  // A header fits in one sector, which the disk writes atomically. After an interrupted write, the header is therefore
+  // either valid or all zeros. Anything else is damage.
   if (!isZero(rest.subarray(0, SECTOR_BYTES)))
     throw damagedRecord(file, offset, "the header of the record does not match its checksum");
   let tornBytes = rest.length;

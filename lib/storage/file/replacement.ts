@@ -5,14 +5,14 @@ import { type Files, POOL } from "./disk.js";
 import { segmentNumber } from "./segment.js";
 
 /**
- * Replaces the data in a directory, and keeps the old data. The directory itself can't be renamed, because it may be a
- * mount point. So the new data is written to a subfolder. The folder's name records the progress, so that the
- * replacement can continue after a crash:
+ * Replaces the data in a directory, and keeps the old data as a backup. Swapping in another directory by a rename is
+ * not an option, because the directory may be a mount point. Instead, the new data is written to a subfolder. The
+ * folder's name records the progress, so that the replacement can continue after a crash:
  *
  * ```
- * recovery.tmp            the new data is incomplete; the old data counts
- * recovery-<term>.ready   the new data counts; move the old files to before-recovery-<term>
- * recovery-<term>.moving  move the new files up, then remove the folder
+ * recovery.tmp            the new data is incomplete; the old data is still in effect
+ * recovery-<term>.ready   the new data is complete; next, move the old files to before-recovery-<term>
+ * recovery-<term>.moving  the old files are moved; next, move the new files up and remove the subfolder
  * ```
  */
 
@@ -38,7 +38,10 @@ export function oldDataFolder(directory: string, term: Term): string {
   return join(directory, `before-recovery-${term}`);
 }
 
-/** Puts complete new data in place, and removes incomplete new data. The caller must hold the lock of the directory. */
+/**
+ * Finishes a replacement if its new data was fully written, and discards it otherwise. The caller must hold the lock of
+ * the directory.
+ */
 export async function finishReplacement(directory: string, files: Files): Promise<void> {
   for (const name of await files.readdir(directory)) {
     if (name === INCOMPLETE) await files.rm(join(directory, name), { recursive: true });

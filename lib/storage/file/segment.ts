@@ -31,8 +31,8 @@ export interface SegmentHeader {
   /** Length of the file, in bytes. */
   readonly length: number;
   /**
-   * A random number that seeds the checksums of the segment's records. So a record that was copied from another segment
-   * is invalid.
+   * A random number that seeds the checksums of the segment's records, so that a record copied from another segment
+   * fails its checksum.
    */
   readonly salt: number;
 }
@@ -70,7 +70,10 @@ export class Segment implements SegmentHeader {
     private readonly handle: OpenFile,
   ) {}
 
-  /** Creates a segment durably with `files`, and opens it with `writer`. Replaces any segment with the same number. */
+  /**
+   * Creates a segment durably and opens it. `files` creates the file; `writer` opens it and performs all later writes,
+   * possibly in another thread. Replaces any segment with the same number.
+   */
   static async create(
     directory: string,
     number: number,
@@ -82,8 +85,9 @@ export class Segment implements SegmentHeader {
     const header: SegmentHeader = { number, length, salt: randomBytes(4).readUInt32LE() };
     const temporary = `${file}.tmp`;
     try {
-      // The zeros are written in pieces. On Linux, `O_DSYNC` syncs each piece separately. So an append to another
-      // segment waits for one piece, not for the whole file. This makes a series of 16 kB appends 20 % faster.
+      // The zeros are written in pieces. On Linux, `O_DSYNC` syncs each piece separately. A concurrent append to the
+      // log then waits for the disk to sync one piece at most, rather than the whole file. This makes a series of 16 kB
+      // appends 20 % faster.
       const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC;
       const handle = await files.open(temporary, flags, FILE_MODE);
       try {
@@ -99,7 +103,7 @@ export class Segment implements SegmentHeader {
       }
       await files.rename(temporary, file);
     } catch (error) {
-      await files.rm(temporary, { force: true }).catch(() => undefined); // if this fails, the next start removes the file
+      await files.rm(temporary, { force: true }).catch(() => undefined); // recovery removes any leftover
       throw error;
     }
     await syncDirectory(directory, files);
@@ -161,7 +165,7 @@ export async function readSegment(
   }
 }
 
-/** If the file ends early, the missing bytes are zeros, which match no checksum. */
+/** Reads a byte range. Bytes past the end of the file are returned as zeros, so the caller's checksum test fails. */
 export async function readPart(handle: OpenFile, offset: number, end: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(end - offset);
   for (let done = 0; done < bytes.length;) {

@@ -21,7 +21,10 @@ import { isOutOfSpace, SPACE_RETRY_MS } from "./shortages.js";
 const MIN_SEGMENT_BYTES = 256 * 1024;
 const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
 
-/** Commands leave this much of each segment free, so a full disk still has room for about 20 elections. */
+/**
+ * Commands may not use this much space at the end of each segment. When the disk is full, this reserve
+ * still holds the terms, votes and no-op entries of about 20 elections.
+ */
 const RESERVE_BYTES = 32 * 1024;
 
 /** The state of the log when it is opened, with the place for the next record. */
@@ -42,12 +45,12 @@ interface LogEnd {
 
 /**
  * The log as a sequence of files, called segments. Records are appended to the active segment, one at a time. When the
- * active segment is half full, the next segment is created in the background. So appends rarely wait for a new file,
- * which halves the 99.8th percentile of the latency of 16 kB appends. The oldest segment is removed once all its
- * entries are compacted.
+ * active segment is half full, the next segment is created in the background. As a result, appends rarely wait for a
+ * new file. This halves the p99.8 latency of 16 kB appends. The oldest segment is removed once all its entries are
+ * compacted.
  *
- * The storage is full as soon as the next segment can't be created. The node then refuses commands, while the rest of
- * the active segment takes the commands that are already on their way.
+ * The storage reports a full disk as soon as there is no space for the next segment. The node then refuses new
+ * commands. Commands that it has already accepted can still use the rest of the active segment.
  *
  * ```
  * log-0000000007   ├ record ┼ record ┼ record ┼ end ┤
@@ -69,7 +72,7 @@ export class Segments {
   #next: Promise<Segment | null> | null = null;
   /** Starts the next attempt to create `#next` on a full disk. */
   #retryTimer: NodeJS.Timeout | undefined;
-  /** Settles when all removals and reads that have begun have ended. The next removal waits for this. */
+  /** Settles when all reads and segment removals in progress have finished. The next removal waits for it. */
   #inUse: Promise<unknown> = Promise.resolve();
   /** The error of a failed removal. The next append throws it. */
   #removalError: Error | null = null;
@@ -97,10 +100,9 @@ export class Segments {
   }
 
   /**
-   * Appends a record and resolves when the record is durable. The caller must wait for this before it calls `append`
-   * again.
-   * @throws when the write failed; the record may be on the disk or not. If space was lacking, another call with
-   * the same record writes all its bytes again, to the same place.
+   * Appends a record and resolves when the record is durable. Calls must not overlap.
+   * @throws when the write failed; the record may or may not be on the disk. If the disk was full, the caller may
+   * retry: the retry writes the whole record again, at the same position.
    */
   async append(record: LogRecord): Promise<void> {
     if (this.#removalError !== null) throw this.#removalError;
@@ -114,7 +116,9 @@ export class Segments {
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
     await this.#active.write(bytes, offset);
 
-    if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot"); // the snapshot is no longer needed
+    // If a snapshot from the leader did not fit earlier, stop reporting a full disk for it: the log is advancing
+    // without that snapshot.
+    if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot");
     const isFirstOfSegment = this.#latest !== number;
     this.#latest = number;
     this.#position += bytes.length;
@@ -129,14 +133,15 @@ export class Segments {
       });
     this.extents.compact(record.state.compacted.index);
     if (this.#position > length / 2) this.#next ??= this.#createAhead();
-    // Records without entries (terms and votes) fill segments, too. Without new entries, no compaction runs to remove
-    // these segments, so they are removed here.
+    // Compaction normally removes old segments, but it runs only when the log gains entries. Segments can also fill up
+    // with nothing but terms and votes, so look for unused segments whenever a new segment begins.
     if (isFirstOfSegment) this.removeUnused().catch((error: unknown) => (this.#removalError = error as Error));
   }
 
   /**
-   * Reads the extents that hold the entries from `from` to `to`. An extent has at most 64 KiB, unless it holds a single
-   * larger entry. Records are never overwritten, so a truncation during the read does not change the result.
+   * Reads the extents (byte ranges of segments) that hold the entries from `from` to `to`. An extent has at most
+   * 64 KiB, unless it holds a single larger entry. Records are never overwritten, so a truncation during the read does
+   * not change the result.
    */
   async *read(from: LogIndex, to: LogIndex, files: Files): AsyncGenerator<[Extent, Uint8Array], void, undefined> {
     const extents = this.extents.between(from, to).values();
@@ -153,7 +158,7 @@ export class Segments {
     }
   }
 
-  /** Makes later removals and `close` wait for a read that has just begun. */
+  /** Keeps the segments available while `read` runs: later removals and `close` wait until it has settled. */
   keepDuring<T>(read: Promise<T>): Promise<T> {
     this.#inUse = Promise.allSettled([this.#inUse, read]).then(() => undefined);
     return read;
@@ -227,7 +232,9 @@ export class Segments {
   #createAhead(): Promise<Segment | null> {
     const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
       if (!isOutOfSpace(error)) {
-        this.disk.shortages.noteSpace("nextSegment"); // a full node takes no commands, so no append would get the error
+        // Stop reporting a full disk. This error surfaces only when an append needs the segment, and the node refuses
+        // commands for as long as it believes that the disk is full.
+        this.disk.shortages.noteSpace("nextSegment");
         throw error;
       }
       this.disk.shortages.noteNoSpace("nextSegment", error);
@@ -285,7 +292,7 @@ export class Extents {
     return this.#extents[position];
   }
 
-  /** Returns a copy of the list of the extents that hold the entries from `from` to `to`. */
+  /** Returns the extents that hold the entries `from` through `to`, in a new array. */
   between(from: LogIndex, to: LogIndex): Extent[] {
     return this.#extents.slice(this.positionOf(from), this.positionOf(to) + 1);
   }

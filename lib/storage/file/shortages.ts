@@ -7,12 +7,12 @@ import { BehaviorSubject, type Observable } from "rxjs";
 export const SPACE_RETRY_MS = 500;
 const DESCRIPTOR_RETRY_MS = 20;
 
-/** The work that the log can't continue without. `snapshot` is a snapshot from the leader. */
+/** A write that the log needs in order to advance: a record, the next log file, or a snapshot from the leader. */
 type Need = "record" | "nextSegment" | "snapshot";
 
 /**
- * Waits out a lack of disk space or of file descriptors, so that the node only sees a slow disk. Nothing waits while
- * the storage opens or closes: `start()` and `stop()` must end.
+ * Retries calls that fail for lack of disk space or file descriptors. To the node, such a call merely looks slow. There
+ * are no retries while the storage opens or closes, because the node's `start()` and `stop()` must not hang.
  */
 export class Shortages {
   /** The work that waits for space. */
@@ -29,7 +29,7 @@ export class Shortages {
 
   open(): void {
     this.#isOpen = true;
-    setMaxListeners(0, this.#closing.signal); // each waiting call listens
+    setMaxListeners(0, this.#closing.signal); // no limit, because each waiting call adds a listener
   }
 
   /** Ends all waits. Each waiting call rejects with the error of its last attempt. */
@@ -83,7 +83,7 @@ export class Shortages {
 
 /** True if the disk is full, or the user's quota is used up. */
 export function isOutOfSpace(error: unknown): error is Error {
-  // Node.js has no name for EDQUOT, so its errors have only the number.
+  // Node.js doesn't set `code` to "EDQUOT" for a quota error, so check the numeric `errno` as well.
   return (
     hasCode(error, "ENOSPC", "EDQUOT") || (error as NodeJS.ErrnoException | null)?.errno === -constants.errno.EDQUOT
   );

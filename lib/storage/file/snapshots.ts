@@ -21,7 +21,10 @@ import { isOutOfSpace } from "./shortages.js";
 
 export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 
-/** Reads of the log wait behind a sync in the same thread. A sync after every 4 MiB keeps each wait short. */
+/**
+ * A snapshot is synced every 4 MiB while it is written. Log reads share a thread with snapshot writes, so one large
+ * sync at the end would stall them.
+ */
 const CHUNKS_PER_SYNC = 16;
 
 const NAME = "snapshot";
@@ -34,7 +37,10 @@ const FOOTER_BYTES = 16;
 /** A snapshot that is durable in a temporary file, but has not replaced the latest snapshot yet. */
 export interface PreparedSnapshot {
   readonly meta: SnapshotMeta;
-  /** Replaces the latest snapshot with this snapshot. After a `StorageFullError`, nothing has changed. */
+  /**
+   * Replaces the latest snapshot with this snapshot. If this rejects with a `StorageFullError`, the old snapshot is
+   * still in place.
+   */
   publish(): Promise<void>;
   /** Removes the temporary file. */
   discard(): Promise<void>;

@@ -64,7 +64,7 @@ export class Dialer {
     return this.#state.type === "dialing" ? this.#state.queue : (this.link?.queue ?? null);
   }
 
-  /** True from a failed or lost connection until the next connection is open. */
+  /** True if the connection was lost or could not be opened. Stays true until a reconnect succeeds. */
   get isDown(): boolean {
     return this.#isUp === false;
   }
@@ -130,7 +130,7 @@ export class Dialer {
     return state;
   }
 
-  /** Returns the reason why the connection can't be used after this greeting, or an empty text if it can. */
+  /** Returns what is wrong with the peer's greeting, or an empty string if the connection is usable. */
   #problemOf(greeting: Greeting): string {
     if (greeting.refusal !== "") return `refused by the peer: ${greeting.refusal}`;
     const refusal = refusalOf(greeting, this.context.identity);
@@ -174,8 +174,9 @@ const LOOKUP_WAIT_MS = 20;
  * Returns the look-up function for one dialer. `dns.lookup` needs Node's thread pool, which the application may occupy
  * for seconds. If a look-up is slow or fails temporarily, the dialer uses the last known addresses.
  *
- * Dialing an outdated address can take all of `handshakeTimeoutMs`. So a late answer with other addresses calls
- * `giveUp`, which returns true if it has ended an attempt. The late answer serves the next attempt.
+ * Those addresses may be outdated, and dialing them can waste all of `handshakeTimeoutMs`. If the slow look-up
+ * eventually returns different addresses, `giveUp` is called to abort the connection attempt, and the next attempt uses
+ * the new addresses. `giveUp` returns true if there was an attempt to abort.
  */
 function lookupWithFallback(giveUp: () => boolean): LookupFunction {
   type Callback = Parameters<LookupFunction>[2];
@@ -202,7 +203,8 @@ function lookupWithFallback(giveUp: () => boolean): LookupFunction {
       const isOutdated = waiting === null && known !== null && sortedText(known[1]) !== sortedText(addresses);
       known = [null, addresses, family];
       answer(...known);
-      // Never twice in a row: a name server that rotates its addresses would end every attempt.
+      // Never abort two attempts in a row. If the name server returns different addresses each time, the dialer would
+      // otherwise never connect.
       hasGivenUp = isOutdated && !hasGivenUp && giveUp();
     });
   };
@@ -259,8 +261,7 @@ export class Listener {
         reject(new TransportError(`can't listen on ${formatAddress(host, port)}: ${explain(error)}`, { cause: error }));
       };
       this.#server.once("error", fail);
-      // Without `exclusive`, workers of `node:cluster` share the port, and a peer could reach the node of another
-      // worker.
+      // Without `exclusive`, all `node:cluster` workers would share the port, and a peer could reach the wrong node.
       this.#server.listen({ host, port, exclusive: true }, () => {
         this.#server.off("error", fail);
         this.#server.on("error", (error) => this.#reject(null, `accepting failed: ${error.message}`));
@@ -316,7 +317,7 @@ export class Listener {
 
   /**
    * Makes room for one more connection, if necessary by closing a stranger or a guest. Returns false if there is no
-   * room. Reports a flood of connections once, when it begins.
+   * room. During a flood of connections, only the first one triggers the report about the limit.
    */
   #makeRoom(): boolean {
     const { maxConnections } = this.context.settings;
@@ -397,7 +398,7 @@ export class Listener {
         this.#openLinks -= 1;
         if (this.#links.get(from) === link) this.#links.delete(from);
       },
-      // The incomplete frames of all guests together may take as much memory as one frame of the maximum size.
+      // All guests share one budget of `maxFrameBytes` for partly received frames.
       mayHoldMore: () => this.context.isPeer(from) || this.#bytesHeldForGuests() <= settings.maxFrameBytes,
     });
     this.#openLinks += 1;
@@ -434,7 +435,7 @@ function explain(error: NodeJS.ErrnoException): string {
   }
 }
 
-/** Returns the reason why the other side may not use the node id `claimed`, or an empty text if it may. */
+/** Checks that the other side is entitled to the node id `claimed`. Returns the problem, or an empty string. */
 export type VerifyName = (claimed: NodeId) => string;
 
 /** The outcome of accepting a connection. One of the two functions is called, once. */
@@ -458,8 +459,8 @@ export interface DialTarget {
 export interface Sockets {
   readonly isSecure: boolean;
   /**
-   * Prepares an accepted connection. Returns a function that closes the connection and reports a reason, or null if
-   * `outcome` was already called.
+   * Prepares an accepted connection. Returns a function that aborts the preparation: it closes the connection and
+   * reports the given reason. Returns null if the outcome has already been reported.
    */
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null;
   /** Connects to a peer. Calls `ready` when data may be written. After a failure, the socket emits `error`. */

@@ -11,7 +11,8 @@ import { crc32 } from "node:zlib";
  * The checksum is the CRC-32 of all bytes after it. The checksum of TCP is not enough: it has only 16 bits, and a
  * faulty network card can damage a packet after TCP has checked it. A damaged command would make the replicas differ.
  *
- * The complement reveals a damaged length at once. Without it, the reader could wait for bytes that never come.
+ * The checksum can be verified only once the whole frame has arrived, so a damaged length could leave the reader
+ * waiting for bytes that never come. The bitwise complement lets the reader verify the length at once.
  */
 export const FRAME_HEADER_BYTES = 13;
 
@@ -22,8 +23,9 @@ const COMPLEMENT_AT = 8;
 export const TYPE_AT = 12;
 
 /**
- * A long bulk message travels as `piece` frames and one `lastPiece`, so that urgent frames can be sent in between. Only
- * messages and pieces have a body. A `pong` answers a `ping`, and a `receipt` answers a `receiptRequest`.
+ * A long message, such as a large append, is split into `piece` frames and one `lastPiece`, so that heartbeats and
+ * other urgent frames can be sent in between. Only messages and pieces have a body. A `pong` answers a `ping`, and a
+ * `receipt` answers a `receiptRequest` (for flow control, see send-queue.ts).
  */
 export const FRAME_TYPE = Object.freeze({
   message: 0,
@@ -63,7 +65,10 @@ function checksum(bytes: Uint8Array, before: number): number {
   return bytes.length === 0 ? before : crc32(bytes, before);
 }
 
-/** Splits a message into sealed pieces, without copying it. The first part begins with an unused header. */
+/**
+ * Splits a message into frames that are ready to send, without copying its data. Skips the first `FRAME_HEADER_BYTES`
+ * of `parts[0]`, which the encoder reserved for a header.
+ */
 export function splitIntoPieces(parts: readonly Uint8Array[]): Frame[] {
   const pieces: Frame[] = [];
   let body: Uint8Array[] = [];
@@ -149,9 +154,7 @@ export class FrameReader {
     return this.#partial !== null || this.#pieces.length > 0 || this.#at < this.#chunk.length;
   }
 
-  /**
-   * The memory that incomplete messages take: at most 64 KiB or twice the bytes that have arrived, whichever is more.
-   */
+  /** The memory held for partly received messages. At most max(64 KiB, 2 × the bytes received so far). */
   get heldBytes(): number {
     return this.#pieces.length * PIECE_BYTES + (this.#partial?.length ?? 0) + this.#chunk.length - this.#at;
   }

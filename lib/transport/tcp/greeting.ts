@@ -6,8 +6,8 @@ import type { TransportIdentity } from "../../ports.js";
 
 /**
  * The first message on a connection, in each direction. The dialing node sends its greeting first. The accepting node
- * answers with a greeting of its own. `refusal` is empty in this answer if the connection is accepted, and otherwise
- * says why the connection is refused.
+ * answers with a greeting of its own. To refuse the connection, it puts the reason in `refusal`, which is otherwise
+ * empty.
  *
  * ```
  * 'RXRF' │ version │ length │ checksum │ history │ clusterId │ from │ to │ refusal
@@ -63,7 +63,10 @@ export function encodeGreeting({ history, clusterId, from, to, refusal }: Greeti
   return Buffer.concat([header(body.length), body]);
 }
 
-/** Encodes a greeting without a body. It tells a node with another protocol version which version this node speaks. */
+/**
+ * Encodes a greeting without a body. It is the reply to a version mismatch, and carries only this node's protocol
+ * version.
+ */
 export function encodeVersion(): Buffer {
   return header(0);
 }
@@ -111,7 +114,7 @@ export function readGreeting(bytes: Buffer): { readonly greeting: Greeting; read
   return { greeting: { history, clusterId, from, to, refusal }, rest: bytes.subarray(HEADER_BYTES + length) };
 }
 
-/** Returns the reason why this node refuses a greeting, or an empty text if this node accepts the greeting. */
+/** Returns the reason to refuse a greeting, or an empty string if the greeting is acceptable. */
 export function refusalOf(greeting: Greeting, own: TransportIdentity): string {
   if (greeting.clusterId !== own.clusterId) return "another cluster id";
   if (greeting.to !== own.nodeId) return "meant for another node";

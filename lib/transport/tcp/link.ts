@@ -9,7 +9,11 @@ import { MAX_WINDOW_RECEIPTS, RECEIPT_BYTES, type SendQueue } from "./send-queue
 /** The memory that each connection may use for an incomplete frame without asking `mayHoldMore`. */
 const MAX_HELD_BYTES = 64 << 10;
 
-/** Two windows, because the peer may read a window of receipts before the socket reports the end of their write. */
+/**
+ * The most receipts that may wait to be written to the socket. (A receipt acknowledges bulk data, for flow control.) A
+ * correct peer has at most `MAX_WINDOW_RECEIPTS` requests outstanding. The limit is twice that, because the peer may
+ * read our receipts and request more before our socket reports them as written.
+ */
 const MAX_UNWRITTEN_RECEIPTS = 2 * MAX_WINDOW_RECEIPTS;
 
 interface LinkOptions {
@@ -23,7 +27,10 @@ interface LinkOptions {
 export class Link {
   readonly #reader: FrameReader;
   #silentIntervals = 0;
-  /** The bytes that have arrived, less `RECEIPT_BYTES` for each request. Never negative for an honest peer. */
+  /**
+   * The bytes received so far, minus `RECEIPT_BYTES` for each receipt that the peer has requested. A negative value
+   * means that the peer requests receipts more often than the protocol allows.
+   */
   #bytesWithoutReceipt = 0;
   #unwrittenReceipts = 0;
   #error = "";
@@ -71,14 +78,15 @@ export class Link {
   flush(): void {
     if (this.#state === "closed" || this.socket.writableEnded) return;
     this.queue.writeTo(this.socket);
-    // A receipt that arrives at a closed socket would reset the connection, and the peer would lose the last messages.
+    // Close only after all requested receipts have arrived. A receipt that reached a closed socket would cause a TCP
+    // reset, and the peer would lose the messages that it has not read yet.
     if (this.#state === "ending" && !this.queue.window.awaitsReceipt) this.socket.destroySoon();
   }
 
   /**
-   * Sends a ping. Closes the link if nothing has arrived for `maxSilentIntervals` ping intervals. Silence is counted in
-   * intervals, not in milliseconds. So a stall of this process, during which nothing can arrive, counts as only one
-   * interval.
+   * Sends a ping. Closes the link if nothing has arrived for `maxSilentIntervals` ping intervals. Counting calls of
+   * this method, rather than elapsed time, avoids blaming the peer when this process stalls: even a long stall counts
+   * as one interval.
    */
   ping(): void {
     this.#silentIntervals += 1;
@@ -164,7 +172,10 @@ export class Link {
     if (this.socket.writableLength === 0) this.#sendEmpty(FRAME_TYPE.pong);
   }
 
-  /** Receipts bypass the queue, because a dropped receipt would narrow the peer's window for ever. */
+  /**
+   * Writes directly to the socket, because the queue drops frames when it is full. The peer would wait forever for a
+   * dropped receipt, which would permanently reduce how much data it may have in flight.
+   */
   #sendReceipt(): void {
     this.#bytesWithoutReceipt -= RECEIPT_BYTES;
     if (this.#bytesWithoutReceipt < 0 || this.#unwrittenReceipts >= MAX_UNWRITTEN_RECEIPTS)

@@ -19,14 +19,15 @@ export interface TcpTransportOptions {
    */
   readonly maxFrameBytes?: number;
   /**
-   * The maximum size of a send queue. Each peer has two queues: one for urgent messages and one for bulk messages. A
-   * message that does not fit into its queue is dropped and counted. An empty queue accepts a message of any size. For
-   * nodes that are not peers, the limit is 1 MiB at most. Default 32 MiB.
+   * The maximum size of a send queue. Each peer has two queues: one for urgent messages, such as heartbeats and votes,
+   * and one for bulk messages, such as appends and snapshots. A message that does not fit into its queue is dropped and
+   * counted. An empty queue accepts a message of any size. For nodes that are not peers, the limit is 1 MiB at most.
+   * Default 32 MiB.
    */
   readonly maxQueueBytes?: number;
   /**
-   * Bulk data is handed to the socket only while the socket buffers fewer bytes than this. The other bulk data waits in
-   * the queue, where heartbeats can overtake it. Default 256 KiB.
+   * Once a socket has buffered this many bytes, further bulk messages wait in the send queue, where heartbeats can
+   * overtake them. Default 256 KiB.
    */
   readonly maxSocketBytes?: number;
   /**
@@ -122,7 +123,7 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
     return problems;
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
-    // The error shows the reason in place of the option's value, which contains the private key.
+    // Report the reason as `value`, because the real value contains the private key.
     return [{ option: "tls", value: reason, allowed: "ca, cert and key in PEM that belong together" }];
   }
 }

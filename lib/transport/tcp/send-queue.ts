@@ -20,9 +20,9 @@ const FRAME_COST_BYTES = 128;
 const COPY_BELOW_BYTES = 8 << 10;
 
 /**
- * The frames that wait to be sent on one connection, in two queues. Urgent frames are sent first. Bulk frames are moved
- * to the socket only while it buffers less than `maxSocketBytes` and the `SendWindow` is open. So a heartbeat
- * waits behind little bulk data, and a bulk frame never overtakes an urgent frame.
+ * The frames that wait to be sent on one connection, in two queues. Urgent frames, such as heartbeats, are sent first,
+ * and bulk frames, such as appends, never overtake them. Bulk frames are moved to the socket only while it buffers less
+ * than `maxSocketBytes` and the `SendWindow` is open. This limits the data that can be ahead of a heartbeat.
  */
 export class SendQueue {
   readonly window = new SendWindow();
@@ -77,25 +77,28 @@ export class SendQueue {
   }
 }
 
-/** The sender requests a receipt after this many bytes of bulk frames. */
+/** Each time it has sent this much bulk data, the sender asks the peer for an acknowledgement, called a receipt. */
 export const RECEIPT_BYTES = 128 << 10;
-/** The limits of the window, in receipts: 512 KiB (42 ms at 100 Mbit/s) and 16 MiB. */
+/** The bounds of the `SendWindow`, in outstanding receipts. They equal 512 KiB (42 ms at 100 Mbit/s) and 16 MiB. */
 const MIN_WINDOW_RECEIPTS = 4;
 export const MAX_WINDOW_RECEIPTS = 128;
-/** The time that an urgent frame should wait behind bulk data at most. */
+/** The longest that an urgent frame should have to wait behind bulk data. */
 const TARGET_DELAY_MS = 50;
-/** The shortest round trip expires if no round trip has come close to it for this long. */
+/** The minimum round-trip time is measured afresh if all round trips have been clearly slower for this long. */
 const ROUND_TRIP_EXPIRY_MS = 30_000;
 
 /**
- * Limits the bulk data that was sent but has not arrived. The buffers of kernels and proxies hold megabytes, and a
- * heartbeat can't overtake the data in them.
+ * Limits the bulk data in flight. The buffers of kernels and proxies hold megabytes, and a heartbeat can't overtake the
+ * data in them.
  *
- * A fixed window would be too large for a slow link or too small for a long one. So the window is as large as the data
- * that has arrived within the last round trip plus `TARGET_DELAY_MS`. It grows until data waits that long on the way.
+ * A fixed limit would be too large for a low-bandwidth link, or too small for a high-latency link. Instead, the limit
+ * is the amount of data that the peer has acknowledged recently. "Recently" means within the minimum round-trip time
+ * plus `TARGET_DELAY_MS`: with a 10 ms round trip, the last 60 ms. The window therefore grows until data spends about
+ * `TARGET_DELAY_MS` in buffers along the way.
  *
- * When the shortest round trip expires, the window waits for all receipts and starts again at its minimum. A round trip
- * on a full link would include the wait behind other data, so the window would grow with each expiry.
+ * Before the minimum round-trip time is measured afresh, the link is drained: the sender waits for all outstanding
+ * receipts and restarts with the smallest window. On a busy link, the measurement would include queueing delay, and
+ * each new measurement would inflate the window further.
  */
 class SendWindow {
   bytesUntilRequest = RECEIPT_BYTES;
@@ -116,7 +119,7 @@ class SendWindow {
     if (this.#hasExpired) return false;
     if (unanswered < MIN_WINDOW_RECEIPTS) return true;
     const since = performance.now() - this.#shortestRoundTripMs - TARGET_DELAY_MS;
-    return (this.#receivedAt.at(-1 - unanswered) ?? -Infinity) > since; // more recent receipts than unanswered requests
+    return (this.#receivedAt.at(-1 - unanswered) ?? -Infinity) > since; // recent receipts outnumber open requests
   }
 
   /** Counts bulk data. Returns true if the caller must request a receipt now. */

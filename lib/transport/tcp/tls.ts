@@ -53,8 +53,9 @@ export class TlsSockets implements Sockets {
 
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null {
     const end = remoteEnd(raw);
-    // A connection that was reset has no remote end any more, or a new connection may reuse its port. The older
-    // handshake must end now: once its entry is overwritten, nothing could settle it.
+    // An older handshake may have the same key: reset connections all have an empty address and port, and a new
+    // connection may reuse a port. Fail the older handshake now, because nothing could settle it once its entry in
+    // `#pending` is overwritten.
     this.#pending.get(end)?.(null, CLOSED_IN_HANDSHAKE);
     const settle = (socket: tls.TLSSocket | null, reason: string, isOurFault = false): void => {
       if (this.#pending.get(end) !== settle) return;
@@ -161,8 +162,8 @@ export type Pem = string | Buffer;
  */
 export interface TlsOptions {
   /**
-   * The certificate of the authority that signs the nodes' certificates. Several certificates are allowed, to replace
-   * an authority step by step. The authorities of the operating system are not trusted.
+   * The certificate of the authority that signs the nodes' certificates. To rotate the authority without downtime, list
+   * both the old and the new certificate. The authorities of the operating system are not trusted.
    */
   readonly ca: Pem | readonly Pem[];
   /**
@@ -178,8 +179,9 @@ export interface TlsOptions {
 
 /**
  * The TLS options, or a function that returns them. The function is called before every new connection. When it returns
- * a new object, the certificates are replaced. A node in a thread of its own calls the function once a second instead.
- * While the function throws, new connections fail with its error. Open connections and the node keep working.
+ * a new object, the certificates are replaced. If the node runs in its own thread (`isolate`), the function is polled
+ * once a second instead of once per connection. While the function throws, new connections fail with its error. Open
+ * connections and the node keep working.
  */
 export type TlsSource = TlsOptions | (() => TlsOptions);
 
@@ -222,7 +224,7 @@ export function checkTls(options: TlsOptions): X509Certificate {
   return own;
 }
 
-/** Like `checkTls`, and checks that the certificate names the node. */
+/** Like `checkTls`, but also checks that the certificate names the node. */
 export function checkNodeTls(
   options: TlsOptions,
   { clusterId, nodeId }: Pick<TransportIdentity, "clusterId" | "nodeId">,
@@ -253,9 +255,7 @@ function nodeUri(clusterId: string, nodeId: NodeId): string {
   return `rxraft://${clusterId}/${nodeId}`;
 }
 
-/**
- * Returns an empty text if the names of a certificate include `uri`, and otherwise a text that describes the problem.
- */
+/** Checks that a certificate's names include `uri`. Returns the problem, or an empty string. */
 function nameProblem(alternativeNames: string | undefined, uri: string): string {
   const names = split(alternativeNames ?? "");
   if (names.includes(`URI:${uri}`)) return "";
