@@ -24,7 +24,8 @@ const SLICE_BYTES = 32 << 10;
  * Decoding untrusted bytes is safe. `decode` returns a value or throws an `Error`, and uses memory in proportion to the
  * number of bytes. The value shares no memory with the bytes.
  *
- * Small encoded values share an `ArrayBuffer` of 8 KiB. Copy the bytes if you keep a few values and discard the rest.
+ * Small encoded values share an 8 KiB `ArrayBuffer`, and any one of them keeps the whole buffer alive. Copy the bytes
+ * if you keep only a few of many values.
  *
  * @example
  * const codec = msgpackCodec<{ add: number }>();
@@ -46,8 +47,9 @@ export function msgpackCodec<T>(): Codec<T> {
 }
 
 /**
- * Like `msgpackCodec().encode`, for any number of values. Encodes each slice only when the caller asks for it, so `value`
- * must not change meanwhile. A single string or `Uint8Array` is never split.
+ * Like `msgpackCodec().encode`, but yields the bytes in slices and does not limit the size of `value`. Slices are
+ * encoded on demand, so `value` must not change until the iteration ends. A single string or `Uint8Array` is never
+ * split.
  */
 export function encodeInSlices(value: unknown): Iterable<Uint8Array> {
   return new Encoder(Infinity).slices(value, SLICE_BYTES);
@@ -72,7 +74,7 @@ export interface WirePacker {
   pack(value: unknown, reserveBytes?: number): Uint8Array;
   /**
    * `Uint8Array`s in the result are views of `bytes`.
-   * @throws {Error} if the bytes are not exactly one value within `rules`.
+   * @throws {Error} unless the bytes encode exactly one value that satisfies `rules`.
    */
   unpack(bytes: Uint8Array, rules: MsgpackRules): unknown;
 }

@@ -96,9 +96,9 @@ export class ActionRefusedError extends RaftError {
 }
 
 /**
- * A job could not run as planned. The job's `onError` receives this error.
- * - `stuck`: the previous run ignores its signal, so the next run can't start.
- * - `skipped`: slots of a schedule were later than `catchUpMs`.
+ * A job could not run as planned. The job's `onError` receives this error. A slot is one scheduled run of a job.
+ * - `stuck`: the previous run ignores its abort signal, so the next run can't start.
+ * - `skipped`: slots were skipped because they were overdue by more than `catchUpMs`.
  * - `gaveUp`: a slot has used up its `maxAttempts`.
  * - `unrecorded`: the node could not record the end of a slot, so the slot may run again.
  * - `clock`: the last finished slot lies in the future.
@@ -176,7 +176,8 @@ export class CommandTooLargeError extends RaftError {
 }
 
 /**
- * The call did not finish within its time limit. A command whose `propose` fails with this error never takes effect.
+ * The call did not finish within its time limit. If `propose` fails with this error, the command will never take
+ * effect.
  */
 export class TimeoutError extends RaftError {
   override readonly name = "TimeoutError";
@@ -301,9 +302,8 @@ export class ConfigError extends RaftError {
  *
  * - `refused`: nothing was appended to the log. Correct the problem that `reason` describes, then try again.
  * - `indeterminate`: the call ended before the outcome was known, because its time limit passed, the leader lost its
- *   leadership, or the node stopped. The change may still take effect. Check the membership before you try again, or
- *   pass the option `expected`: the leader then refuses the change if the configuration is no longer the one that you
- *   saw.
+ *   leadership, or the node stopped. The change may still take effect. Check the membership before you retry.
+ *   Alternatively, retry with the option `expected`, which makes the leader refuse if the configuration has changed.
  */
 export class MembershipChangeError extends RaftError {
   override readonly name = "MembershipChangeError";
@@ -368,7 +368,7 @@ export function unknownOptions(options: unknown, knownNames: readonly string[], 
     return [{ option: path ?? "options", value: options, allowed: `an object with ${listOf(knownNames)}` }];
   return Object.keys(options)
     .filter((name) => !knownNames.includes(name))
-    .slice(0, 20) // the names may come from the network
+    .slice(0, 20) // limits the work, because `options` may come from the network
     .map((name) => {
       const nearest = nearestName(name, knownNames);
       const allowed = nearest === null ? `remove it, or use ${listOf(knownNames)}` : `did you mean ${nearest}?`;
@@ -393,7 +393,7 @@ export function collectProblems<T>(problems: ConfigProblem[], check: () => T): T
   }
 }
 
-/** Returns the known name that `name` most likely misspells, shortens or extends. Returns null if none is similar. */
+/** Returns the known name that the user most likely meant by `name`; null if none is similar. */
 export function nearestName(name: string, knownNames: readonly string[]): string | null {
   const given = name.slice(0, 64).toLowerCase();
   const similar = knownNames.flatMap((knownName) => {

@@ -57,8 +57,9 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   /**
    * Runs protocol, storage and network in a worker thread, so that the node does not lose leadership while the
    * application is busy. State machine, codecs, reporter and subscribers stay in the application's thread. Can't be
-   * combined with `clock` or `turnObserver`. Default: true, unless one of these two is given. With false, calls are
-   * faster, but a leader loses its leadership if the application blocks the thread for an election timeout.
+   * combined with `clock` or `turnObserver`. Default: true, unless `clock` or `turnObserver` is given. Turning
+   * isolation off makes calls faster, but a leader then loses its leadership if the application blocks the thread for
+   * an election timeout.
    */
   readonly isolate?: boolean;
 }
@@ -137,12 +138,13 @@ export interface OpenReplicatedOptions<S, A> {
   /**
    * The version of the reducer, a whole number. Raise it when the reducer learns a new action. Every action carries the
    * version of the node that dispatched it. A node stops applying at the first action whose version is higher than its
-   * own. It still votes, and applies again after its upgrade. Default 0.
+   * own. The node still votes, and resumes applying once it is upgraded. Default 0.
    */
   readonly version?: number;
   /**
-   * Encodes a state that is not plain data, for snapshots. It blocks the thread until the whole state is encoded. By
-   * default, the store freezes the state, and writes it as MessagePack in slices while actions go on.
+   * Encodes the state for snapshots. Needed only if the state is not plain data. This codec blocks the thread until the
+   * whole state is encoded. Without it, the store freezes the state and writes it as MessagePack in slices, applying
+   * new actions in between.
    */
   readonly stateCodec?: Codec<S>;
   /**
@@ -157,7 +159,7 @@ export interface OpenReplicatedOptions<S, A> {
  * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
  * it uses the given `storage` and `transport`. Resolves once the node runs. At this time, the store's state may still
  * be old, because the node has not applied the newest entries yet.
- * @param onCreated works like the option `onCreated`. `openRaftNode` has the same parameter.
+ * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.
  */

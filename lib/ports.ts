@@ -36,8 +36,8 @@ export const systemClock: Clock = Object.freeze({
 });
 
 /**
- * True if an adapter or a state machine has returned a promise. `instanceof` would miss the promises of Node.js's own
- * modules in Jest, which has its own copy of the class.
+ * True if an adapter or a state machine has returned a promise. `instanceof Promise` is unreliable: under Jest, the
+ * global `Promise` is not the class that Node.js's built-in modules use.
  */
 export function isPromise(value: unknown): value is Promise<unknown> {
   return (value as Partial<Promise<unknown>> | null | undefined)?.[Symbol.toStringTag] === "Promise";
@@ -109,7 +109,7 @@ export interface StateMachine<C, R, Q = never, A = never> {
   snapshot(): AsyncIterable<Uint8Array>;
   /** Replaces the whole state with the bytes of a `snapshot`. */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
-  /** Returns to the initial state. Called before every `restore` and before the first `apply` of a run. */
+  /** Returns to the initial state. Called before every `restore` and before the first `apply` after a start. */
   reset(): void | Promise<void>;
   /**
    * Events that the node publishes together with its own. Must emit only during `apply`, and must not error or
@@ -166,9 +166,10 @@ export interface RecoveredState {
  */
 export interface Storage {
   /**
-   * Emits the system's error message when the store runs out of space, and null when it has space again. In between,
-   * the node refuses commands, and the store delays appends that don't fit instead of rejecting them. A new subscriber
-   * gets the current value. Never errors. Without `full`, a full disk is a failed write, which stops the node.
+   * Emits the system's error message when the store runs out of space, and null when it has space again. While the
+   * store is full, the node refuses commands. An append that does not fit must wait for space rather than fail. A new
+   * subscriber gets the current value. Never errors. If a store does not implement `full`, a full disk makes the write
+   * fail, which stops the node.
    */
   readonly full?: Observable<string | null>;
 
@@ -321,8 +322,8 @@ export interface Transport {
   start(identity: TransportIdentity): Promise<void>;
   /**
    * Sets the peers and their addresses after a change of the configuration; ignores the node's own id. Closes
-   * connections to former peers. A server that is not a peer may still connect, because the node may not have the
-   * newest configuration yet. Messages to such a server use the connection that the server has opened.
+   * connections to former peers. The transport still accepts connections from other servers, which may be new members
+   * that this node has not heard of yet. It replies to such a server over the incoming connection.
    */
   setPeers(addresses: ReadonlyMap<NodeId, string>): void;
   /**
@@ -360,9 +361,9 @@ export interface RaftReporter {
 export const nullReporter: RaftReporter = Object.freeze({ report: () => undefined });
 
 /**
- * The part of an `AbortSignal` that a call uses. Every `AbortSignal` is a `CallSignal`. An application that starts
- * thousands of calls a second may implement a cheaper `CallSignal`, because listening to an `AbortSignal` takes more
- * time than the rest of a call.
+ * The part of an `AbortSignal` that a call uses. Every `AbortSignal` is a `CallSignal`. Listening to an `AbortSignal`
+ * costs more than the call itself, so an application that makes thousands of calls a second may want to implement a
+ * cheaper `CallSignal`.
  *
  * An implementation must behave like an `AbortSignal`. Once `aborted` is true it stays true, and `reason` does not
  * change; both are set before the first listener runs. Each listener runs at most once, never after its removal, and
@@ -373,7 +374,7 @@ export const nullReporter: RaftReporter = Object.freeze({ report: () => undefine
  */
 export interface CallSignal {
   readonly aborted: boolean;
-  /** The reason of the abort. */
+  /** Why the signal was aborted. */
   readonly reason: unknown;
   /** @throws `reason` if the signal is aborted. */
   throwIfAborted(): void;

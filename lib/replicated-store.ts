@@ -116,8 +116,9 @@ export class ReplicatedStore<S, A> {
    * @throws {ProposalIndeterminateError} if the call ends early and the action may take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.
-   * @throws {StorageFullError} this node, or too many voters, have a full disk. The call has no effect.
-   * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason: the action has no effect.
+   * @throws {StorageFullError} if the disk is full on this node or on too many voters: the action has no effect.
+   * @throws {TimeoutError | OverloadedError | StoppedError} the action has no effect. The same holds if the call
+   * rejects with the signal's abort reason.
    */
   async dispatch(action: A, options: CallOptions = {}): Promise<Omit<Applied<void>, "value">> {
     const { index, term, value } = await this.session.propose(action, options);
@@ -140,8 +141,8 @@ export class ReplicatedStore<S, A> {
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
    * Without `from`, emits only actions that `state` does not contain yet. Actions that the reducer refused are
    * included. The observable is cold. It completes when the node stops, and errors when the node fails. It errors with
-   * `StorageError` if the next entry is compacted away or too old. An entry is too old once the node has forgotten
-   * whether the entry is a retry of an earlier action.
+   * `StorageError` if the next entry is compacted away or too old. Age matters because a retried action can appear in
+   * the log twice, and the node remembers such duplicates only for recent entries.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
     const { machine, node, shown } = this;
@@ -186,7 +187,7 @@ function waitingRead<S, A>(
 ): ReplicatedNode<S, A>["read"] {
   const readOnce = node.read.bind(node);
   let waiting = 0;
-  /** Exists only while reads wait, because it subscribes to the metrics. */
+  /** Exists only while reads are waiting, to avoid a permanent subscription to the metrics. */
   let retrier: RetryingProposer<A, Reduced> | null = null;
   return async (query, options = {}) => {
     const value: unknown = query;
@@ -196,7 +197,7 @@ function waitingRead<S, A>(
     try {
       return await readOnce(query, options);
     } catch (error) {
-      // A StoppedError may come from the leader.
+      // A StoppedError is worth a retry too: it may mean that the leader has stopped, rather than this node.
       if (!(error instanceof NotLeaderError || error instanceof StoppedError)) throw error;
     }
     if (waiting >= maxPendingReads) throw new OverloadedError("maxPendingReads", maxPendingReads);
@@ -263,7 +264,7 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
     query: () => current.value.state,
     snapshot() {
       const { state, index } = current.value;
-      // A state that is not frozen is encoded at once, before the reducer runs again.
+      // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
       return withIndex(index, codec === undefined ? encodeInSlices(state) : [codec.encode(state)]);
     },
     async restore(chunks: AsyncIterable<Uint8Array>) {

@@ -6,8 +6,8 @@ import { type Observer, Subject, throwError } from "rxjs";
  */
 export class Broadcast<T> extends Subject<T> {
   /**
-   * @param onThrow gets the exceptions of RxJS `Subscriber` objects that were passed to `subscribe`. RxJS itself
-   * catches the exceptions of ordinary handlers.
+   * @param onThrow called if a subscriber's `next` throws. This can only happen if an RxJS `Subscriber` instance was
+   * passed to `subscribe`, because RxJS wraps plain callbacks in its own try/catch.
    */
   constructor(private readonly onThrow: (error: unknown, value: T) => void = reportToRxjs) {
     super();

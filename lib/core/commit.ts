@@ -18,12 +18,12 @@ export function commitByCounting(raft: RaftState, leadership: LeaderState): void
     id === raft.id ? raft.durability.persistedIndex : (leadership.peers.get(id)?.match ?? 0),
   );
   if (index > raft.commitIndex && raft.log.termAt(index) === raft.term) {
-    // Subscribers see the acknowledgements before the commit that they cause.
+    // Report the peers' acknowledgements first, so that subscribers see them before the resulting commit.
     for (const peer of leadership.peers.values()) if (peer.match >= index) reportProgress(raft, peer);
     advanceCommit(raft, index);
   }
-  // The peers can commit entries without the leader's disk. Such entries stay in memory, so they still count towards
-  // `maxUncommittedBytes`.
+  // A quorum of followers can commit an entry before the leader has written it to its own disk. The entry must stay in
+  // memory until that write completes, so it keeps counting towards `maxUncommittedBytes`.
   releaseUncommitted(leadership, Math.min(raft.commitIndex, raft.durability.persistedIndex));
 }
 

@@ -33,7 +33,7 @@ export interface Configuration {
  * server's data. A server that loses its data gets a new incarnation.
  */
 export interface ClusterIdentity {
-  /** The incarnation of the server that founded the cluster. */
+  /** Identifies the cluster. The value is the incarnation of the server that founded it. */
   readonly history: Incarnation;
   /** The incarnation of every voter. Votes and acknowledgements of other incarnations don't count. */
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;
@@ -65,8 +65,8 @@ export function priorityOf({ nodes }: Configuration, id: NodeId): number {
 }
 
 /**
- * True if the node is a voter. In a joint configuration, both the old and the new voters count. If `incarnation` is
- * given, the configuration must not list a different incarnation for the node.
+ * True if the node is a voter. In a joint configuration, both the old and the new voters count. Returns false if
+ * `incarnation` is given and differs from the node's listed incarnation, which means that the node has lost its data.
  */
 export function isVoter(configuration: Configuration, id: NodeId, incarnation = 0): boolean {
   const { voters, votersOutgoing } = configuration;
@@ -82,7 +82,7 @@ export function isMember({ nodes }: Configuration, id: NodeId): boolean {
 /** The incarnation that the configuration lists for a voter; 0 for any other server. */
 export function incarnationOf({ identity }: Configuration, id: NodeId): Incarnation {
   const listed = identity?.incarnations[id];
-  return typeof listed === "number" ? listed : 0; // an id such as "constructor" finds a function
+  return typeof listed === "number" ? listed : 0; // the id "constructor" would find an inherited function
 }
 
 /** True if this node is the only voter. */

@@ -10,14 +10,15 @@ import type { DurableWrite, HardState } from "./turn.js";
  * order.
  *
  * A completed write makes its entries durable, except for entries that a later write truncates. So each write in flight
- * remembers the last index that it makes durable (`through`), and a truncation lowers this index. It is not enough to
- * check that the entries of a completed write are still in the log. One leader may replace an entry, and the next
- * leader may send the original entry again. The entry is then back in memory, but the pending truncation will still
- * remove it from the disk.
+ * remembers the last index that it makes durable (`through`), and a truncation lowers this index:
  *
  *     write 1: append 5..8 (term 2)                     in flight, through = 8
  *     write 2: truncate after 5, append 6..7 (term 3)   now write 1 has through = 5
  *     write 1 completes: durable through 5, not 8
+ *
+ * It would be wrong to check only that the written entries are still in the log. Suppose that the next leader sends the
+ * original entries 6..8 again before write 1 completes. They are back in memory, but write 2 will still remove them
+ * from the disk.
  */
 export class Durability {
   /** The last entry that is durable and that no later write removes. */
@@ -26,7 +27,7 @@ export class Durability {
   persistedVote: NodeId | null = null;
   #nextWriteId = 1;
   readonly #pending = new Queue<PendingWrite>();
-  /** Writes were issued for all entries through this one. They may still be in flight. */
+  /** The last entry that was handed to storage. Its write may still be in flight. */
   #issuedThrough: LogIndex = 0;
   /** The next write truncates the log after this index; null if it truncates nothing. */
   #truncateAfter: LogIndex | null = null;
@@ -37,7 +38,7 @@ export class Durability {
   /** Messages that wait for term and vote to be durable. */
   #held: HeldMessage[] = [];
 
-  /** Takes over the state that storage recovered. */
+  /** Starts from the state that storage recovered. */
   restore(hardState: HardState, last: LogIndex): void {
     this.persistedTerm = hardState.term;
     this.persistedVote = hardState.votedFor;

@@ -42,7 +42,7 @@ export function checkElectionTimeout(raft: RaftState): void {
   startPreVote(raft, "timeout");
 }
 
-/** True if this server may start an election that the application did not ask for. */
+/** True if this server may start an election without a request from the application. */
 function mayCampaign(raft: RaftState): boolean {
   return isElectable(raft) && (!raft.electionsPaused || isLastResort(raft));
 }
@@ -51,20 +51,21 @@ function mayCampaign(raft: RaftState): boolean {
 const PAUSED_TIMEOUTS = 5;
 
 /**
- * True if this server campaigns or leads although its elections are paused, because no other voter has won. The
- * exception is needed because this server may be the only running voter whose log is new enough to win (§5.4.1). As
- * leader, it transfers leadership as soon as it can.
+ * True if this server's elections are paused, but it has waited so long for a leader that it campaigns anyway. It may
+ * be the only running voter whose log is new enough to win (§5.4.1). If it wins, the result stays true, which makes it
+ * hand over leadership as soon as it can.
  */
 export function isLastResort(raft: RaftState): boolean {
   return raft.pausedTimeouts > PAUSED_TIMEOUTS;
 }
 
 /**
- * Gives an election time to finish, once this server's term and vote are durable. An election needs two syncs in a row:
- * on the candidate, then on the voters. If the two syncs took longer than the election timeout, no election could ever
- * finish. So this server restarts its timer, and adds the duration of its own sync. Other servers may have slower
- * disks, so the wait also grows with each failed election: two timeouts in the third term without a leader, three in
- * the fourth, and so on.
+ * Extends the election timer once this server's term and vote are durable, so that slow disks can't make every election
+ * time out. An election needs two disk syncs in a row: first on the candidate, then on the voters. This server
+ * therefore restarts its timer and adds the time that its own sync took.
+ *
+ * Other servers may have slower disks, so the wait also grows as elections keep failing. It is one timeout in the first
+ * two terms without a leader, two timeouts in the third term, three in the fourth, and so on.
  */
 export function waitForSlowDisks(raft: RaftState, syncMs: number): void {
   if (raft.termsWithoutLeader === 0) return;
@@ -97,10 +98,9 @@ function isStillNeeded({ id, incarnation, isRemoved, configuration, membership: 
 }
 
 /**
- * After the connection to the leader broke, one follower campaigns first. It waits for the shortest election timeout
- * plus a margin. A voter refuses to vote until this timeout has passed since it last heard the leader. The margin
- * allows for voters that heard the leader a little later than the candidate did. The margin is this constant times
- * `electionTimeoutMaxMs - electionTimeoutMinMs`.
+ * When the connection to the leader breaks, one follower campaigns early: after the shortest election timeout plus a
+ * margin. Without the margin, voters that heard from the leader slightly later would still refuse to vote. The margin
+ * is this fraction of `electionTimeoutMaxMs - electionTimeoutMinMs`.
  */
 const FIRST_CANDIDATE_DELAY_SHARE = 1 / 8;
 
@@ -176,9 +176,11 @@ export function handleTimeoutNow(raft: RaftState, from: NodeId, term: number): v
 
 /**
  * At the end of a leader's turn: campaigns again if a transfer has failed after the target was told to campaign. The
- * `timeoutNow` message may still reach the target, so this leader can't hold a lease for the rest of its term. A new
- * term makes that message harmless. Voters normally refuse to vote while they hear a leader, to protect its lease. In
- * this election they may vote at once, because the leader has given up its lease.
+ * `timeoutNow` message may still arrive and let the target win at any moment, so this leader can't hold a lease for the
+ * rest of its term. Moving to a new term makes the message stale.
+ *
+ * The vote requests are marked as a transfer, so that voters grant them despite having just heard from a leader. This
+ * is safe because that leader is this server, which has given up its lease.
  */
 export function campaignAfterFailedTransfer(raft: RaftState): void {
   if (raft.transfer !== null || raft.leadership?.isLeaseVoid !== true || raft.isStopping) return;
@@ -188,8 +190,8 @@ export function campaignAfterFailedTransfer(raft: RaftState): void {
 }
 
 /**
- * Steps down if this server leads. For a while, this server then does not accept leadership. Otherwise, a new leader of
- * lower priority would transfer leadership back at once.
+ * Steps down if this server leads. It then declines leadership for a while. Otherwise, a successor with a lower
+ * priority would hand leadership straight back.
  */
 export function handleStepDown(raft: RaftState): void {
   if (raft.role.type !== "leader") return;
@@ -349,10 +351,10 @@ function reportRejection(raft: RaftState, to: NodeId, forTerm: number, preVote: 
 }
 
 /**
- * True if this server heard from a leader less than the shortest election timeout ago (thesis §4.2.3, §6.4.1). Then it
- * gives no vote, not even to a candidate with a later term, because the leader's lease depends on this rule. The only
- * exception is an election for a transfer of leadership. A restarted server may have heard a leader just before the
- * restart, so the result is also true until `noVoteBefore`. On a leader, the result is always true.
+ * True if this server heard from a leader less than the shortest election timeout ago (thesis §4.2.3, §6.4.1). The
+ * leader's lease relies on this server refusing all vote requests during that time, even those with a later term. The
+ * only exception is an election for a transfer of leadership. A restarted server may have heard a leader just before
+ * the restart, so the result is also true until `noVoteBefore`. On a leader, the result is always true.
  */
 function hearsALeader(raft: RaftState): boolean {
   if (raft.role.type === "leader" || raft.now < raft.noVoteBefore) return true;

@@ -53,7 +53,7 @@ export interface Entry {
 /** The payload of a noop. */
 export const EMPTY_PAYLOAD: Uint8Array = new Uint8Array(0);
 
-/** The size of an entry is the length of its payload plus this number, because an empty entry takes memory too. */
+/** Added to the payload length to give an entry's size, because even an empty entry takes up memory. */
 export const ENTRY_OVERHEAD_BYTES = 32;
 
 /** The size of an entry in bytes, including `ENTRY_OVERHEAD_BYTES`. */

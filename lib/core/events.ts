@@ -35,8 +35,8 @@ export interface EventBodies {
     readonly configuration: Configuration;
     readonly configurationIndex: LogIndex;
     /**
-     * The snapshot's configuration. At its start, a node does not know whether later configurations are committed.
-     * Without a snapshot, this configuration has no members.
+     * The newest configuration that is known to be committed. At startup, this is the snapshot's configuration. Without
+     * a snapshot, this configuration has no members.
      */
     readonly committedConfiguration: Configuration;
     readonly committedConfigurationIndex: LogIndex;
@@ -44,9 +44,9 @@ export interface EventBodies {
   /** This node has written the first configuration of a new cluster to its empty storage. */
   ClusterBootstrapped: { readonly configuration: Configuration };
   /**
-   * This node has no data and can't found a cluster yet. The founders in `silent` have not answered. The founders in
-   * `members` belong to a cluster already, so this node must be added to that cluster. The founders in `disagreeing`
-   * have another list of `peers`.
+   * This node has no data and can't found a cluster yet. The founders are the nodes in the option `peers`. Those in
+   * `silent` have not answered. Those in `members` belong to a cluster already, so this node must be added to that
+   * cluster. Those in `disagreeing` have a different list of `peers`.
    */
   FoundingDelayed: {
     readonly silent: readonly NodeId[];
@@ -83,7 +83,7 @@ export interface EventBodies {
    */
   QuorumCheckExtended: { readonly sleptMs: number };
   /**
-   * From now on this node leaves elections to the other voters, and accepts no transfer of leadership. It still votes
+   * From now on this node lets the other voters campaign instead, and accepts no transfer of leadership. It still votes
    * and follows. If it leads, it remains the leader. It campaigns only after five election timeouts without a leader.
    */
   ElectionsPaused: { readonly role: Role };
@@ -103,8 +103,8 @@ export interface EventBodies {
   /** This node gave its vote or pre-vote. The reply is sent once term and vote are durable. */
   VoteGranted: { readonly to: NodeId; readonly forTerm: Term; readonly preVote: boolean };
   /**
-   * This node refused its vote or pre-vote. If the application asks this node to campaign while the node hears a
-   * leader, `to` is this node itself.
+   * This node refused its vote or pre-vote. `to` can be this node itself: the node refuses the application's request to
+   * campaign if it has recently heard from a leader.
    */
   VoteRejected: {
     readonly to: NodeId;
@@ -115,7 +115,7 @@ export interface EventBodies {
   /** A server answered this node's vote request or pre-vote request. */
   VoteReceived: { readonly from: NodeId; readonly granted: boolean; readonly preVote: boolean };
   ElectionWon: { readonly durationMs: number };
-  /** `requested`: the application asked for a new election meanwhile. */
+  /** The reason `requested` means that the application started a new election before this one had ended. */
   ElectionLost: { readonly reason: "rejected" | "timeout" | "higherTerm" | "otherLeader" | "requested" | "stopped" };
   TermAdvanced: { readonly from: Term; readonly to: Term; readonly cause: "election" | "message" };
   /** Term and vote are on disk. */
@@ -149,10 +149,10 @@ export interface EventBodies {
     readonly count: number;
     readonly bytes: number;
     /**
-     * The sum of the entries' checksums, modulo 2³⁰. So the same entries have the same total on every node, however
-     * they were batched. An entry's checksum covers its index, its term, its size and up to 4 bytes spread over its
-     * payload. The checksum serves only to compare logs. To detect damage, storage and transport have checksums of
-     * every byte.
+     * The sum of the entries' checksums, modulo 2³⁰. Adding up this field over a range of entries gives the same total
+     * on every node, no matter how the entries were batched. An entry's checksum covers its index, its term, its size
+     * and up to 4 bytes spread over its payload. The checksum serves only to compare logs. To detect damage, storage
+     * and transport have checksums of every byte.
      */
     readonly checksum: number;
     readonly origin: "proposal" | "leader" | "noop" | "membership";
@@ -189,7 +189,7 @@ export interface EventBodies {
   LearnerPromoted: { readonly learner: NodeId; readonly index: LogIndex };
   /**
    * The leader does not promote a learner yet. This event is emitted when the reason changes. `slow`: the learner has
-   * needed longer than the shortest election timeout for each of `rounds` rounds of catching up (thesis §4.2.1).
+   * made `rounds` attempts to catch up, and each took longer than the shortest election timeout (thesis §4.2.1).
    * `quorumOutOfTouch`: too few voters have answered recently to form a quorum after the promotion. The learner is
    * promoted once neither reason applies.
    */
@@ -197,7 +197,7 @@ export interface EventBodies {
   /** A change was refused; nothing was appended. */
   MembershipRejected: { readonly reason: string };
   /**
-   * A member has returned with another disk. `everything`: the disk was empty. If the member is a voter, its votes and
+   * A member has come back with data missing. `everything`: the disk was empty. If the member is a voter, its votes and
    * acknowledgements no longer count. As soon as enough other voters answer to form a majority, the leader makes the
    * member a learner, and promotes it again once it has caught up. `newestEntries`: the disk lacks entries that the
    * member had acknowledged, so it may be an old copy.
@@ -271,8 +271,8 @@ export interface EventBodies {
     readonly ms: number;
   };
   /**
-   * This node has answered a proposal that `from` forwarded as part of a trace, `ms` after its arrival. Either the
-   * command is in the log at `index`, or `refusal` says why not.
+   * The node `from` forwarded a proposal with a trace context, and this node answered after `ms`. Either the command is
+   * in the log at `index`, or `refusal` says why not.
    */
   TracedProposalAnswered: {
     readonly from: NodeId;
@@ -341,7 +341,7 @@ export interface EventBodies {
   PeerUnreachable: {
     readonly peer: NodeId;
     readonly error: string;
-    /** True if this node has known no leader since its start. The peer may still be starting, too. */
+    /** True if this node has known no leader since its start. In that case the peer may simply not be up yet. */
     readonly atStart: boolean;
   };
   PeerRecovered: { readonly peer: NodeId };

@@ -45,9 +45,9 @@ export function handleHeartbeat(raft: RaftState, from: NodeId, message: Heartbea
     );
     return;
   }
-  // This server may have acknowledged the entry at `message.commit` before a restart. If its disk has lost writes since
-  // then, the log may now have a different entry at this index, which must not be committed. So the entry must be known
-  // to match the leader's log, or must have the leader's term.
+  // The leader assumes that this server still has the entry that it acknowledged at `message.commit`. But if the disk
+  // lost writes in a restart, a stale entry may be at that index. So commit only if the entry is certainly the
+  // leader's: either an append has confirmed it, or it has the leader's term.
   if (message.commit > raft.following.matched && raft.log.termAt(message.commit) !== message.term) return;
   // While a snapshot replaces the log, the commit index changes only with the snapshot.
   if (raft.restoring === null) advanceCommit(raft, message.commit);
@@ -61,8 +61,8 @@ export function handleHeartbeat(raft: RaftState, from: NodeId, message: Heartbea
 export function hearLeader(raft: RaftState, from: NodeId, term: Term, round: number): boolean {
   if (term < raft.term) {
     raft.emit({ type: "AppendRejected", term: raft.term, from, reason: "staleTerm", conflict: ORIGIN });
-    // The sender may lead the current term by now. If the reply repeated the old message's heartbeat round, the sender
-    // would count it as an answer to a round of the current term. So the reply has round 0.
+    // Reply with round 0 instead of echoing `round`. Heartbeat rounds are numbered anew in each term, and the sender
+    // may have been re-elected since. It would then mistake the old number for a round of its new term.
     raft.sendWhenDurable(from, { type: "appendRejected", term: raft.term, round: 0, rejected: 0, hint: ORIGIN });
     return false;
   }
@@ -108,8 +108,8 @@ function acknowledgeThrough(raft: RaftState, index: LogIndex): void {
 
 /**
  * Skips entries that this log already contains, removes conflicting entries, and appends the rest. Returns the index of
- * the last accepted entry. If no entry was new, returns the last index of this log, which may lie beyond `entries`. The
- * caller must not acknowledge anything beyond `entries`.
+ * the last accepted entry. If no entry was new, returns the last index of this log, so the caller must cap the result
+ * at the end of `entries`.
  */
 function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: readonly Entry[]): LogIndex {
   const start = entries.findIndex(

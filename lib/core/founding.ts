@@ -7,14 +7,14 @@ import type { RaftState } from "./state.js";
 import type { FoundInput } from "./turn.js";
 
 /**
- * The founding of a cluster by servers without data. All founders introduce themselves to each other. Once all of them
- * have answered and none has data, the founder whose id sorts first writes the first configuration, and campaigns at
- * once. The others receive the configuration from this founder, so there can be only one first entry. A founder that
- * can't reach the others waits.
+ * The state of a server that is founding (bootstrapping) a new cluster. The founders are the servers in the option
+ * `peers`. They all introduce themselves to each other. Once all of them have answered and none has data, the founder
+ * whose id sorts first writes the first configuration, and campaigns at once. The others receive the configuration from
+ * this founder, so there can be only one first entry. A founder that can't reach the others waits.
  *
- * A cluster may have grown beyond its founders, and all founders may have lost their data since. They must not found a
- * second cluster then. So founders first listen for one election timeout, at most `MAX_LISTEN_MS`. If a request from
- * the existing cluster arrives, they postpone the founding.
+ * Empty disks don't prove that the cluster is new. For example, a and b found a cluster, c, d and e join it, and then a
+ * and b both lose their data. To avoid founding a second cluster, founders first listen for one election timeout (at
+ * most `MAX_LISTEN_MS`). If a request from an existing cluster arrives, they postpone the founding.
  */
 export interface Founding {
   readonly configuration: Configuration;
@@ -41,7 +41,7 @@ interface FounderAnswer {
   readonly founders: number;
 }
 
-/** Founders with very long election timeouts listen only for this time, so that their first start does not hang. */
+/** Caps the listening time, so that a very long election timeout does not stall the first start. */
 const MAX_LISTEN_MS = 5000;
 
 /** A request from an existing cluster postpones the founding by this many election timeouts. */
@@ -55,7 +55,7 @@ export function handleFound(raft: RaftState, { configuration }: FoundInput): voi
   if (raft.log.last.index > 0) return reportDifferences(raft, configuration);
   const hash = hashOf(configuration.voters.join());
   const { electionTimeoutMaxMs } = raft.options;
-  // A single founder starts at once; `checkFoundedAlone` stops it if it belongs to an older cluster.
+  // A sole founder skips the listening. If an existing cluster later claims this server, `checkFoundedAlone` stops it.
   const listenUntil = raft.now + (configuration.voters.length > 1 ? Math.min(electionTimeoutMaxMs, MAX_LISTEN_MS) : 0);
   const reportAt = listenUntil + electionTimeoutMaxMs;
   raft.founding ??= {
@@ -116,12 +116,12 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
     raft.founding = null; // another founder was first, or a leader has added this server to its cluster
     return;
   }
-  // A leader may have contacted this server and then lost the only copy of the first entry. Its cluster then no longer
-  // exists. So after a long silence, this server forgets that cluster.
+  // An empty server joins the cluster of the first leader that contacts it. If that leader loses its disk before it has
+  // replicated any entry, the cluster is gone. So after a long silence, this server forgets the cluster.
   const isLeaderGone = raft.now - raft.lastLeaderContactAt > 2 * raft.options.electionTimeoutMaxMs;
   if (isLeaderGone && raft.restoring === null) {
     raft.joinedHistory = 0;
-    setLeader(raft, null); // a forwarded call would name no cluster, so the leader of another cluster could answer it
+    setLeader(raft, null); // stop forwarding calls: they would name no cluster, so any cluster would accept them
   }
   if (raft.now < founding.listenUntil) return;
   const { voters } = founding.configuration;
@@ -136,7 +136,8 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const disagreeing = others.filter((id) => {
     const answer = answerOf(id);
     if (answer?.history !== 0) return false;
-    // A server without `peers` takes part too, but it can't write the first entry. So its id must not sort first.
+    // A server that was started without `peers` can't write the first entry. This is a problem only if its id sorts
+    // first, because writing the entry would then be its job.
     return answer.founders === 0 ? voters.every((other) => id <= other) : answer.founders !== founding.hash;
   });
   const isComplete = silent.length + members.length + disagreeing.length === 0;
@@ -182,6 +183,6 @@ function found(raft: RaftState, { configuration, answers }: Founding): void {
   const checksum = entriesChecksum([entry]);
   raft.emit({ type: "LatestLog", term: raft.term, logId, first: 1, count: 1, bytes, checksum, origin: "membership" });
   raft.emit({ type: "ClusterBootstrapped", term: raft.term, configuration: first });
-  raft.termsWithoutLeader = 0; // term 1 has no election that this server would have to wait for
+  raft.termsWithoutLeader = 0; // term 1 began without an election, so there is no result to wait for
   raft.electionDeadline = raft.now;
 }

@@ -1,6 +1,7 @@
 /**
- * A server with a full disk still votes, replicates and confirms reads. Its storage delays the writes that don't fit,
- * so safety needs no rule here. These rules keep callers from waiting for such writes.
+ * A server with a full disk still votes, replicates and confirms reads. Writes that don't fit simply wait for space, so
+ * a full disk is as safe as a slow one. The rules in this file only keep callers from getting stuck behind those
+ * writes.
  */
 import { quorumReached } from "./configuration.js";
 import type { PeerProgress } from "./progress.js";
@@ -16,8 +17,9 @@ export function handleStorageSpace(raft: RaftState, { error }: StorageSpaceInput
 }
 
 /**
- * Returns why full disks keep this server from taking proposals; null if they don't. A full follower does not forward
- * proposals, because it may be unable to apply them and answer its caller.
+ * Returns the reason to refuse proposals because of full disks; null if there is none. A follower with a full disk
+ * refuses proposals instead of forwarding them. It could answer the caller only after applying the command, which may
+ * have to wait for space.
  */
 export function fullStorageRefusal(raft: RaftState): "storageFull" | "transferring" | null {
   const { leadership, isStorageFull } = raft;
@@ -30,8 +32,8 @@ export function fullStorageRefusal(raft: RaftState): "storageFull" | "transferri
 
 /**
  * Transfers leadership away from a leader with a full disk. First waits until a quorum has stored the whole log and
- * still has space. Equal disks fill up together, and a vote that waits for space would leave the cluster without a
- * leader, and so without reads.
+ * still has space. The wait matters because disks of the same size tend to fill up together. Voters with full disks may
+ * be unable to store their votes, so a transfer could leave the cluster with no leader to serve even reads.
  */
 export function transferFromFullStorage(raft: RaftState, leadership: LeaderState): void {
   if (!raft.isStorageFull || raft.transfer !== null || leadership.isLeaseVoid) return;
@@ -44,7 +46,10 @@ function hasFullPeer({ peers }: LeaderState): boolean {
   return false;
 }
 
-/** Counts only peers that have answered recently and have stored the log through `through`. */
+/**
+ * True if a quorum has disk space. Counts only peers that have answered recently and have stored the log through
+ * `through`.
+ */
 function hasQuorumWithSpace(raft: RaftState, { peers, sinceAt }: LeaderState, through: number): boolean {
   const since = raft.now - raft.options.electionTimeoutMinMs;
   const counts = (peer: PeerProgress | undefined): boolean =>

@@ -6,8 +6,8 @@
  * Every message therefore names two numbers:
  *
  * - `history` identifies the sender's cluster. It is the incarnation (see below) of the cluster's founder.
- * - `incarnation` is a random number that identifies a server's data. A request contains the incarnation that
- *   the sender expects at the receiver. A reply contains the incarnation of its sender.
+ * - `incarnation` is a random number that identifies a server's data. A request carries the receiver's incarnation, as
+ *   far as the sender knows it. A reply carries the incarnation of the server that replies.
  *
  * If the numbers in a request don't match the receiver's, the receiver answers with an `introduction` that has its own
  * numbers. This is how a leader learns that a follower has lost its data.
@@ -26,7 +26,7 @@ import { type LeaderState, plainLogId, type RaftState, visibleRole } from "./sta
 /** Any message between two nodes. */
 export type Addressable = MessageHeader & { readonly type: string };
 
-/** True if this type of message names the incarnation of its sender, false if it names that of its receiver. */
+/** True if this type of message carries the sender's incarnation, false if it carries the receiver's. */
 function namesSender(type: string): boolean {
   switch (type) {
     case "appendReply":
@@ -85,7 +85,7 @@ export function admit(raft: RaftState, from: NodeId, message: RaftMessage): bool
   if (type === "introduction") return true;
   const isOurCluster = checkHistory(raft, from, history);
   if (namesSender(type)) {
-    const isUnasked = history !== 0 && historyOf(raft) === 0; // a server without a cluster sends no requests
+    const isUnasked = history !== 0 && historyOf(raft) === 0; // this server has no cluster, so it sent no request
     if (!isOurCluster || isUnasked || isReplaced(raft.configuration, from, incarnation)) return false;
     return checkMembership(raft, from, message);
   }
@@ -115,7 +115,7 @@ function checkMembership(raft: RaftState, from: NodeId, message: RaftMessage): b
   const { type, term } = message;
   const isChallenge = term > raft.term || (term === raft.term && from !== raft.leaderId && FROM_LEADER.has(type));
   if (!isChallenge || isKnown(raft, from) || !isKnown(raft, raft.id) || !hasWorkingLeader(raft)) return true;
-  if (type === "preVoteRequest" || (type === "voteRequest" && !message.transfer)) return true; // gets a refusal
+  if (type === "preVoteRequest" || (type === "voteRequest" && !message.transfer)) return true; // refused later
   if (isNews(raft, from, "not a member")) rejectMessage(raft, from, NOT_A_MEMBER);
   return false;
 }
@@ -187,10 +187,12 @@ export function handleIntroduction(raft: RaftState, from: NodeId, message: Intro
 }
 
 /**
- * Returns the replication progress of a peer that has sent a message as `incarnation`; null if the message must be
- * ignored. If the incarnation has changed, replication starts over. This happens at once for the incarnation that the
- * configuration lists. Otherwise the previous incarnation must first be silent for an election timeout. The wait
- * protects replication from late replies of a former incarnation, and from a second server with the same id.
+ * Returns the replication progress for a message from `peer`; null if the message must be ignored.
+ *
+ * If the message carries a different incarnation than before, the peer's data has changed, and replication starts over.
+ * The leader accepts the new incarnation at once if the configuration lists it. Otherwise the leader waits until the
+ * previous incarnation has been silent for an election timeout, because the message could be a delayed reply, or come
+ * from a second server with the same id.
  */
 export function progressOf(
   raft: RaftState,
@@ -247,9 +249,9 @@ export function askIfRemoved(raft: RaftState): void {
 }
 
 /**
- * Learns that this server is not a member at the committed entry `removedAt`. If this server's log is newer than
- * `removedAt`, the news is ignored, because a later entry may have added the server again. Otherwise the cluster does
- * not need this server as a candidate, so the server stops campaigning.
+ * Handles a peer's report that this server is no longer a member as of the committed entry `removedAt`: the server
+ * stops campaigning. Ignores the report if this server's log is newer than `removedAt`, because a later entry may have
+ * added the server again.
  */
 function noteRemoval(raft: RaftState, from: NodeId, removedAt: LogId): void {
   const { last } = raft.log;
@@ -261,7 +263,7 @@ function noteRemoval(raft: RaftState, from: NodeId, removedAt: LogId): void {
   raft.emit({ type: "RemovedFromCluster", term: raft.term, message });
 }
 
-/** A removed server is a learner without a leader, until a leader contacts it again. */
+/** Sets `isRemoved`. A removed server reports its role as learner until a leader contacts it again. */
 export function setRemoved(raft: RaftState, isRemoved: boolean): void {
   const from = visibleRole(raft);
   raft.isRemoved = isRemoved;

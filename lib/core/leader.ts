@@ -28,9 +28,7 @@ export function becomeLeader(raft: RaftState): void {
   appendOwnEntries(raft, leadership, [noop], "noop");
 }
 
-/**
- * Starts replication to members that the configuration in force adds, and stops replication to members that it removes.
- */
+/** Brings the peers in line with the configuration: starts replicating to new members, and stops for removed ones. */
 export function syncPeers(raft: RaftState, leadership: LeaderState): void {
   const members = membersOf(raft.configuration).filter((id) => id !== raft.id);
   for (const id of leadership.peers.keys()) {
@@ -38,7 +36,7 @@ export function syncPeers(raft: RaftState, leadership: LeaderState): void {
     stopReplication(raft, leadership, id, "removed");
   }
   for (const id of members) if (!leadership.peers.has(id)) startReplication(raft, leadership, id);
-  updateLease(raft, leadership); // the new voters may have promised less than the old ones
+  updateLease(raft, leadership); // the lease depends on the set of voters, so it may now end earlier
 }
 
 export function stopReplication(

@@ -4,10 +4,10 @@
  * received. Once a quorum has echoed a round, the leader knows that no later leader had been elected when this round
  * began. The lease (thesis §6.4.1), check-quorum (thesis §6.2) and linearizable reads (thesis §6.4) depend on this.
  *
- * A reply also contains a promise: the follower gives no vote for `promiseMs` after it has heard of the round. The
- * promise is the follower's own shortest election timeout, so timeouts may differ between servers. The lease lasts
- * while the promises of a quorum last. A follower stores the length of its promise before it replies, so it keeps the
- * promise even if it restarts with a shorter timeout.
+ * A reply also contains a promise: the follower will not vote for `promiseMs` after receiving the round. `promiseMs` is
+ * the follower's own shortest election timeout. Sending it lets servers use different timeouts safely. The lease is
+ * valid as long as a quorum is bound by such promises. A follower stores the length of its promise before it replies,
+ * so it keeps the promise even if it restarts with a shorter timeout.
  */
 import { isOnlyVoter, quorumReached } from "./configuration.js";
 import type { NodeId } from "./entry.js";
@@ -68,8 +68,8 @@ export function promiseOf({ electionTimeoutMinMs }: CoreOptions): number {
 }
 
 /**
- * Adds this server's promise to the next write. The promise from before the restart may be longer than the new one.
- * Then the old promise stays on disk until it has run out, so that it also survives a second restart.
+ * Adds this server's promise to the next write. If the server was restarted with a shorter timeout, its earlier, longer
+ * promise may still be in effect. In that case the longer value is written, so that it survives another restart.
  */
 export function storePromise(raft: RaftState): void {
   raft.promiseMs = Math.max(promiseOf(raft.options), raft.now < raft.noVoteBefore ? raft.promiseMs : 0);
@@ -96,15 +96,18 @@ export function recordPromise(
 }
 
 /**
- * How long a leader relies on a promise: at most for its own shortest election timeout, because it steps down after
- * that time without a quorum. The leader subtracts the fraction `leaseDriftMargin`, because clocks may run at different
- * rates.
+ * Returns how long a leader may rely on a promise. The time is capped at the leader's shortest election timeout,
+ * because check-quorum would make the leader step down after that anyway. The leader subtracts the fraction
+ * `leaseDriftMargin`, because clocks may run at different rates.
  */
 function leaseFor({ electionTimeoutMinMs, leaseDriftMargin }: CoreOptions, promiseMs: number): number {
   return Math.min(promiseMs, electionTimeoutMinMs) * (1 - leaseDriftMargin);
 }
 
-/** Computes the lease from the promises of the current voters. The leader itself gives no vote while it leads. */
+/**
+ * Computes the lease from the promises of the current voters. The leader's own promise counts as unlimited, because it
+ * never votes while it leads.
+ */
 export function updateLease(raft: RaftState, leadership: LeaderState): void {
   const { rounds, peers } = leadership;
   const promisedUntil = quorumReached(raft.configuration, (id) =>
@@ -131,8 +134,9 @@ export function handleSuspended(raft: RaftState, ms: number): void {
 }
 
 /**
- * The rounds of one leadership, numbered from 1. Keeps the start times of the newest round that a quorum has echoed,
- * and of all later rounds. Also keeps earlier rounds for a while, so that the promises of slow peers count.
+ * The rounds of one leadership, numbered from 1. Stores when each round began, from the `quorum` round on. Older rounds
+ * are kept for a while too, because a slow peer may still echo one, and its promise is measured from the start of that
+ * round.
  */
 export class Rounds {
   /** The newest round. */
@@ -194,9 +198,9 @@ export function checkLeadershipDeadlines(raft: RaftState, leadership: LeaderStat
 }
 
 /**
- * True if this leader gets one more election timeout to hear from a quorum, because it took no turn for two heartbeat
- * intervals. Its process was paused or its thread was busy, so the answers of its peers may be waiting unread. The
- * leader gets no second extension before a quorum has answered. Its lease has ended in any case.
+ * True if this leader has not run for two heartbeat intervals, because its process was paused or its thread was busy.
+ * Replies from its peers may be waiting unread, so it gets one more election timeout to hear from a quorum. It gets
+ * only one such extension until a quorum answers. The lease is never extended.
  */
 function mayHaveOverslept(raft: RaftState, leadership: LeaderState, sleptMs: number): boolean {
   return (
@@ -233,7 +237,7 @@ export function handleRead(raft: RaftState, { id, lease }: ReadInput): void {
     raft.outbox.reads.push({ id, index: commitIndex, refusal: null });
   } else {
     leadership.waitingReads.push({ id, index: commitIndex });
-    // The read may come from a follower, which can't answer before it learns that `commitIndex` is committed.
+    // If a follower forwarded this read, it needs the commit index to serve the read. So announce the index at once.
     leadership.urgentCommitIndex = Math.max(leadership.urgentCommitIndex, commitIndex);
   }
 }

@@ -20,7 +20,7 @@ export class RaftLog {
   /** The newest entries, through `last`. */
   readonly #cache = new EntryList(1);
 
-  /** Takes over the log that storage recovered. Its entries stay in storage. */
+  /** Starts from the log that storage recovered. Its entries stay in storage. */
   restore(compacted: LogId, last: LogId, terms: readonly { readonly term: Term; readonly first: LogIndex }[]): void {
     this.restart(compacted);
     for (const run of terms) this.#terms.push(run.first, run.term);
@@ -113,7 +113,7 @@ export class RaftLog {
     return this.#cache.bytes;
   }
 
-  /** False if `trimCache` can't remove anything without keeping less than `keptBytes`. */
+  /** True if at least `keptBytes` would remain in memory after removing the oldest batch of entries. */
   canTrimCache(keptBytes: number): boolean {
     return this.#cache.bytes - this.#cache.firstSegmentBytes >= keptBytes;
   }
@@ -127,9 +127,9 @@ export class RaftLog {
   }
 
   /**
-   * Returns the last entry at or before `index` whose term is at most `term`. If another log has `term` at `index`, its
-   * earlier entries have no higher term. So the search for a common entry can skip back to the returned entry (§5.3).
-   * Returns `ORIGIN` if that entry is before `compacted`.
+   * Returns the last entry at or before `index` whose term is at most `term`. This speeds up the search for the last
+   * entry shared with another log that has `term` at `index`. Terms never decrease along a log, so entries with a
+   * higher term can't match and are skipped (§5.3). Returns `ORIGIN` if that entry is before `compacted`.
    */
   findConflictByTerm(index: LogIndex, term: Term): LogId {
     let at = Math.min(index, this.last.index);
@@ -218,7 +218,7 @@ interface OpenSegment extends Segment {
 const EMPTY_SEGMENT: Segment = { first: 0, entries: [], bytes: 0 };
 
 /**
- * `append` keeps an array of at least this many entries as a segment. It copies shorter arrays into an open segment.
+ * An appended array of at least this length becomes a segment as it is. Shorter arrays are copied into an open segment.
  */
 const MIN_KEPT_BATCH = 8;
 /** An open segment is full once it has this many entries or bytes. */

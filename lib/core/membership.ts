@@ -15,8 +15,8 @@ export type NewNode = string | NodeInfo;
  * A change of the cluster's membership: either the whole new membership, or steps that change the current one.
  *
  * `add` adds a server as a learner, which becomes a voter once it has caught up. With `autoPromote: false`, the server
- * stays a learner. If a server is in both `add` and `promote`, the change completes only when the server is a voter. If
- * the change gives the whole membership, a learner stays a learner unless its `autoPromote` is true.
+ * stays a learner. If a server is in both `add` and `promote`, the change completes only when the server is a voter. In
+ * a change that lists the whole membership, `autoPromote` defaults to false instead.
  */
 export type MembershipChange = WholeMembership | MembershipSteps;
 
@@ -135,8 +135,8 @@ function faultOf({ voters, learners, nodes }: Configuration): string | null {
 }
 
 /**
- * Returns what is wrong with a node's settings; null if nothing is. Servers can't decode a configuration with wrong
- * settings.
+ * Returns what is wrong with a node's settings; null if nothing is. Invalid settings must not reach the log, because no
+ * server could decode the entry.
  */
 function nodeFaultOf({ address, metadata = {}, autoPromote = false, priority = 0 }: Partial<NodeInfo>): string | null {
   if (typeof address !== "string") return "the address must be a string";

@@ -45,7 +45,9 @@ export interface Introduction {
   readonly wantsReply: boolean;
   /** A hash of the ids of all founders, if the sender is founding a cluster; otherwise 0. */
   readonly founders: number;
-  /** The sender's last committed entry if the receiver is not a member; otherwise `ORIGIN`. */
+  /**
+   * Tells the receiver that it is not a member as of this committed entry. `ORIGIN` if there is no removal to report.
+   */
   readonly removedAt: LogId;
 }
 
@@ -106,11 +108,11 @@ export interface AppendReply {
   readonly round: number;
   readonly matched: LogIndex;
   /**
-   * False if the follower does not accept leadership now: its elections are paused, or it has recently stepped down on
-   * request.
+   * False if the follower does not accept leadership now: its elections are paused, its disk is full, or it has
+   * recently stepped down on request.
    */
   readonly willing: boolean;
-  /** The follower gives no vote for this time after it has heard of `round`, even if it restarts. */
+  /** The follower promises not to vote for this long after receiving `round`, even if it restarts. */
   readonly promiseMs: number;
   /** Present while the follower's disk is full. Then `willing` is false. */
   readonly full?: true;
@@ -151,7 +153,7 @@ export interface HeartbeatReply {
   readonly round: number;
   /** False if the follower does not accept leadership now, as in `AppendReply`. */
   readonly willing: boolean;
-  /** How long the follower gives no vote, as in `AppendReply`. */
+  /** How long the follower promises not to vote, as in `AppendReply`. */
   readonly promiseMs: number;
   /** Present while the follower's disk is full. Then `willing` is false. */
   readonly full?: true;
@@ -195,7 +197,7 @@ export interface InstallSnapshotReply {
   readonly term: Term;
   readonly round: number;
   readonly last: LogId;
-  /** The attempt of the chunk that this reply answers; 0 if `installed` is true. */
+  /** Echoes the chunk's `attempt`; 0 if `installed` is true. */
   readonly attempt: number;
   /**
    * The number of bytes that the follower has received in order. While the follower's disk is too slow, the reply

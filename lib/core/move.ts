@@ -2,10 +2,11 @@
  * A cluster whose addresses have all changed can't elect a leader, so it can't write the new addresses to its log. An
  * operator therefore gives the addresses to each stopped server (`rxraft recover --addresses`).
  *
- * This is called a move. The command appends no entry: the logs may have different lengths, so the entry would get
- * different indexes and the logs would no longer match (§5.3). Instead, a server substitutes the new addresses whenever
- * it reads a configuration from before the move. The first leader after the move appends a configuration that has the
- * new addresses and the number of the move. From this entry on, servers use the addresses in the log again.
+ * This is called a move. The command can't simply append a configuration entry on each server: their logs may differ in
+ * length, so the entry would land at different indexes and break Log Matching (§5.3). Instead, a server substitutes the
+ * new addresses whenever it reads a configuration from before the move. The first leader after the move appends a
+ * configuration that has the new addresses and the number of the move. From this entry on, servers use the addresses in
+ * the log again.
  */
 import type { Configuration, NodeInfo } from "./configuration.js";
 import type { NodeId } from "./entry.js";

@@ -10,8 +10,8 @@ export interface CoreOptions {
   /** Seeds the randomised timeouts. Two nodes of a cluster must not have the same seed. */
   readonly seed: number;
   /**
-   * The shortest election timeout (§5.2). After a server has heard from a leader, it gives no vote until this time has
-   * passed, unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has
+   * The shortest election timeout (§5.2). After a server has heard from a leader, it refuses to vote until this time
+   * has passed, unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has
    * answered within this time (thesis §6.2). May differ between servers. Default 500.
    */
   readonly electionTimeoutMinMs: number;
@@ -44,7 +44,8 @@ export interface CoreOptions {
   readonly maxInflightBytes: number;
   /**
    * The maximum size of a leader's new entries that are uncommitted or not yet on its own disk. The leader refuses
-   * proposals that would exceed this size, but always accepts one command if it has no such entries. Default 64 MiB.
+   * proposals that would exceed this size. If no entries are pending, it accepts one command even if that command is
+   * larger. Default 64 MiB.
    */
   readonly maxUncommittedBytes: number;
   /**
@@ -53,9 +54,9 @@ export interface CoreOptions {
    */
   readonly maxApplyBytes: number;
   /**
-   * The size of the newest entries that stay in memory for slow peers and a slow state machine. Older entries are read
-   * from storage. Entries that are uncommitted or not durable yet always stay in memory. A lower limit of 256 KiB holds
-   * for entries that are already applied and, on a leader, replicated to every peer. Default 64 MiB.
+   * How many bytes of recent entries stay in memory for slow peers and a slow state machine. Older entries are read
+   * from storage. An entry always stays in memory until it is committed and durable. When the state machine and all
+   * peers have caught up, the cache shrinks to about 256 KiB. Default 64 MiB.
    */
   readonly logCacheBytes: number;
 }

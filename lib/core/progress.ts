@@ -11,15 +11,15 @@ export class PeerProgress {
   sentSnapshot: LogIndex = 0;
   /** True while storage reads old entries for this peer. */
   isReading = false;
-  /** The commit index that the peer can reach once it has received the leader's last message. */
+  /** The commit index last sent to the peer, capped at the entries that the peer will have by then. */
   sentCommit: LogIndex = 0;
   /** The newest round of heartbeats that the peer has answered ("echoed"); 0 for none. */
   ackedRound = 0;
-  /** The newest round for which the peer has promised to give no vote; 0 for none. */
+  /** The newest round that the peer answered with a promise not to vote for a while; 0 for none. */
   promisedRound = 0;
-  /** The leader can rely on the peer's promises until this time, monotonic ms. */
+  /** The leader's lease can rely on the peer not voting before this time, monotonic ms. */
   promisedUntil = -Infinity;
-  /** The heartbeat interval for a peer whose election timeout is shorter than the leader's; Infinity for others. */
+  /** A peer with a shorter election timeout than the leader's needs heartbeats this often. Otherwise Infinity. */
   heartbeatIntervalMs = Infinity;
   lastContactAt: number | null = null;
   rttMs: number | null = null;
@@ -85,9 +85,11 @@ export type PeerState = Probing | Replicating | ReceivingSnapshot;
 export interface Probing {
   readonly type: "probe";
   /**
-   * The reason why the leader does not send the next append yet. A `SentAppend`: the peer has not answered this append.
-   * `contact`: the connection broke or a snapshot could not be sent, so the leader waits for a new connection, or until
-   * the peer echoes a new round. Null: there is no reason to wait.
+   * What the leader waits for before it sends the next append:
+   *
+   * - a `SentAppend`: the reply to that append.
+   * - `contact`: a new connection, or the echo of a new round. Set after a broken connection or a failed snapshot.
+   * - null: nothing.
    */
   waitsFor: SentAppend | "contact" | null;
 }

@@ -1,4 +1,4 @@
-/** `shift` leaves unused places in the array. It removes them once there are this many, and they fill half of it. */
+/** The array is compacted once it has at least this many unused places and is at least half empty. */
 const MIN_COMPACTED = 1024;
 
 /**

@@ -150,7 +150,9 @@ export class RaftCore {
     return this.#raft.log.compacted.index;
   }
 
-  /** The last entry that can be compacted without harm to peers that catch up from a snapshot. May be Infinity. */
+  /**
+   * Peers that are catching up after a snapshot still need the entries after this index; Infinity if there are none.
+   */
   get catchUpIndex(): number {
     return catchUpIndex(this.#raft);
   }
@@ -186,8 +188,9 @@ export class RaftCore {
   /**
    * The history id that a transport may demand from its peers; 0 if it must accept all peers.
    *
-   * A server that has founded a cluster alone accepts all peers. It may be a member of another cluster that was
-   * restarted with an empty directory. It must hear from that cluster to notice the mistake.
+   * A server that has founded a cluster alone accepts all peers. The founding may have been an accident: the server may
+   * really belong to an existing cluster, and have restarted with an empty directory. It can only notice this if that
+   * cluster is allowed to connect.
    */
   get requiredHistory(): number {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);
@@ -387,8 +390,8 @@ const SHARED_TAIL_BYTES = 256 << 10;
 /**
  * Removes old entries from memory. The oldest entries go first:
  *
- * - Entries that are applied here, and that no peer needs, go while the cache exceeds `SHARED_TAIL_BYTES`.
- * - Other committed entries go while the cache exceeds `logCacheBytes`. Storage still has them.
+ * - Applied entries that no peer needs are removed until the cache is down to `SHARED_TAIL_BYTES`.
+ * - Other committed entries are removed until the cache is down to `logCacheBytes`. Storage still has them.
  * - Entries always stay until they are committed and durable.
  *
  * This runs at the beginning of a turn, so that subscribers can first read the entries of the previous turn.

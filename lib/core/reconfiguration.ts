@@ -42,7 +42,7 @@ export interface WaitingChange extends ChangeMembershipInput {
   readonly round: number;
   /** The caller gets an answer at this time at the latest, monotonic ms. */
   readonly deadline: number;
-  /** The configuration that the change leads to, once a part of the change is in the log; null before. */
+  /** The final configuration of the change. Null until the first entry of the change is appended. */
   target: Configuration | null;
 }
 
@@ -101,7 +101,10 @@ function appendConfiguration(raft: RaftState, leadership: LeaderState, configura
   leadership.isCommitDue = true; // under the new configuration, more entries may already be on a majority
 }
 
-/** Adds the incarnations of all voters. The leader knows a new voter's incarnation from its replies as a learner. */
+/**
+ * Adds each voter's incarnation, the random number that identifies its data. The leader knows a new voter's incarnation
+ * from its replies as a learner.
+ */
 function withIncarnations(raft: RaftState, leadership: LeaderState, configuration: Configuration): Configuration {
   const { identity } = raft.configuration;
   if (identity === undefined) return configuration;
@@ -177,15 +180,15 @@ function beginNextChange(raft: RaftState, leadership: LeaderState): boolean {
     if (newcomers.length > 0) {
       next.target = target;
       const added = { learners: [...learners, ...newcomers].sort(), nodes: { ...nodes } };
-      // The newcomers must not be promoted automatically. If the change timed out, they would become voters without the
-      // rest of the change.
+      // Turn off automatic promotion. Otherwise, if the change timed out, the newcomers would still become voters, and
+      // the change would be half applied.
       for (const id of newcomers) added.nodes[id] = { address: "", ...target.nodes[id], autoPromote: false };
       appendConfiguration(raft, leadership, { ...raft.configuration, ...added });
       return true;
     }
     const obstacle = obstacleOf(raft, leadership, next, target);
     if (obstacle !== null && raft.now < next.deadline) {
-      if (leadership.rounds.current === next.round) leadership.heartbeatDeadline = raft.now; // asks who is up
+      if (leadership.rounds.current === next.round) leadership.heartbeatDeadline = raft.now; // see who answers
       return next.target !== null;
     }
     leadership.waitingChanges.shift();
@@ -213,8 +216,8 @@ function planNext({ membership }: RaftState, { change, expected }: WaitingChange
 /**
  * Returns why a change can't begin yet; null if it can. A server is ready if it answers and holds the committed
  * entries. Each added voter must be ready, and so must a majority of the old voters and a majority of the new voters.
- * Otherwise the cluster might commit nothing more. A voter that gets a new address does not count, because the address
- * may be wrong.
+ * Otherwise the change could leave the cluster unable to commit. A voter that gets a new address does not count,
+ * because the address may be wrong.
  */
 function obstacleOf(
   raft: RaftState,
@@ -310,8 +313,8 @@ function isMajority(voters: readonly NodeId[], holds: (id: NodeId) => boolean): 
 }
 
 /**
- * True if the peer has answered within the shortest election timeout, and its address works. A peer with a wrong address
- * may still answer on a connection that it has opened itself.
+ * True if the peer has answered within the shortest election timeout, and its address works. An answer alone does not
+ * prove that the address works, because the peer may have opened the connection.
  */
 function isInTouch(raft: RaftState, peer: PeerProgress | undefined): boolean {
   if (peer === undefined || raft.unreachable.has(peer.id)) return false;

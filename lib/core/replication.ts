@@ -11,8 +11,8 @@ import { abortTransferTo } from "./transfer.js";
 import type { ConnectionInput, EntriesReadInput } from "./turn.js";
 
 /**
- * A peer that is behind usually gets at most this many bytes in one turn. `turnBytes` has the exceptions. A larger
- * limit would delay new entries, for which callers wait.
+ * A peer that is behind usually gets at most this many bytes in one turn. `turnBytes` has the exceptions. With a larger
+ * limit, catching up would slow down new proposals.
  */
 const CATCH_UP_BYTES = 64 << 10;
 /** A peer that is behind gets its next entries after this time, or earlier if an input causes a turn. */
@@ -52,14 +52,14 @@ function replicateTo(raft: RaftState, leadership: LeaderState, peer: PeerProgres
 /** Sends the next append of the search for the last common entry, unless the leader still waits for the peer. */
 function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress, { waitsFor }: Probing): void {
   if (waitsFor === "contact") return;
-  if (isReplaced(raft.configuration, peer.id, peer.incarnation)) return; // lost its data; must be demoted first
+  if (isReplaced(raft.configuration, peer.id, peer.incarnation)) return; // a wiped voter is demoted first
   // If the peer has answered a later heartbeat but not the append, either the append is lost or its disk is slow.
   const isOverdue = waitsFor !== null && peer.ackedRound > waitsFor.round;
   if (waitsFor !== null && !isOverdue) return;
   if (needsSnapshot(raft, peer)) sendSnapshot(raft, peer);
   else if (isOverdue)
     sendAppend(raft, leadership, peer, []); // an empty append, because the entries may have arrived
-  else sendNext(raft, leadership, peer, CATCH_UP_BYTES); // a small append: the logs may differ
+  else sendNext(raft, leadership, peer, CATCH_UP_BYTES); // keep it small, because the peer may reject it
 }
 
 /** Sends new entries within the peer's window. Then checks whether appends were lost, or tells the peer of a commit. */
@@ -105,7 +105,7 @@ function sendWindow(raft: RaftState, leadership: LeaderState, peer: PeerProgress
 function turnBytes(raft: RaftState, leadership: LeaderState, peer: PeerProgress): number {
   const isBehind = peer.match < raft.commitIndex && peer.next <= leadership.previousLast;
   if (!isBehind) return Infinity;
-  // A new leader's first commit, a membership change or a transfer may be waiting for this peer.
+  // Raise the limit if this peer may be holding up a new leader's first commit, a membership change or a transfer.
   const isBlockingProgress =
     raft.commitIndex < Math.max(leadership.noopIndex, raft.membership.effective.index) || raft.transfer?.to === peer.id;
   const bytes = isBlockingProgress ? Math.max(CATCH_UP_BYTES, raft.options.maxAppendBytes) : CATCH_UP_BYTES;
@@ -125,8 +125,8 @@ function sendNext(raft: RaftState, leadership: LeaderState, peer: PeerProgress, 
     return true;
   }
   peer.isReading = true;
-  // Reads only durable entries, because a read of later entries would wait for the disk. Reads a full append even if
-  // `maxBytes` is smaller: the log grows during each read, so with small reads the peer might never catch up.
+  // Reads only durable entries, because a read of later entries would wait for the disk. Reads up to `maxAppendBytes`
+  // even if `maxBytes` is smaller: the log grows during each read, so with small reads the peer might never catch up.
   const to = raft.durability.persistedIndex;
   raft.outbox.logReads.push({ peer: peer.id, from: peer.next, to, maxBytes: maxAppendBytes });
   return false;

@@ -37,7 +37,7 @@ export function advanceTerm(raft: RaftState, term: Term, votedFor: NodeId | null
   raft.following = new Following();
   raft.termsWithoutLeader += 1;
   raft.durability.stageHardState(true);
-  storePromise(raft); // the lease promise is written with the term, which saves a sync before the first reply
+  storePromise(raft); // shares the term's write; otherwise the first reply to a leader would need another sync
   raft.emit({ type: "TermAdvanced", term, from, to: term, cause });
 }
 
@@ -57,8 +57,8 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
 }
 
 /**
- * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`, because this server must
- * not vote before that time, not even for itself.
+ * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`, because a leader's lease
+ * may rely on this server not voting until then, and a candidate votes for itself.
  */
 export function resetElectionTimer(raft: RaftState): void {
   const { electionTimeoutMinMs, electionTimeoutMaxMs } = raft.options;

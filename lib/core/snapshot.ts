@@ -27,12 +27,13 @@ export function handleCompact(raft: RaftState, through: LogIndex): void {
   raft.emit({ type: "LogCompacted", term: raft.term, through: plainLogId(raft.log.compacted) });
 }
 
-/** The leader keeps no entries for a peer that has been silent for this many election timeouts. */
+/** A peer that has been silent for this many election timeouts no longer holds back compaction. */
 const MAX_SILENT_TIMEOUTS = 4;
 
 /**
- * Returns the lowest index that a peer has reached, among the peers that got a snapshot from this leader; Infinity if
- * there are none. If later entries are compacted, this peer needs another snapshot, and under load never catches up.
+ * Returns how far the log can be compacted while peers are catching up after a snapshot; Infinity if no peer is.
+ * Compacting further would force the slowest of these peers to fetch another snapshot. Under load, this could repeat
+ * forever.
  */
 export function catchUpIndex({ leadership, log, now, options }: RaftState): LogIndex {
   let index = Infinity;
@@ -83,7 +84,7 @@ export function handleSnapshotInstalled(raft: RaftState, snapshot: SnapshotMeta)
   const { configurationIndex } = snapshot;
   const configuration = withMove(snapshot.configuration, raft.move);
   const last = plainLogId(snapshot.last);
-  // A later snapshot may be waiting to be restored.
+  // Leave `restoring` set if it already refers to a newer snapshot.
   if (raft.restoring !== null && raft.restoring.index <= last.index) raft.restoring = null;
   if (last.index <= raft.commitIndex) return;
   const role = visibleRole(raft);

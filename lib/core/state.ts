@@ -45,7 +45,7 @@ export class RaftState {
 
   readonly log = new RaftLog();
   readonly membership = new MembershipHistory();
-  /** New addresses from an operator; null for none. All configurations in `membership` have them already. */
+  /** Addresses set with `rxraft recover --addresses`; null for none. They are already applied to `membership`. */
   move: Move | null = null;
   /** Tracks how much of term, vote and log is on disk. */
   readonly durability = new Durability();
@@ -84,11 +84,11 @@ export class RaftState {
   hasExtendedTimeout = false;
   /** True if the connection to the leader broke, and this server is the first follower that should campaign. */
   isFirstToCampaign = false;
-  /** True during maintenance: this server leaves elections to the other voters. */
+  /** True during maintenance: this server still votes, but campaigns only as a last resort. */
   electionsPaused = false;
   /** True while the disk has no space for the log to grow. */
   isStorageFull = false;
-  /** How many election timeouts have passed while elections were paused, since this server last heard a leader. */
+  /** Counts election timeouts while elections are paused. Reset when this server hears from a leader. */
   pausedTimeouts = 0;
   /** How many terms this server has entered since it last knew a leader. */
   termsWithoutLeader = 0;
@@ -197,7 +197,7 @@ export class Following {
   acknowledged: LogIndex = 0;
   /** True if this server still owes the leader an acknowledgement of entries. */
   isReplyOwed = false;
-  /** The newest round (see `lease.ts`) that a message from the leader named. */
+  /** The number of the newest heartbeat round received from the leader (see `lease.ts`). */
   round = 0;
   /** The newest round that this server has echoed in a reply. */
   echoedRound = 0;
@@ -234,8 +234,8 @@ export class LeaderState {
   isLeaseVoid = false;
   lastTurnAt: number;
   /**
-   * The last time at which this leader extended the check for a quorum by one election timeout. A leader does this if
-   * its own process may have been paused.
+   * When this leader last woke up from a suspected pause of its process. Check-quorum then gives the peers one more
+   * election timeout to answer.
    */
   awakeSince = -Infinity;
 
@@ -255,8 +255,8 @@ export class LeaderState {
    */
   catchUpDueAt = Infinity;
   /**
-   * At this time, the leader tells its peers of commits that no append has announced; Infinity if there are no such
-   * commits.
+   * When to send the new commit index in a heartbeat, unless an append carries it first; Infinity if there is nothing
+   * to announce.
    */
   commitNoticesDueAt = Infinity;
   /**
@@ -345,9 +345,9 @@ export function restore(options: CoreOptions, restored: Restored, now: number): 
 
 /**
  * Starts the election timer. Before a restart, this server may have acknowledged a leader's lease. So after the
- * restart, it refuses to vote until this lease has certainly ended. A new server skips this wait. So does a server that
- * is the only voter in every configuration that it knows. Older configurations matter because the latest configuration
- * may have removed a leader whose lease is still valid.
+ * restart, it refuses to vote until this lease has certainly ended. Two kinds of server skip this wait: a new server,
+ * and a server that is the only voter in all its stored configurations. Checking only the latest configuration is not
+ * enough, because it may have just removed a leader whose lease is still valid.
  */
 function startElectionTimer(raft: RaftState, { hardState, snapshot, lastLog, configurations }: Restored): void {
   const known = configurations.map(({ payload }) => decodeConfiguration(payload));
@@ -389,7 +389,7 @@ export function plainLogId({ index, term }: LogId): LogId {
   return { index, term };
 }
 
-/** A core's state as plain data. Folding the core's events gives the same data. */
+/** A core's state as plain data. The same data can be rebuilt from the core's events. */
 export interface CoreStatus {
   readonly id: NodeId;
   readonly role: Role;

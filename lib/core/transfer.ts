@@ -86,9 +86,7 @@ export function concludeTransfer(raft: RaftState, leaderId: NodeId): void {
   raft.nextSuccessorCheckAt = -Infinity;
 }
 
-/**
- * At the end of a turn of a server that does not lead: ends the transfer if no leader became known before the deadline.
- */
+/** On a former leader: times out the transfer if no new leader is known by the deadline. */
 export function expireTransfer(raft: RaftState): void {
   if (raft.transfer !== null && raft.now >= raft.transfer.deadline) endTransfer(raft, "timedOut", "");
 }
@@ -142,10 +140,11 @@ function canSucceed(raft: RaftState, { id, acceptsLeadership, lastContactAt }: P
 }
 
 /**
- * Begins a transfer to the voter with the highest priority, if this priority is higher than the leader's own. If the
- * leader had to campaign although its elections are paused, it transfers leadership even to a voter of lower priority.
- * The leader takes no proposals during a transfer, so failed attempts must be rare. So the wait between attempts
- * doubles each time, from 10 to 320 times the longest election timeout.
+ * Begins a transfer to the voter with the highest priority, if this priority is higher than the leader's own. A leader
+ * whose elections are paused, and that was elected only as a last resort, hands over to a voter of any priority.
+ *
+ * Every attempt blocks proposals while it lasts, so retries back off: the wait doubles each time, from 10 to 320 times
+ * the longest election timeout.
  */
 function transferToBetterLeader(raft: RaftState, leadership: LeaderState): void {
   if (!leadership.established || raft.now < raft.nextSuccessorCheckAt) return;

@@ -46,13 +46,13 @@ export interface ProposeInput {
   readonly type: "propose";
   readonly payloads: readonly Uint8Array[];
   /**
-   * True if other servers have forwarded the commands. Their callers wait there, so the leader tells its peers of the
-   * commit at once.
+   * True if other servers have forwarded the commands. The callers on those servers are waiting for the commit, so the
+   * leader announces it at once.
    */
   readonly hasRemoteCaller?: boolean;
   /**
-   * True if the caller forwards the commands when this server does not lead. Then the refusal `notLeader` is not final,
-   * so the core emits no `ProposalRejected` for it.
+   * True if the node will forward the commands to the leader after a `notLeader` refusal. The commands may then still
+   * succeed, so the core emits no `ProposalRejected`.
    */
   readonly canForward?: boolean;
 }
@@ -182,7 +182,7 @@ export interface TransferInput {
   readonly timeoutMs: number;
 }
 
-/** Makes a leader step down. For a while, it then does not accept leadership. */
+/** Makes a leader step down. It then declines leadership for a while. */
 export interface StepDownInput {
   readonly type: "stepDown";
 }
@@ -215,7 +215,10 @@ export interface FoundInput {
   readonly configuration: Configuration;
 }
 
-/** Announces that the node is about to stop. If its transfer of leadership fails, it does not campaign again. */
+/**
+ * Announces that the node is about to stop. A leader normally campaigns again after a failed transfer of leadership,
+ * but a stopping leader does not.
+ */
 export interface StoppingInput {
   readonly type: "stopping";
 }
@@ -256,8 +259,9 @@ export interface HardState {
   readonly term: Term;
   readonly votedFor: NodeId | null;
   /**
-   * After a restart, the server must refuse votes for this time, because a leader's lease may rely on this refusal. A
-   * whole number of ms, at most 60 000. Missing if the server has promised nothing yet.
+   * How long the server has promised its leader not to vote. The leader's lease relies on this promise, so the server
+   * must wait this long after a restart before it votes. A whole number of ms, at most 60 000. Missing if the server
+   * has promised nothing yet.
    */
   readonly promiseMs?: number;
 }

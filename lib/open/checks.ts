@@ -1,6 +1,6 @@
 /**
- * Checks the options of the functions in open.ts, before anything is opened. JavaScript callers have no compiler, so
- * these checks trust no type. Each exported function throws a ConfigError that lists the problems.
+ * Checks the options of the functions in open.ts, before anything is opened. Types are checked too, because the caller
+ * may be plain JavaScript. Each exported function throws a ConfigError that lists the problems.
  */
 import { collectProblems, ConfigError, type ConfigProblem, nearestName, unknownOptions } from "../errors.js";
 import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../node/options.js";
@@ -113,7 +113,7 @@ async function networkProblems({ peers, listen, tls }: Unchecked): Promise<Confi
   return problems;
 }
 
-/** Returns a problem for each option that exists, but belongs elsewhere. */
+/** Returns a problem for each of `names` found in `options`. These are real options, passed in the wrong place. */
 function misplaced(options: unknown, names: readonly string[], advice: string, prefix = ""): ConfigProblem[] {
   return names
     .filter((name) => isRecord(options) && name in options)
@@ -142,7 +142,7 @@ function valueProblems(options: Unchecked): ConfigProblem[] {
   return problems;
 }
 
-/** Reports only the first problem of each option. So the more specific checks come first. */
+/** Throws if there are problems. Keeps only the first problem for each option, so list the most specific first. */
 function refuse(problems: readonly ConfigProblem[]): void {
   const distinct = problems.filter((problem) => problems.find(({ option }) => option === problem.option) === problem);
   if (distinct.length > 0) throw new ConfigError(distinct);
