@@ -23,7 +23,10 @@ export function addressText({ host, port }: Address): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** Parses an address that other programs connect to, so port 0 is an error. Returns it as `addressText` formats it. */
+/**
+ * Parses an address that other programs connect to, and normalizes it with `addressText`. Rejects port 0, which only
+ * makes sense for listening.
+ */
 export function parseKnownAddress(text: string): string {
   const address = parseAddress(text);
   if (address.port === 0)
@@ -36,7 +39,7 @@ export function parseEndpoints(text: string): string[] {
   return text.split(",").map((part) => parseEndpoint(part.trim()));
 }
 
-/** Parses an HTTP address: `host:port`, or a URL that may have a path. A plain URL without a path becomes `host:port`. */
+/** Parses an HTTP address: `host:port`, or a URL with an optional path. Shortens `http://host:port` to `host:port`. */
 export function parseEndpoint(text: string): string {
   if (!text.includes("/")) return parseKnownAddress(text);
   const url = /^https?:\/\//i.test(text) && URL.canParse(text) ? new URL(text) : null;
@@ -50,7 +53,7 @@ export function parseEndpoint(text: string): string {
   return url.protocol === "http:" && path === "" ? `${url.hostname}:${url.port || 80}` : url.origin + path;
 }
 
-/** Returns the URL of an HTTP address, without a slash at its end. `scheme` applies to the form `host:port`. */
+/** Turns an HTTP address into a URL without a trailing slash. `scheme` is used if the address has no scheme. */
 export function endpointUrl(endpoint: string, scheme: "http" | "https" = "http"): string {
   return (endpoint.includes("://") ? endpoint : `${scheme}://${endpoint}`).replace(/\/$/, "");
 }

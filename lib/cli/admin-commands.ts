@@ -67,7 +67,7 @@ export const memberDemoteCommand = changeCommand(
   (ids) => `demoted ${ids}`,
 );
 
-/** Makes a command that applies the change `name` to every member in its arguments. */
+/** Builds `member remove`, `member promote` or `member demote`. Each takes a list of node ids. */
 function changeCommand(name: string, summary: string, result: (ids: string) => string): ClientCommand {
   return {
     name: `member ${name}`,
@@ -97,9 +97,9 @@ export const memberSetAddressCommand: ClientCommand = {
 };
 
 /**
- * Makes a change that sets the Raft address and the HTTP address of a node. `setAddress` can't change the HTTP address,
- * which is in the metadata, so the change lists the whole membership instead. `expected` makes the leader refuse the
- * change if the configuration has changed in the meantime.
+ * Builds a membership change that sets both the Raft address and the HTTP address of a node. The HTTP address is stored
+ * in the node's metadata, which `setAddress` can't change, so the request lists the whole membership instead. That list
+ * could undo a concurrent change; `expected` makes the leader refuse the request in that case.
  */
 async function moveNode(
   { cluster }: ClientContext,

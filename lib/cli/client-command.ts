@@ -26,7 +26,7 @@ export interface ProcessContext {
   write(data: string | Uint8Array): void;
   /** Writes text for people to standard output. */
   readonly terminal: Terminal;
-  /** Writes progress and remarks to standard error. So standard output has only results and can be piped. */
+  /** Writes progress and remarks to standard error, which keeps them out of piped results. */
   readonly notes: Terminal;
   /** Reads standard input to its end. */
   readInput(): Promise<Uint8Array>;
@@ -45,7 +45,7 @@ export interface ClientContext extends ProcessContext {
   readonly cluster: ClusterClient;
 }
 
-/** Prints a result: the `text` for people, or with --json the `value` as one line of JSON. */
+/** Prints a result: `value` as one line of JSON with --json, otherwise the human-readable `text`. */
 export function print(context: ClientContext, value: unknown, text: () => string): void {
   if (context.flags.json === true) context.write(`${JSON.stringify(value)}\n`);
   else context.terminal.line(text());
@@ -60,10 +60,7 @@ export function table(header: readonly string[], rows: readonly (readonly string
   return lines.map((line) => line.map(padded).join("  ").trimEnd()).join("\n");
 }
 
-/**
- * The options of all client commands. Every command takes the `COMMON_OPTIONS`. `ClientCommand.options`
- * lists the further options of a command.
- */
+/** The options of all client commands. A command accepts `COMMON_OPTIONS` plus its own `ClientCommand.options`. */
 export interface ClientFlags {
   readonly endpoint?: readonly string[];
   readonly ca?: string;
@@ -103,7 +100,8 @@ export const DEFAULT_WAIT_S = 300;
 export const DEFAULT_INTERVAL_MS = 1000;
 
 /**
- * Reads the authority and the token. No option takes the token itself, because other users can see a command line.
+ * Reads the CA certificate and the access token. The token comes from a file or the environment, never from the command
+ * line, where other users of the machine could see it.
  * @throws {CliError} with exit code 2.
  */
 export function credentialsOf(

@@ -4,7 +4,10 @@ import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./h
 import { CliError, EXIT, messageOf } from "./terminal.js";
 
 const MAX_PAUSE_MS = 200;
-/** The last attempt before the timeout gets this long, so that it reports the real obstacle and not its lack of time. */
+/**
+ * The minimum timeout of a request. Without it, an attempt just before the deadline would fail with "no answer within 1
+ * ms" and hide the real problem.
+ */
 const MIN_REQUEST_MS = 250;
 /**
  * The client waits at most this long for one node, so that it can ask the other nodes if this node hangs. A node gives
@@ -23,11 +26,8 @@ export interface ClusterClientOptions {
 }
 
 /**
- * Sends requests to a cluster, given the HTTP addresses of some nodes. The client asks one known node after another
- * until a node answers the request. On the way, it learns the addresses of the other members, and it follows
- * redirections to the leader. If no node can answer, it retries until the timeout.
- *
- * Every request but a GET or a download is a write. The client repeats a write only if it has certainly had no effect.
+ * The client treats GETs and downloads as reads, and all other requests as writes. It retries a write only when it is
+ * certain that the previous attempt had no effect.
  */
 export class ClusterClient {
   /** Every known address, in the order in which the client learned them. */
@@ -49,7 +49,7 @@ export class ClusterClient {
     return unknown;
   }
 
-  /** Returns the URL of a resource. If all endpoints in the options use HTTPS, so does a learned `host:port`. */
+  /** Returns the URL of `path` at `endpoint`. A bare `host:port` uses HTTPS if all of `options.endpoints` do. */
   urlOf(endpoint: string, path: string): string {
     const isSecure = this.options.endpoints.every((each) => each.startsWith("https:"));
     return endpointUrl(endpoint, isSecure ? "https" : "http") + path;
@@ -80,7 +80,7 @@ export class ClusterClient {
   }
 
   /**
-   * Sends a request to one node. The answer may take as long as the client's timeout, because no other node can answer.
+   * Sends a request to node `id`. There is no other node to fall back on, so one attempt may use the whole timeout.
    * @throws {CliError} like `anyNode`, or with exit code 1 if the address of the node is unknown.
    */
   node(id: string, method: string, path: string, body?: unknown): Promise<HttpReply> {
@@ -117,9 +117,11 @@ export class ClusterClient {
   }
 
   /**
-   * Sends a request to one node. A GET must end by the time `until`. Before a write, the node must answer a health
-   * check by that time, because a write to a node that hangs could not be repeated elsewhere. The write itself may
-   * take longer, because a timeout would leave its outcome unknown.
+   * Sends a request to one node. A GET must finish before the deadline `until`.
+   *
+   * A write that times out has an unknown outcome, and can't be retried on another node. To avoid writing to a hung
+   * node, the client first checks that the node answers `/healthz` before `until`. The write itself may run past
+   * `until`.
    */
   async #attempt(endpoint: string, method: string, path: string, call: HttpCall, until: number): Promise<HttpReply> {
     const timeoutMs = this.#waitMs(until);
@@ -131,8 +133,8 @@ export class ClusterClient {
   }
 
   /**
-   * @throws {Error} whose message names the endpoint. After a redirection, `#retry` doesn't know which endpoint was
-   * asked.
+   * Sends a request, and prefixes any error message with the endpoint. `#retry` can't add this prefix, because the
+   * request may have been redirected to the leader.
    */
   async #send(endpoint: string, method: string, path: string, call: HttpCall): Promise<HttpReply> {
     try {
@@ -161,8 +163,8 @@ export class ClusterClient {
   }
 
   /**
-   * Asks one endpoint for the members. Returns null when no rxraft node answers there by the time `until`.
-   * @throws {CliError} when an endpoint of the options denies access.
+   * Asks one endpoint for the members. Returns null unless an rxraft node answers before the deadline `until`.
+   * @throws {CliError} when access is denied by one of `options.endpoints`.
    */
   async #membersAt(endpoint: string, until: number): Promise<MembersReport | null> {
     try {
@@ -180,10 +182,10 @@ export class ClusterClient {
   }
 
   /**
-   * Asks every known node in turn, round after round, until a node gives a final answer. If `only` is given, asks only
-   * this endpoint.
-   * @param ask sends the request to one node. `until` ends the node's share of the time.
-   * @throws {CliError} with exit code 3 after the timeout, or at once with exit code 4 if the answer to a write is lost.
+   * Tries the known nodes in turn, over and over, until a reply is final (see `isFinal`).
+   * @param ask sends the request to one node. `until` is the deadline for this attempt.
+   * @param only restricts the attempts to this endpoint.
+   * @throws {CliError} with exit code 3 after the timeout, or at once with exit code 4 if the reply to a write is lost.
    */
   async #retry(
     isWrite: boolean,
@@ -230,7 +232,10 @@ export class ClusterClient {
     return this.options.now() + this.options.timeoutMs;
   }
 
-  /** Divides the time that is left among `nodes`, so that a node that hangs leaves time for the others. */
+  /**
+   * Returns the deadline for the next attempt. The remaining time is split evenly among the `nodes` still to be tried,
+   * so that one hung node can't use all of it.
+   */
   #endOfShare(until: number, nodes: number): number {
     const now = this.options.now();
     return now + (until - now) / nodes;
@@ -241,12 +246,18 @@ export class ClusterClient {
   }
 }
 
-/** True after an unexpected error in the node, or an error of a proxy, which may have passed the request on. */
+/**
+ * True if the reply leaves open whether a write took effect. Either the node had an internal error, or the error comes
+ * from a proxy that may already have forwarded the request.
+ */
 function hidesOutcome(reply: HttpReply): boolean {
   return reply.status >= 500 && ["internal", "unreadable"].includes(refusalOf(reply).code);
 }
 
-/** False if the client should ask again. After 421 (not the leader), 503 or 507 (disk full), nothing has happened. */
+/**
+ * True if the reply is the result of the request; false if the client should retry. 421 (not the leader), 503 and 507
+ * (disk full) guarantee that the request had no effect, so even a write can be retried.
+ */
 function isFinal({ status }: HttpReply, isWrite: boolean): boolean {
   return !(isWrite ? [421, 503, 507] : [421, 502, 503, 504, 507]).includes(status);
 }

@@ -36,12 +36,12 @@ export interface CommandContext {
 }
 
 const LEADER_TIMEOUT_MS = 30_000;
-/** A node that has not stopped after this time is killed. Before a node stops, it finishes the requests in progress. */
+/** How long a node gets to finish its requests and stop, before it is killed. */
 const STOP_TIMEOUT_MS = 15_000;
 
 /**
- * `rxraft cluster`: runs three nodes on loopback and prints their events until Ctrl-C. Resolves with the exit code: 0
- * after Ctrl-C, 1 when every process has ended without Ctrl-C.
+ * `rxraft cluster`: runs three nodes on loopback and prints their events until Ctrl-C. Resolves with exit code 0 after
+ * Ctrl-C, or with 1 if all three processes exit first.
  */
 export async function runCluster(options: ClusterOptions, context: CommandContext): Promise<number> {
   const { terminal, interrupt } = context;

@@ -16,11 +16,11 @@ export interface NodePlan {
   readonly httpPort: number;
   /** `http://host:port`. */
   readonly url: string;
-  /** The arguments of the `rxraft` script. A person can start the node with them, too. */
+  /** The arguments for the `rxraft` script. They also work for starting the node by hand. */
   readonly args: readonly string[];
   readonly dataDir: string;
   readonly logFile: string;
-  /** Words to put before the command line, such as `nice -n 5`. Default: none. */
+  /** A command that wraps the node's command line, such as `nice -n 5`. Default: none. */
   readonly launcher?: readonly string[];
 }
 
@@ -145,8 +145,8 @@ async function jsonOf(client: HttpClient, url: string): Promise<unknown> {
 }
 
 /**
- * Returns the leader and its term; null when there is none. A leader counts once it is established: it has committed an
- * entry of its own term. If several members claim to lead, the latest term wins.
+ * Returns the leader and its term, or null if there is no leader. Ignores a leader until it has committed an entry of
+ * its own term. If several members claim to lead, the highest term wins.
  */
 export async function leaderOf(
   client: HttpClient,
@@ -185,7 +185,7 @@ export async function poll<T>(ask: () => Promise<T | null>, signal: AbortSignal,
   }
 }
 
-/** @throws {CliError} when a port can't be used. The message names the port and the option for other ports. */
+/** @throws {CliError} when a port can't be used. The message suggests choosing other ports with `option`. */
 export async function requireFree(ports: readonly number[], protocol: string, option: string): Promise<void> {
   for (const port of ports) {
     const problem = await tryListen(port);
@@ -198,8 +198,8 @@ export async function requireFree(ports: readonly number[], protocol: string, op
 }
 
 /**
- * The range in which `findFree` searches. Linux uses higher ports for outgoing connections. So an outgoing connection
- * can't occupy the port of a node while the node restarts.
+ * The range that `findFree` searches. It lies below Linux's ephemeral ports, so that an outgoing connection can't take
+ * a node's port while the node restarts.
  */
 const FIRST_PORT = 10_000;
 const LAST_PORT = 32_000;
@@ -295,7 +295,7 @@ export class NodeProcess {
 
   /** Sends a message over IPC, unless the process has ended. */
   send(message: object): void {
-    if (this.#child.connected) this.#child.send(message, () => undefined); // ignores errors: `exited` reports the end
+    if (this.#child.connected) this.#child.send(message, () => undefined); // `exited` reports a dead process
   }
 
   /** Sends a signal, unless the process has ended. */
@@ -322,9 +322,7 @@ export class NodeProcess {
   }
 }
 
-/**
- * Says how a process ended, such as `was ended by SIGKILL`. The caller puts the name of the process before this text.
- */
+/** Describes how a process ended, such as `was ended by SIGKILL`. The caller prepends the name of the process. */
 export function exitText({ code, signal }: Exit): string {
   if (signal !== null) return `was ended by ${signal}`;
   return code === null ? "could not be started" : `ended with code ${code}`;

@@ -5,14 +5,13 @@ import type { SseMessage } from "./events-command.js";
 import type { Style, Terminal, Tone } from "./terminal.js";
 
 /**
- * Prints the events of several nodes as they arrive. After `hold()`, the printer keeps the events back, until
- * `release()` prints them in the order of their time. This is useful at the start, when each node sends all its past
- * events at once.
+ * Prints the events of several nodes as they arrive. After `hold()`, events are buffered until `release()` prints them
+ * sorted by time. This is useful at startup, when each node sends all its past events at once.
  */
 export class EventPrinter {
   #held: { readonly wallTime: number; readonly text: string }[] | null = null;
 
-  /** @param nodeIds the nodes in the order of their colours. The printer appends new nodes. */
+  /** @param nodeIds a node's position in this list decides its colour. The printer appends unknown nodes. */
   constructor(
     private readonly terminal: Pick<Terminal, "line" | "style">,
     private readonly nodeIds: string[] = [],
@@ -59,7 +58,7 @@ const NODE_TONES: readonly Tone[] = ["cyan", "magenta", "blue"];
 
 /**
  * Formats an event as a line: `12:00:01.234  a  NewLeader  term 3  b leads`.
- * @param nodeIds the nodes in the order of their colours.
+ * @param nodeIds a node's position in this list decides its colour.
  */
 export function eventLine(event: RaftEvent, nodeIds: readonly string[], style: Style): string {
   const kind = style(SEVERITY_TONES[severityOf(event)], event.type.padEnd(KIND_WIDTH));

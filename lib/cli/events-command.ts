@@ -75,15 +75,15 @@ function addressOf(id: string, { answers, configuration }: Survey): string | nul
 interface FollowedNode {
   readonly tail: EventTail;
   /**
-   * The node's HTTP address, kept to notice when the node moves. It comes from the configuration if possible. Otherwise
-   * it is the address from which `tail` reads.
+   * The node's HTTP address according to the configuration, or else the address that `tail` reads from. `update`
+   * compares it with the latest configuration to detect that the node has moved.
    */
   readonly http: string;
   isMember: boolean;
   isConnected: boolean;
 }
 
-/** Prints the events of the members. A node that leaves the cluster is followed until it stops. */
+/** Streams and prints the events of all members. The stream of a removed node stays open until that node stops. */
 class FollowedNodes {
   readonly #nodes = new Map<string, FollowedNode>();
   /**
@@ -221,7 +221,7 @@ interface EventTailHandlers {
 interface EventTailOptions {
   /** The pause before the tail connects again. Default: the delay that the server asks for. */
   readonly retryMs?: number;
-  /** The id of the event after which the tail begins. Default: the `since` parameter of the URL decides. */
+  /** Resumes the stream after this event. By default, the URL's `since` parameter sets the starting point. */
   readonly lastEventId?: string;
   readonly credentials?: ClientCredentials;
 }
@@ -278,7 +278,7 @@ export class EventTail {
         })
         .end();
     } catch (error) {
-      queueMicrotask(() => lose(messageOf(error))); // no handler runs inside the constructor
+      queueMicrotask(() => lose(messageOf(error))); // deferred, because the constructor may still be running
     }
   }
 
@@ -320,12 +320,13 @@ export interface SseMessage {
   readonly data: string;
 }
 
-/** No event of rxraft is this long, so a longer message comes from another program. */
+/** rxraft's events stay below this size. A longer message means that the server is not an rxraft node. */
 const MAX_MESSAGE_CHARACTERS = 4 * 1024 * 1024;
 
 /**
- * Wraps `eventsource-parser`, which drops the id of a block without data. A heartbeat is such a block, and the client
- * needs its id to resume at the right place. So this class adds an empty data line to each block, and removes it again.
+ * Parses server-sent events with `eventsource-parser`, and works around one of its limitations: it ignores the id of a
+ * message that has no data. The server's heartbeats are such messages, and the client needs their ids to resume at the
+ * right place. The workaround adds an empty data line to every message before parsing, and strips it afterwards.
  */
 export class SseParser {
   /** How long the server asks the client to wait before it connects again; null if the server has not said. */

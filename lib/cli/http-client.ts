@@ -15,7 +15,7 @@ export interface HttpReply {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
-  /** Replaces `body` if the call has `isStreamed` and the status is 200. */
+  /** The body as a stream, if the call set `isStreamed` and the status is 200. `body` is empty in that case. */
   readonly stream?: AsyncIterable<Uint8Array>;
 }
 
@@ -32,12 +32,13 @@ export interface HttpCall {
 }
 
 export interface ClientCredentials {
-  /** The authorities that may sign a server's certificate, in PEM. Default: the authorities that Node.js trusts. */
+  /** The trusted CA certificates, in PEM. Default: the CAs that Node.js trusts. */
   readonly ca?: string;
   /**
-   * A bearer token, and the URLs that the user has chosen for it. Other URLs get the token only if their connections
-   * are at least as private. So an address in the cluster's configuration can't put the token on the network as
-   * plain text.
+   * A bearer token, and the URLs that the user gave with --endpoint. The client also discovers URLs in the cluster's
+   * configuration. A discovered URL gets the token only if it is at least as secure as one of `urls`: HTTPS ranks
+   * highest, then HTTP on loopback, then HTTP over the network. For example, if all `urls` use HTTPS, the token is
+   * never sent over plain HTTP.
    */
   readonly token?: { readonly secret: string; readonly urls: readonly string[] };
 }
@@ -51,7 +52,7 @@ export class UnsentError extends Error {
     const { code } = cause as { code?: string };
     const isUntrusted = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code ?? "");
     const hint = isUntrusted ? "; give the certificate of the authority with --ca <file>" : "";
-    // The error for a host with several addresses has a code, but no message.
+    // If Node.js has tried several addresses of a host, its error has a code but no message.
     super(`${messageOf(cause) || String(code)}${hint}`, { cause });
     this.code = isUntrusted ? undefined : code;
   }
@@ -63,8 +64,8 @@ export class HttpClient {
   readonly #secureAgent: https.Agent;
 
   /**
-   * @param maxSockets the most connections to each server. Further requests wait until a connection is free.
-   * @param timeoutMs how long a request may take until its response is complete.
+   * @param maxSockets the maximum number of connections per server. Further requests wait for a free connection.
+   * @param timeoutMs the time limit for a request, including reading the response.
    */
   constructor(
     maxSockets: number,
@@ -108,7 +109,10 @@ export class HttpClient {
   }
 }
 
-/** Begins an HTTP or HTTPS request. @throws {UnsentError} if the URL is invalid, or must not get the token. */
+/**
+ * Starts an HTTP or HTTPS request.
+ * @throws {UnsentError} if the URL is invalid, or too insecure for the token (see `ClientCredentials.token`).
+ */
 export function openRequest(url: string, options: RequestOptions, { ca, token }: ClientCredentials): ClientRequest {
   try {
     if (token?.urls.every((chosen) => privacyOf(chosen) > privacyOf(url)) === true)

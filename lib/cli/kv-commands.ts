@@ -39,7 +39,7 @@ export const getCommand: ClientCommand = {
     if (reply.status !== 200) throw refusalError(reply);
     const { headers, body } = reply;
     if (context.flags.json === true) {
-      const stalenessMs = Number.parseInt(String(headers["x-raft-staleness-ms"]), 10); // JSON has null instead of NaN
+      const stalenessMs = Number.parseInt(String(headers["x-raft-staleness-ms"]), 10); // NaN is printed as null
       const revision = Number(headers.etag?.replaceAll('"', ""));
       context.write(`${JSON.stringify({ key, revision, value: body.toString("base64"), stalenessMs })}\n`);
     } else {

@@ -21,9 +21,9 @@ import { CliError, createTerminal, EXIT, OUTPUT_CLOSED, pause } from "./terminal
  */
 const HEAP_GROWTH = "--heap-growing-percent=300";
 
-/** `serve` is not killed earlier than this, even with a shorter --stop-timeout-ms. */
+/** `serve` kills its own process if the shutdown exceeds --stop-timeout-ms, but always waits at least this long. */
 const MIN_KILL_MS = 5000;
-/** How long `serve` waits at its end for the reader of its log. */
+/** How long `serve` waits for its log output to be flushed before it exits. */
 const LOG_FLUSH_MS = 250;
 
 const actions: Actions = {
@@ -64,7 +64,7 @@ function processContext(): ProcessContext {
 async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   setFlagsFromString(HEAP_GROWTH);
   const log = createLog(process.stdout, flags.logFormat ?? (process.stdout.isTTY ? "text" : "json"), () => Date.now());
-  process.stderr.on("error", () => undefined); // often the same output as the log
+  process.stderr.on("error", () => undefined); // a broken log pipe often breaks stderr, too; keep running
   const reloads = new Subject<void>();
   process.on("SIGHUP", () => reloads.next());
   const interrupt = abortOn(["SIGINT", "SIGTERM"]).signal;
@@ -79,7 +79,7 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   const kill = (): void => {
     log.error("the node did not stop in time, so the process kills itself; check the disk");
     process.kill(process.pid, "SIGKILL"); // `process.exit()` would wait for a disk that hangs
-    process.exit(EXIT.failed); // Linux ignores this SIGKILL in the first process of a container
+    process.exit(EXIT.failed); // fallback: Linux ignores the SIGKILL if this process is PID 1 of a container
   };
   const killLater = (): void => void setTimeout(kill, Math.max(flags.stopTimeoutMs, MIN_KILL_MS));
   void stopped.then(killLater);
@@ -126,7 +126,7 @@ function packageVersion(): string {
   return (createRequire(import.meta.url)("rxraft/package.json") as { readonly version: string }).version;
 }
 
-process.stdout.on("error", () => undefined); // the reader may end first, as in `rxraft events | head`
+process.stdout.on("error", () => undefined); // the pipe may close early, as in `rxraft events | head`
 try {
   process.exitCode = await runProgram(process.argv.slice(2), packageVersion(), actions, {
     out: (text) => process.stdout.write(text),

@@ -58,8 +58,8 @@ interface Streams {
 }
 
 /**
- * Parses the command line and runs the command. Resolves with the exit code. Rejects with the error of an action.
- * @param args the words of the command line after the path of the script.
+ * Parses the command line and runs the command. Resolves with the exit code, or rejects if the command throws.
+ * @param args the command-line arguments, as in `process.argv.slice(2)`.
  */
 export async function runProgram(
   args: readonly string[],
@@ -329,7 +329,7 @@ function integer(min: number, max: number): (text: string) => number {
   return parsed((text) => parseInteger(text, min, max));
 }
 
-/** Turns the error of a parser into an error that `commander` reports together with the name of the option. */
+/** Wraps a parser so that `commander` reports its errors together with the name of the option. */
 function parsed<T>(parse: (text: string) => T): (text: string) => T {
   return (text) => {
     try {
@@ -365,7 +365,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
 
 const SOCKETS_PER_NODE = 2;
 
-/** Runs a command against the cluster that its options name. Resolves with the exit code. @throws {CliError} */
+/** Runs a command against the cluster at --endpoint. Resolves with the exit code. @throws {CliError} */
 export async function runClient(
   command: ClientCommand,
   args: readonly string[],

@@ -84,8 +84,8 @@ export const backupCommand: ClientCommand = {
 };
 
 /**
- * Returns options whose `confirm` prints what may be lost and asks whether to continue. `confirm` throws unless the
- * answer is yes.
+ * Builds the `confirm` callback, which prints what may be lost and asks the user whether to continue. The callback
+ * throws unless the user answers yes or has passed --yes.
  */
 function asking(io: Dialogue, yes = false): Required<RecoveryOptions> {
   return {

@@ -9,7 +9,10 @@ import type { ServeFlags } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 
 const HOUR_MS = 3_600_000;
-/** Warnings begin this long before a certificate expires, but only in the last quarter of its life. */
+/**
+ * Warnings begin this long before a certificate expires. For a short-lived certificate they begin later, when a quarter
+ * of its lifetime is left.
+ */
 const EXPIRY_WARNING_MS = 30 * 24 * HOUR_MS;
 
 /** The certificates and tokens of `rxraft serve`. A field is null if its options are not given. */
@@ -45,19 +48,20 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
 
 interface Parsed<T> {
   readonly value: T;
-  /** The node's own certificate, then those of the authorities. */
+  /** The node's own certificate, followed by the CA certificates. */
   readonly certificates: readonly X509Certificate[];
 }
 
-/** Paths by the names of their options. */
+/** Maps an option, such as `--tls-ca`, to the path of its file. */
 type Files = Readonly<Record<string, string | undefined>>;
 
 /**
- * A value that comes from files, and follows their changes. `refresh` compares the contents, because a file watcher
- * misses the exchange of a symbolic link, with which Kubernetes and certbot renew files.
+ * A value that is loaded from files, and reloaded when they change. `refresh` detects changes by comparing contents. A
+ * file watcher would miss renewals by Kubernetes and certbot, which swap a symbolic link instead of writing to the
+ * file.
  */
 class Credential<T> {
-  /** The reason why the last `refresh` failed, so that it is logged once. */
+  /** The error of the last `refresh`, kept to avoid logging the same error repeatedly. */
   #problem: string | null = null;
   #warnedAt = -Infinity;
 
@@ -89,8 +93,8 @@ class Credential<T> {
   }
 
   /**
-   * Reads the files again. If they are wrong, for example because only one of them is renewed so far, the value stays.
-   * Warns of expiring certificates once an hour. Never rejects.
+   * Reloads the files. Keeps the old value if they are invalid, for example when the certificate has been renewed but
+   * its key is still the old one. Warns about expiring certificates once an hour. Never rejects.
    */
   async refresh(nowMs: number): Promise<void> {
     const options = optionsOf(this.files);
@@ -133,7 +137,8 @@ class Credential<T> {
 }
 
 /**
- * A pipe, as in `--tokens <(command)`, can be read only once. So it keeps its `previous` text.
+ * Reads all files. A pipe, as in `--tokens <(command)`, can be read only once, so a reload takes its text from
+ * `previous`.
  * @throws {CliError}
  */
 async function readAll(files: Files, previous: readonly string[] = []): Promise<string[]> {
@@ -161,7 +166,7 @@ function certificatesIn(pem: string): X509Certificate[] {
   return blocks.map((block) => new X509Certificate(block));
 }
 
-/** Parses lines of the form `<role> <token>  # comment`. An error never quotes a line, because it may have a token. */
+/** Parses lines of the form `<role> <token>  # comment`. Errors never quote a line, to avoid leaking a token. */
 function parseTokens(text: string): Authorize {
   const tokens: Record<AccessRole, string[]> = { read: [], write: [], admin: [] };
   for (const [index, line] of text.split("\n").entries()) {

@@ -13,18 +13,18 @@ export interface Log extends Record<Exclude<Severity, "debug">, (message: string
 type LogFields = Readonly<Record<string, unknown>>;
 export type LogFormat = "json" | "text";
 
-/** The most text that waits for a slow reader of the log. */
+/** How much output is buffered for a slow reader before lines are dropped. */
 const MAX_WAITING_BYTES = 1024 * 1024;
 
 /**
  * Writes a line for each message: JSON for programs, `time  level  message field=value …` for people.
  *
- * A node outlives its log. While the output is full, closed or not read, lines are dropped. Once the output works
- * again, a warning tells their number.
+ * A logging failure must not stop the node, so lines are dropped while the output is full, closed or blocked. Once the
+ * output works again, a warning reports how many lines were lost.
  */
 export function createLog(output: Writable, format: LogFormat, wallTime: () => number): Log {
   let lostLines = 0;
-  output.on("error", () => undefined); // the callback of the failed write counts the loss
+  output.on("error", () => undefined); // `write` below handles errors in its callback
 
   const lineOf = (level: Severity, message: string, fields: LogFields = {}): string => {
     const time = wallTime();

@@ -53,9 +53,10 @@ export interface ReadyMessage {
 }
 
 /**
- * Runs a node until `stopped` resolves with a reason, or the node fails. Resolves with the exit code.
- * @param reloads emits when certificates and tokens should be read at once.
- * @param onFailure is called when the node has failed, before the shutdown begins.
+ * Runs a node until `stopped` resolves or the node fails. Resolves with the exit code.
+ * @param stopped requests a shutdown. Its value is logged as the reason.
+ * @param reloads each emission triggers an immediate reload of the certificates and tokens.
+ * @param onFailure called when the node has failed, before the shutdown begins.
  * @throws {CliError} when the node can't start.
  */
 export async function serve(
@@ -143,14 +144,14 @@ async function open(
   }
 }
 
-/** Makes the nodes of the first configuration, with their HTTP addresses, so that clients can find the leader. */
+/** Converts `peers` to the nodes of a configuration. HTTP addresses go into the metadata, where clients find them. */
 export function nodesOf(peers: Readonly<Record<string, Peer>>): Record<string, NodeInfo> {
   const infoOf = ({ address, http }: Peer): NodeInfo =>
     http === null ? { address } : { address, metadata: { [HTTP_LABEL]: http } };
   return Object.fromEntries(Object.entries(peers).map(([id, peer]) => [id, infoOf(peer)]));
 }
 
-/** Without --keep-entries, keeps the default number of entries, but not more than --snapshot-entries. */
+/** --keep-entries defaults to the smaller of --snapshot-entries and the library's default. */
 function snapshotPolicyOf({ snapshotEntries: entries, keepEntries }: ServeFlags): {
   snapshotPolicy?: Partial<SnapshotPolicy>;
 } {
@@ -167,7 +168,7 @@ function httpOptionsOf(flags: ServeFlags, listen: string, { httpTls, tokens }: C
       maxBufferedEvents: eventBuffer,
       maxBufferedEventBytes: Math.min(2 ** 30, Math.max(maxBufferedEventBytes, eventBuffer * 1024)),
       keepAliveTimeoutMs: httpIdleTimeoutMs,
-      // Clients must leave file descriptors for the storage and the peers.
+      // Reserves half of the file descriptors for the storage and the connections to peers.
       maxConnections: Math.min(maxConnections, Math.floor(maxOpenFiles() / 2)),
     },
     allowedHosts: [...allowedHosts, flags.http.host, parseAddress(listen).host],

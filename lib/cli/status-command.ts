@@ -5,7 +5,7 @@ import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, tab
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
 import { CliError, EXIT, interruptedExit, messageOf, type Style, unlessInterrupted } from "./terminal.js";
 
-/** A row of `rxraft status`. For an unreachable node, the fields that only the node itself knows are null. */
+/** A row of `rxraft status`. If the node is unreachable, the fields from `term` to `snapshot` are null. */
 interface NodeStatus {
   readonly id: string;
   readonly role: string;
@@ -47,7 +47,7 @@ export const statusCommand: ClientCommand = {
   },
 };
 
-/** Says what to do if the command may lack the right addresses. */
+/** Returns a hint for the user if no node answered, or if a member's HTTP address is unknown. */
 function adviceOn(nodes: readonly NodeStatus[]): string | null {
   if (!nodes.some((node) => node.reachable))
     return "No node answered. Check that the nodes run, and that --endpoint has the handler's path and an HTTP port, not a Raft port.";
@@ -82,7 +82,7 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
   for (const [id, info] of Object.entries(configuration.nodes)) {
     if (answers.has(id)) continue;
     const http = httpOf(info);
-    // A member without an HTTP address can't be asked, so it counts as the leader if another node says so.
+    // A member without an HTTP address can't be asked for its role, so rely on the leader that other nodes report.
     const isLeader = http === null && rows.some((row) => row.leader === id && row.term === term);
     const role = isLeader ? "leader" : configuration.learners.includes(id) ? "learner" : "voter";
     const error =
@@ -156,7 +156,7 @@ function cellsOf(node: NodeStatus, style: Style): string[] {
   });
 }
 
-/** How long a node that does not answer may delay the survey. */
+/** How long `survey` waits for each node. */
 const PROBE_TIMEOUT_MS = 5000;
 
 /** The state of a cluster, according to the nodes that answered. */
@@ -170,7 +170,8 @@ export interface Survey {
 }
 
 /**
- * Asks every known endpoint for its metrics, then every further member that these metrics name.
+ * Fetches the metrics of every known endpoint. The metrics list the members, so newly discovered members are queried,
+ * too.
  * @throws {AccessError} when a node denies access, and no other node answers.
  */
 export async function survey(cluster: ClusterClient): Promise<Survey> {

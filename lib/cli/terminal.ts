@@ -81,7 +81,7 @@ export const EXIT = Object.freeze({
   interrupted: 130,
 });
 
-/** An error for the person at the terminal, who sees only the message. */
+/** An error that is shown to the user as a plain message, without a stack trace. */
 export class CliError extends Error {
   constructor(
     message: string,
@@ -110,7 +110,7 @@ export function interruptedExit(interrupt: AbortSignal): number {
   return interrupt.reason === OUTPUT_CLOSED ? EXIT.ok : EXIT.interrupted;
 }
 
-/** Settles like `promise`. If the signal aborts first, calls `fallback` at once and settles with its outcome. */
+/** Waits for `promise`. If `interrupt` aborts first, stops waiting and returns `fallback()` instead. */
 export async function unlessInterrupted<T, U>(
   promise: Promise<T>,
   interrupt: AbortSignal,

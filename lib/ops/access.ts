@@ -7,31 +7,31 @@ import type { OpsNode } from "./handler.js";
 import { httpOf, httpUrlOf } from "./member-report.js";
 
 /**
- * Each role includes the roles before it.
- * - `read`: status, members and events; with `rxraft serve`, also the keys.
- * - `write`: changes the keys of `rxraft serve`.
- * - `admin`: changes members and leadership, takes snapshots and backups.
+ * What a client may do. `write` includes `read`, and `admin` includes both.
+ * - `read`: read status, members and events, and the key-value store of `rxraft serve`.
+ * - `write`: write to the key-value store of `rxraft serve`.
+ * - `admin`: change members and leadership, take snapshots and backups.
  */
 export type AccessRole = "read" | "write" | "admin";
 
 export const ROLES: readonly AccessRole[] = ["read", "write", "admin"];
 
 /**
- * Returns the role of the client that sent a request. Null, undefined and false refuse the client with status 401. An
- * exception refuses it with status 500. For an event stream, the function is called again at each heartbeat, so that a
- * client loses its stream together with its role.
+ * Returns the role of the client that sent a request. Return null, undefined or false to refuse the request with status
+ * 401. If the function throws, the status is 500. An open event stream is authorized again at each heartbeat, and is
+ * closed if the client's access has been revoked.
  */
 export type Authorize<Request extends OpsRequest = OpsRequest> = (request: Request) => Verdict | Promise<Verdict>;
 
 type Verdict = AccessRole | null | undefined | false;
 
-/** The syntax of RFC 6750 §2.1, with a length that can't be guessed. */
+/** The token syntax of RFC 6750 §2.1, plus a minimum length that makes tokens hard to guess. */
 export const TOKEN_PATTERN = /^[\w.~+/-]{16,}=*$/;
 export const TOKEN_RULE = "at least 16 letters, digits or characters of -._~+/, such as from `openssl rand -hex 16`";
 
 /**
- * Makes an `authorize` function that knows clients by the header `Authorization: Bearer <token>`.
- * @param tokens a token or a list of tokens for each role. With `undefined`, no client gets the role.
+ * Makes an `authorize` function that identifies clients by the header `Authorization: Bearer <token>`.
+ * @param tokens a token or a list of tokens for each role. A role set to `undefined` is given to nobody.
  * @throws {ConfigError} if a role is unknown, or a token is shorter than 16 characters or has two roles.
  * @example
  * opsHandler(node, { authorize: bearerTokens({ read: process.env.READ_TOKEN, admin: process.env.ADMIN_TOKEN }) });
@@ -66,13 +66,15 @@ export function isHostPattern(value: unknown): boolean {
 }
 
 /**
- * Decides whether a request may use a resource. `authorize` may trust a cookie or the client's address, and a browser
- * lends both to every page that it shows. So this class also refuses the requests of foreign pages. A page is
- * foreign unless it comes from this handler or from the HTTP address of a member.
+ * Decides whether a request may use a resource.
+ *
+ * Calling `authorize` is not enough. It may trust a cookie or an IP address, and any web page open in an authorized
+ * user's browser can send requests with that cookie and from that address. This class therefore also refuses requests
+ * from foreign pages. A page is foreign unless this handler or another member served it.
  */
 export class Access {
   readonly #allowedHosts: readonly string[];
-  /** The last Host header that was allowed. Most requests have the same header. */
+  /** Caches the last Host header that passed the check, because most requests repeat it. */
   #lastHost = "";
 
   constructor(
@@ -104,8 +106,8 @@ export class Access {
   }
 
   /**
-   * Lets the dashboard of another member read the response (CORS). If the request is the preflight of such a page,
-   * answers it and returns true.
+   * Adds CORS headers if the request comes from a member's dashboard, so that the dashboard can read the response.
+   * Returns true if the request was that dashboard's CORS preflight, which this method answers itself.
    */
   shareWithMembers(exchange: Exchange): boolean {
     if (this.authorize === undefined || !this.#isFromMemberPage(exchange)) return false;
@@ -136,14 +138,18 @@ export class Access {
     if (origin === undefined) return false;
     const members = this.memberOrigins(exchange);
     if (!members.some((member) => isSameServer(member, origin))) return false;
-    // A page on loopback comes from the visitor's machine. It can be a member's page only if this node is there, too.
+    // An origin such as http://localhost:8101 refers to the browser's machine, where any program may be serving that
+    // port. Trust it as a member's origin only if the browser runs on the same machine as this node.
     return !isOwnMachine(origin) || isLocalVisit(exchange, members);
   }
 
-  /** Stops DNS rebinding: a page can point its own name at this node, but its Host header still has this name. */
+  /**
+   * Prevents DNS rebinding, in which attackers point their own domain at this node. The Host header of such a request
+   * still names the attackers' domain, so unknown host names are refused.
+   */
   refuseForeignHost(exchange: Exchange): void {
     const host = exchange.header("host") ?? "";
-    if (host === this.#lastHost || host === "") return; // browsers always send the header
+    if (host === this.#lastHost || host === "") return; // a request without a Host header is not from a browser
     const name = hostNameOf(host);
     if (name === null) throw new HttpProblem(400, "bad_host", `the Host header is ${JSON.stringify(host)}, not a host`);
     const matches = (pattern: string): boolean =>
@@ -170,16 +176,20 @@ function hostNameOf(host: string): string | null {
   return match === null ? null : normalized(match[1] ?? match[2] ?? "");
 }
 
-/** True if the browser seems to run on this node's machine. A tunnel that keeps the port can't be detected. */
+/**
+ * True if the browser seems to run on this node's machine. A remote browser also looks local if it uses a tunnel with
+ * the same port at both ends, such as `ssh -L 8101:localhost:8101`.
+ */
 function isLocalVisit({ incoming }: Exchange, memberOrigins: readonly string[]): boolean {
   const host = incoming.headers.host ?? "";
   if (!isOwnMachine(`http://${host}`)) return false;
   if (host.endsWith(`:${incoming.socket.localPort ?? ""}`)) return !isForwarded(incoming);
-  // Another port is either published as a member's address, as with a container, or it is a port-forward.
+  // The browser used a different port from the one this node listens on. If a member's address has that port, assume a
+  // local container with a published port. Otherwise assume a port-forward from another machine.
   return memberOrigins.some((member) => isSameServer(member, `${new URL(member).protocol}//${host}`));
 }
 
-/** True if a proxy says that it has passed the request on. */
+/** True if the headers show that a proxy forwarded the request. */
 export function isForwarded({ headers }: Pick<OpsRequest, "headers">): boolean {
   return (headers.forwarded ?? headers["x-forwarded-for"] ?? headers["x-real-ip"]) !== undefined;
 }
@@ -189,8 +199,9 @@ function normalized(hostName: string): string {
 }
 
 /**
- * Stops cross-site request forgery. `Sec-Fetch-Site` is right even if a proxy has changed the Host header, but browsers
- * send it only to HTTPS and localhost. A request with neither this header nor `Origin` does not come from a page.
+ * Prevents cross-site request forgery. The check prefers `Sec-Fetch-Site`, which works even if a proxy rewrites the
+ * Host header. Browsers send it only to HTTPS sites and localhost, so the fallback compares `Origin` with `Host`. A
+ * request that lacks both `Sec-Fetch-Site` and `Origin` comes from a client such as curl, and is allowed.
  */
 function refuseForeignPage(exchange: Exchange): void {
   const site = exchange.header("sec-fetch-site");

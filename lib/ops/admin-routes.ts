@@ -9,8 +9,9 @@ import type { Handler, OpsNode, OpsService, Routes } from "./handler.js";
 import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
 
 /**
- * Requests that administer the cluster. Only the leader can change members, transfer leadership or step down. A
- * follower responds with 421 and the address of the leader; see `referToLeader` for the exception.
+ * The routes that administer the cluster. Only the leader can change members, transfer leadership or step down, so a
+ * follower answers these requests with 421 and the leader's address. If the leader's HTTP address is unknown, the
+ * follower forwards membership changes and transfers itself.
  */
 export const ADMIN_ROUTES: Routes = {
   "/members": {
@@ -23,7 +24,7 @@ export const ADMIN_ROUTES: Routes = {
       const { expected, force = false, ...change } = membershipChangeOf(body);
       referToLeader(node);
       // If too few of the new voters are up, the leader waits for them until the timeout, and then refuses the change.
-      // The timeout is halved, so that the refusal arrives while the client still waits.
+      // Half of the usual timeout lets this refusal reach the client before the client gives up.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone, force };
       const committed = await node.changeMembership(
         change,
@@ -92,7 +93,7 @@ export const ADMIN_ROUTES: Routes = {
         const { outgoing } = exchange;
         const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "linearizable", limits.callTimeoutMs);
         if (options.consistency === "stale") requireApplied(node);
-        outgoing.socket?.setTimeout(0); // as for /snapshot
+        outgoing.socket?.setTimeout(0); // a large snapshot may take longer than the idle timeout
         const snapshot = await node.exportSnapshot({ ...options, signal: exchange.gone });
         outgoing.socket?.setTimeout(limits.streamStallMs);
         await pipeline(encodeBackup(snapshot), outgoing.writeHead(200, { "Content-Type": "application/octet-stream" }));
@@ -126,9 +127,10 @@ function command(run: (body: Fields, exchange: Exchange, service: OpsService) =>
 }
 
 /**
- * Sends the client to the leader if the leader's HTTP address is known. Otherwise returns the leader's id, and the node
- * forwards the call.
- * @throws {HttpProblem} 421 or 503
+ * On a follower, throws a 421 that points the client to the leader's HTTP address. If that address is unknown, lets the
+ * request proceed, so that the node forwards it to the leader.
+ * @returns the leader's id.
+ * @throws {HttpProblem} 421, or 503 if no leader is known.
  */
 function referToLeader(node: OpsNode): string {
   const { leaderId, membership } = node.metrics.value;
@@ -138,8 +140,8 @@ function referToLeader(node: OpsNode): string {
 }
 
 /**
- * @throws {HttpProblem} when this node is not the leader. Without this check, the node would emit an event for each
- * change or transfer that it refuses, and would ignore a request to step down.
+ * Rejects a request before it reaches the Raft node. A follower would silently ignore `stepDown()`, for example.
+ * @throws {HttpProblem} when this node is not the leader.
  */
 function requireLeader(node: OpsNode): void {
   const { role, leaderId } = node.metrics.value;
@@ -218,8 +220,8 @@ type Check = (at: string, value: unknown, problems: string[]) => void;
 
 /**
  * Checks every field of a body, and returns the body.
- * @param whenEmpty the error message for a body that has no field besides `expected` and `force`. Default: such a
- * body is allowed.
+ * @param whenEmpty if given, an empty body is refused with this message. A body with only `expected` or `force` counts
+ * as empty.
  * @throws {HttpProblem} 400 with a list of all mistakes.
  */
 function checked(body: Fields, checks: Readonly<Record<string, Check>>, whenEmpty?: string): Fields {

@@ -5,13 +5,14 @@ import { Interruption } from "../node/call.js";
 import type { CallSignal } from "../ports.js";
 import { discardRest } from "./exchange.js";
 
-/** The memory of a request and its response without headers and body, roughly. */
+/** The estimated memory overhead of a request and its response, excluding headers and body. */
 const REQUEST_BYTES = 8 * 1024;
 /** Node.js stops reading from a connection once about this much of a body waits to be read. */
 const UNREAD_BODY_BYTES = 128 * 1024;
 /**
- * A pipelined request is abandoned if its connection closes before its turn. After this many in one second, every
- * connection that pipelines is closed for the rest of that second.
+ * A pipelined request is "abandoned" if its connection closes while it is still queued behind earlier requests. Parsing
+ * it was wasted work. If this many requests are abandoned within a second, the server refuses pipelining for the rest
+ * of that second: it closes any connection that sends a pipelined request.
  */
 const MAX_ABANDONED_PER_SECOND = 1024;
 
@@ -22,14 +23,15 @@ interface Connection {
   readonly responses: Set<ServerResponse>;
   /** The number of pipelined requests that have not started. */
   waiting: number;
-  /** The value of `#ticks` when the connection opened, or last completed a response. */
+  /** When the connection opened or last completed a response, on the logical clock `#ticks`. */
   activeAt: number;
 }
 
 /**
- * The open connections with their requests. Bounds the memory that clients take up by not reading their responses:
- * above `maxUnreadBytes`, the connection with the oldest unread response is closed. Also bounds the time that is spent
- * on parsing pipelined requests that are never answered.
+ * Tracks the open connections and their requests, and protects the server from two kinds of abuse:
+ * - Clients that never read their responses use up memory. When the total exceeds `maxUnreadBytes`, the connection
+ *   with the oldest unread response is closed.
+ * - Clients that pipeline many requests and then disconnect waste parsing time. See `MAX_ABANDONED_PER_SECOND`.
  */
 export class Connections {
   /** Emits when a response is complete, or when its connection has closed. */
@@ -77,9 +79,11 @@ export class Connections {
   }
 
   /**
-   * Calls `start` when a request may be handled, unless its connection closes first. A pipelined request waits until
-   * the earlier responses are sent. Otherwise a few kilobytes of requests would produce gigabytes of responses. Only a
-   * series of PUTs and DELETEs starts at once, because their responses are small, and the node can batch the writes.
+   * Calls `start` when a request may be handled, unless its connection closes first.
+   *
+   * A pipelined request waits until the earlier responses are sent. Otherwise a few kilobytes of requests could fill
+   * the memory with gigabytes of responses. Consecutive PUTs and DELETEs are the exception: their responses are small,
+   * and starting them together lets the node batch the writes.
    */
   schedule(outgoing: ServerResponse, start: (gone: CallSignal) => void): void {
     const incoming = outgoing.req;
@@ -113,7 +117,7 @@ export class Connections {
     );
   }
 
-  /** Counts the part of a finished response that the operating system has not taken yet. */
+  /** If part of a finished response is still buffered in this process, counts it towards `maxUnreadBytes`. */
   countUnread(outgoing: ServerResponse): void {
     if (!outgoing.writableEnded || outgoing.writableLength === 0) return;
     if (this.#open.get(outgoing.req.socket)?.responses.has(outgoing) === true)
@@ -121,8 +125,9 @@ export class Connections {
   }
 
   /**
-   * Closes the connection that has waited longest for its client. If all connections wait for the node, closes the
-   * oldest of them, because the next connection may be a health check.
+   * Makes room for a new connection by closing the least recently active one. Prefers connections that are idle or held
+   * up by their client. If there are none, closes a busy connection rather than refuse the new one, which may be a
+   * health check.
    */
   closeIdlest(): void {
     const socket = this.#oldest(waitsForClient) ?? this.#oldest(() => true);
@@ -153,7 +158,7 @@ export class Connections {
   #close(socket: Socket): void {
     stopParsing(socket);
     socket.destroy();
-    this.forget(socket); // `close` comes later, but the limits need the room now
+    this.forget(socket); // frees the connection's share of the limits now, without waiting for the `close` event
   }
 
   #oldest(isCandidate: (connection: Connection) => boolean): Socket | undefined {
@@ -181,8 +186,9 @@ export class Connections {
 }
 
 /**
- * Node.js parses all the data that it has read, even after `destroy()`, and has no public way to stop. That data can
- * have 2,500 requests. Without this function, 200 such connections block the process for 17 s and take 1 GiB.
+ * Stops the HTTP parser of a socket, for which Node.js has no public API. Even after `destroy()`, Node.js parses all
+ * the data it has already read, which can contain 2,500 requests. Without this function, 200 such connections block the
+ * process for 17 s and use 1 GiB.
  */
 function stopParsing({ parser }: Socket & { readonly parser?: { onIncoming: () => number } | null }): void {
   if (parser) parser.onIncoming = () => -1; // the parser takes -1 as an error
@@ -192,12 +198,12 @@ function isWrite({ req: { method } }: ServerResponse): boolean {
   return method === "PUT" || method === "DELETE";
 }
 
-/** True if the client has to send a request, complete its request, or read a response. */
+/** True if the server is waiting for the client to send a request, finish sending one, or read a response. */
 function waitsForClient({ responses: [current] }: Connection): boolean {
   return current === undefined || !current.req.complete || current.writableEnded;
 }
 
-/** Estimates the memory of a request that waits. */
+/** Estimates the memory used by a queued request. */
 function requestBytes({ url = "", rawHeaders, headers }: IncomingMessage): number {
   const bodyBytes = headers["transfer-encoding"] === undefined ? Number(headers["content-length"] ?? 0) : Infinity;
   const headerBytes = rawHeaders.reduce((sum, text) => sum + text.length + 32, url.length);

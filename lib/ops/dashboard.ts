@@ -14,8 +14,9 @@ Make the token with \`openssl rand -hex 16\`. The page will ask for it.
 `;
 
 /**
- * The origins that a content security policy can list. It has no syntax for IPv6 addresses or underscores. A valid URL
- * may have `*`, `;` or quotes in its host name, which would change the meaning of the policy.
+ * Matches the origins that are safe to list in a Content Security Policy. The policy syntax does not support IPv6
+ * addresses or underscores. The pattern also excludes `*`, `;` and quotes: they are valid in a URL's host name, but
+ * would change the meaning of the policy.
  */
 const LISTABLE_ORIGIN = /^https?:\/\/[a-z\d-]{1,63}(\.[a-z\d-]{1,63}){0,15}\.?(:\d+)?$/;
 
@@ -30,7 +31,7 @@ interface Page {
 export class Dashboard {
   #page: Page | null = null;
 
-  /** @param memberOrigins the page may send requests to these origins, and to its own. */
+  /** @param memberOrigins the origins that the page may send requests to, besides its own origin. */
   send(exchange: Exchange, memberOrigins: readonly string[]): void {
     if (this.#page?.memberOrigins.join(" ") !== memberOrigins.join(" ")) this.#page = pageFor(memberOrigins);
     const { policy, plain, compressed } = this.#page;
@@ -55,7 +56,7 @@ function pageFor(memberOrigins: readonly string[]): Page {
     "form-action 'none'",
     "frame-ancestors 'none'",
   ].join("; ");
-  // A script can't read the policy of its page, so the page gets the list, too.
+  // The page's script needs the allowed origins but can't read the policy header, so a meta tag repeats them.
   const list = memberOrigins.length === 0 ? "" : `<meta name="allowed-origins" content="${origins}">`;
   const plain = Buffer.from(dashboardHtml.replace("<title>", `${list}<title>`));
   return { memberOrigins, policy, plain, compressed: gzipSync(plain) };

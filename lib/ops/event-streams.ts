@@ -26,20 +26,24 @@ import {
 
 /** How long a client should wait before it connects again after a lost connection. */
 const RETRY_MS = 500;
-/** How often a stream checks whether its server or its node has ended. A server has no event for `close()`. */
+/**
+ * How often a stream checks whether the HTTP server is closing or the node has stopped. Polling is needed because a
+ * server emits `close` only after all its connections have ended.
+ */
 const END_CHECK_MS = 500;
-/** How often a stream may fill its socket before it lets the event loop run. */
+/** A stream yields to the event loop after filling its socket's buffer this many times. */
 const DRAINS_PER_TURN = 4;
 
 /**
  * `GET /events`: the node's events as server-sent events.
  *
- * Each client reads the shared history at its own pace, so a slow client needs no queue. If the history has dropped the
- * next events of a client, the client gets an `EventsMissed` with their range. A client that stops reading is
- * disconnected.
+ * All clients read from one bounded history of recent events, each at its own pace, so there are no per-client queues.
+ * If a client falls so far behind that the history drops its unread events, it gets an `EventsMissed` with the missing
+ * range. A client that stops reading is disconnected.
  *
- * With `?metrics=true`, the fold of the stream gives the node's metrics: a `CurrentState` begins the stream and follows
- * each gap. Such a stream also has the summary of the dropped events.
+ * With `?metrics=true`, a client can track the node's metrics. It gets a `CurrentState` with the full metrics at the
+ * start and after each gap, and updates them from the events that follow. It also gets a summary of the events that the
+ * history has dropped.
  */
 export class EventStreams {
   readonly #history: RecentEvents;
@@ -107,7 +111,8 @@ export class EventStreams {
     outgoing.write(`retry: ${RETRY_MS}\n\n`);
 
     const send = (item: StreamItem): void => {
-      // With metrics, only the `CurrentState` ends a gap. So a client that resumes can't miss this state.
+      // With `?metrics=true`, `EventsMissed` leaves the position unchanged, and the `CurrentState` after it advances
+      // the position. Otherwise a client that reconnected between the two messages would never get the `CurrentState`.
       if (item.type !== "EventsMissed") position = item.seq;
       else if (!hasMetrics) position = item.to;
       const isWanted =
@@ -145,8 +150,8 @@ export class EventStreams {
   }
 
   /**
-   * Emits shortly after the server has begun to close, or the events have ended. An open stream would keep
-   * `server.close()` waiting for ever. Skipping one check leaves the client time to read the last events.
+   * Emits when a stream must end: the HTTP server is closing, or the node's events have ended. An open stream would
+   * keep `server.close()` waiting for ever. `skip(1)` adds a short delay, in which the client can read the last events.
    */
   #shutdownOf({ server }: Socket & { readonly server?: Server | null }): Observable<unknown> {
     const isListening = (): boolean => server?.listening === true;
@@ -158,8 +163,8 @@ export class EventStreams {
   }
 
   /**
-   * Returns the `seq` after which the stream begins; null for the beginning of this run. A client whose last event is
-   * from an earlier run of the node also gets null.
+   * Returns the sequence number after which the stream begins, or null to replay everything since the node started.
+   * Also returns null if `lastEventId` dates from before a restart of the node.
    */
   #positionOf(lastEventId: string, since: "start" | "now"): number | null {
     const { seq } = this.service.node.metrics.value;
@@ -194,8 +199,10 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
 }
 
 /**
- * Emits when a stream may write again, after it has filled its socket `count` times. The socket of a fast client drains
- * without a turn of the event loop. Without pauses, one replay blocked a leader on a busy machine for 770 ms.
+ * Emits when the socket has drained. `count` is the number of times that the stream has filled the socket so far.
+ *
+ * With a fast client, `drain` fires before the event loop gets to run, so this function yields every few drains.
+ * Without yielding, replaying the history to one client blocked a leader on a busy machine for 770 ms.
  */
 function drained(outgoing: ServerResponse, count: number): Observable<unknown> {
   const drains = fromEvent(outgoing, "drain");

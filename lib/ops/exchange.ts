@@ -32,9 +32,8 @@ export class Exchange {
   /** The query of the request, still percent-encoded; empty if the URL has no query. */
   readonly query: string;
   /**
-   * The response headers as a flat list, `name, value, name, value, …`, for `writeHead`. The list is faster than calls
-   * of `setHeader`. The list and the fast path of `readBody` together save a fifth of the leader's CPU time for each
-   * put.
+   * The response headers as a flat list: `name, value, name, value, …`. Passing a list to `writeHead` is faster than
+   * calling `setHeader`. Together with the fast path in `readBody`, this saves 20% of the leader's CPU time per PUT.
    */
   readonly #headers: string[] = [];
 
@@ -50,7 +49,7 @@ export class Exchange {
     const url = request.url ?? "/";
     const mark = url.indexOf("?");
     const target = mark < 0 ? url : url.slice(0, mark);
-    // The URL of a request through a proxy also has a scheme and a host.
+    // A request through a proxy may have an absolute URL, such as `http://host/path`.
     const path = target.startsWith("/") ? target : target.replace(/^https?:\/\/[^/]*/i, "") || "/";
     this.path = basePath !== "" && `${path}/`.startsWith(`${basePath}/`) ? path.slice(basePath.length) || "/" : path;
     this.query = mark < 0 ? "" : url.slice(mark + 1);
@@ -165,7 +164,7 @@ export class Exchange {
     });
   }
 
-  /** Turns a body that a framework has already read back into bytes, so that all bodies pass the same checks. */
+  /** If a framework has already parsed the body, serializes it again, so that all bodies go through the same checks. */
   #parsedBody(maxBytes: number): Uint8Array {
     if (!this.incoming.readableDidRead) return Buffer.alloc(0);
     const { body } = this.request;
@@ -198,8 +197,7 @@ export function discardRest(incoming: IncomingMessage): void {
 }
 
 /**
- * Reads the query parameters. An unknown parameter is an error, because a typing error such as `?consistancy=stale`
- * must not select the default.
+ * Parses the query parameters. Unknown parameters are errors, so that a typo such as `?consistancy=stale` is noticed.
  * @throws {HttpProblem} 400 for a parameter that is unknown, repeated or wrongly encoded.
  */
 export function paramsOf(query: string, known: readonly string[]): ReadonlyMap<string, string> {
@@ -262,7 +260,11 @@ export function badParameter(message: string): HttpProblem {
   return new HttpProblem(400, "bad_parameter", message);
 }
 
-/** Decodes a text. @param name the name of the text in the error message. @throws {HttpProblem} 400 */
+/**
+ * Decodes percent-encoded text.
+ * @param name what the error message calls the text, such as "the key".
+ * @throws {HttpProblem} 400
+ */
 export function decodePercent(text: string, code: string, name: string): string {
   try {
     return decodeURIComponent(text);
@@ -295,9 +297,8 @@ export class HttpProblem extends Error {
 const RETRY_SOON = { "Retry-After": "1" } as const;
 
 /**
- * Turns any error into an error response. The code `indeterminate` means that a write may have taken effect, or may
- * still take effect. After the code `internal`, the outcome is unknown, too. Every other code means that the write has
- * no effect.
+ * Turns any error into an error response. With the codes `indeterminate` and `internal`, the outcome of a write is
+ * unknown: it may have taken effect, or may do so later. Every other code guarantees that the write has no effect.
  */
 export function problemOf(error: unknown): HttpProblem {
   if (error instanceof HttpProblem) return error;

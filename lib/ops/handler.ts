@@ -15,18 +15,21 @@ export type OpsNode = Omit<RaftNode<never, unknown, never, unknown>, "propose" |
 
 export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   /**
-   * Returns the role of the client. Not called for `/healthz`, `/readyz` and `/metrics`, which answer everybody,
-   * nor for the HTML of the dashboard.
-   * Default: the handler refuses all other requests, and keeps no events.
+   * Returns the role of the client. Not called for the public resources: `/healthz`, `/readyz`, `/metrics` and the
+   * dashboard's HTML. Without this option, the handler serves only health checks and metrics, and records no events.
    */
   readonly authorize?: Authorize<Request>;
   /**
-   * The names by which clients may call this node, such as `raft.example.com`, `*.svc.cluster.local`, or `*` for any
-   * name. IP addresses, `localhost` and the names in the members' addresses are always allowed. The list stops DNS
-   * rebinding, in which a web page points its own name at your node. Health and metrics answer under any name.
+   * The host names that clients may use to reach this node, such as `raft.example.com`, `*.svc.cluster.local`, or `*`
+   * for any name. IP addresses, `localhost` and the members' host names are always allowed. The list prevents DNS
+   * rebinding, in which attackers point their own domain at your node. It does not apply to health checks and
+   * `/metrics`.
    */
   readonly allowedHosts?: readonly string[];
-  /** The path of the handler, such as `/raft`. Not needed if the framework removes it, as `app.use` of Express does. */
+  /**
+   * The path at which the handler is mounted, such as `/raft`. Not needed if the framework strips this prefix from the
+   * URL, as Express's `app.use` does.
+   */
   readonly basePath?: string;
   /** `/metrics` serves this registry, such as a `Registry` of prom-client. Default: the metrics of this node. */
   readonly registry?: MetricsRegistry;
@@ -45,8 +48,8 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
   /** Answers a request. Never throws: the client gets every error as a response. */
   (request: Request, response: OpsResponse): void;
   /**
-   * Makes `/readyz` fail, stops keeping events, and ends the event streams within a second. Other requests are still
-   * answered. Without this call, the streams end when the node stops or their server closes.
+   * Makes `/readyz` fail, stops recording events, and ends the event streams within a second. Other requests are still
+   * answered. Without this call, the streams end when the node stops or the HTTP server closes.
    */
   close(): void;
 }
@@ -54,7 +57,7 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
 /**
  * Creates an HTTP/1.1 handler for the health checks, metrics, events and administration of a node. The handler works
  * with `node:http`, Express, Fastify and Nest, and the `rxraft` command works against it. It neither starts nor stops
- * the node. `/events` has the events from this call on. At `/`, a browser gets the dashboard of the cluster.
+ * the node. It starts recording events for `/events` when it is created. Browsers get the cluster's dashboard at `/`.
  *
  * @throws {ConfigError} if an option is wrong or unknown.
  * @example
@@ -66,7 +69,7 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
   options: OpsOptions<Request> = {},
 ): OpsHandler<Request> {
   checkOptions(node, options);
-  // `authorize` only gets the requests that the returned handler gets.
+  // The cast is safe: `authorize` is only called with the `Request` objects that are passed to the handler below.
   const service = new OpsService(node, resolveLimits(DEFAULT_OPS_LIMITS, options.limits), options as OpsOptions);
   return Object.assign((request: Request, response: OpsResponse) => service.serve(request, response), {
     close: () => service.close(),
@@ -97,7 +100,7 @@ function checkOptions(node: Partial<OpsNode> | undefined, options: unknown): voi
   if (problems.length > 0) throw new ConfigError(problems);
 }
 
-/** The resources by path. A path such as `/kv/<key>` stands for every longer path with the same first segment. */
+/** The resources by path. `<key>` is a wildcard: `/kv/<key>` matches every path below `/kv/`. */
 export type Routes = Readonly<Record<string, Resource>>;
 
 /** A resource has a handler for each method that it takes. The GET handler also answers HEAD, except for `/events`. */
@@ -106,7 +109,7 @@ interface Resource extends Readonly<Partial<Record<(typeof METHODS)[number], Han
   readonly help: string;
   /** True if the resource answers every client, under any host name. Otherwise GET needs the role `read`. */
   readonly isPublic?: true;
-  /** The role that the methods besides GET need. Default `admin`. */
+  /** The role required for PUT, POST and DELETE. Default `admin`. */
   readonly changedBy?: AccessRole;
 }
 
@@ -200,7 +203,10 @@ export class OpsService {
     this.#closed.abort();
   }
 
-  /** The histograms need the node's events. Unless the events are kept anyway, they begin with the first request. */
+  /**
+   * Creates the default source of `/metrics`. Its histograms subscribe to the node's events, which has a cost. If the
+   * service already records events for `/events`, they subscribe at once. Otherwise they wait for the first scrape.
+   */
   #ownRegistry(keepsEvents: boolean): MetricsRegistry {
     const start = (): (() => string) => metricsText(this.node, this.#closed.signal);
     let write = keepsEvents ? start() : null;
@@ -233,7 +239,7 @@ export class OpsService {
     }
   }
 
-  /** The page needs no role, because a browser can't send a token before the page has asked for it. */
+  /** Serves the page without authorization, because the page itself is where the user enters the token. */
   #sendDashboard(exchange: Exchange): void {
     if (this.eventStreams === null) return exchange.text("text/plain; charset=utf-8", DASHBOARD_IS_OFF, 403);
     this.access.refuseForeignHost(exchange);

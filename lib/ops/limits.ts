@@ -5,23 +5,25 @@ import { HttpProblem } from "./exchange.js";
 export interface OpsLimits {
   /** The largest body of an administrative request. Default 64 KiB. */
   readonly maxAdminBodyBytes: number;
-  /** The greatest length of path and query together. Default 8192. */
+  /** The maximum combined length of path and query. Default 8192. */
   readonly maxUrlBytes: number;
-  /** The most requests in progress at the same time. Only requests for keys and POST requests count. Default 1024. */
+  /** The maximum number of concurrent POST requests and key-value (`/kv`) requests. Default 1024. */
   readonly maxInFlight: number;
-  /** The greatest total size of the request bodies in memory. Default 64 MiB. */
+  /** The maximum total size of the request bodies in memory. Default 64 MiB. */
   readonly maxBufferedBytes: number;
-  /** The most open event streams. Default 32. */
+  /** The maximum number of open event streams. Default 32. */
   readonly maxEventStreams: number;
   /** How many past events are kept for clients that lag or reconnect. Default 16384. */
   readonly maxBufferedEvents: number;
-  /** The greatest estimated size of these events. Default 16 MiB. */
+  /** The memory limit for the buffered past events, based on their estimated size. Default 16 MiB. */
   readonly maxBufferedEventBytes: number;
-  /** The greatest estimated size of the summary of older events, which the dashboard shows. Default 4 MiB. */
+  /**
+   * Events that leave the buffer are summarized for the dashboard. Limits the summary's estimated size. Default 4 MiB.
+   */
   readonly maxEventSummaryBytes: number;
   /**
-   * The greatest total size of unread responses and of pipelined requests. Above it, the connection with the oldest
-   * unread response is closed. Default 64 MiB.
+   * The memory limit for queued pipelined requests and for responses that clients have not read yet. When it is
+   * exceeded, the connection with the oldest unread response is closed. Default 64 MiB.
    */
   readonly maxUnreadBytes: number;
   /** How long `/readyz` waits for the node to catch up. Default 800 ms, because Kubernetes waits 1 s for a probe. */
@@ -57,9 +59,9 @@ export const DEFAULT_OPS_LIMITS: OpsLimits = Object.freeze({
 const MAX_LIMIT = 2 ** 31 - 1;
 
 /**
- * Completes the limits with their defaults.
- * @param maxima restricts some limits further.
- * @throws {ConfigError} lists every limit that is unknown, or not an integer in its range.
+ * Fills in the defaults, and validates the limits.
+ * @param maxima upper bounds for individual limits, in place of `MAX_LIMIT`.
+ * @throws {ConfigError} listing the limits that are unknown, out of range or not integers.
  */
 export function resolveLimits<Name extends string>(
   defaults: Readonly<Record<Name, number>>,

@@ -3,7 +3,7 @@ import type { LogId, NodeId } from "../core/entry.js";
 import type { Role } from "../core/events.js";
 import type { PeerMetrics, RaftMetrics } from "../node/metrics.js";
 
-/** The name of the metadata field with the address of a node's HTTP service: `host:port`, or a URL. */
+/** The metadata key under which a node's HTTP address is stored. The value is `host:port` or a URL. */
 export const HTTP_LABEL = "http";
 
 /** The response to `GET /members`: the cluster as the answering node sees it. */
@@ -41,8 +41,8 @@ interface MemberReport extends NodeInfo {
   /** Address for HTTP; null when the configuration does not have it. */
   readonly http: string | null;
   /**
-   * How far the leader has replicated the log to this member. Only the leader's response to `GET /members` has this
-   * information; otherwise null. Also null for the leader itself.
+   * How far the leader has replicated the log to this member. Set only when the leader answers `GET /members`, and
+   * always null in the leader's own row.
    */
   readonly progress: PeerMetrics | null;
 }

@@ -4,8 +4,8 @@ import { NO_QUERY } from "../node/reads.js";
 import type { OpsNode, Routes } from "./handler.js";
 
 /**
- * The requests for the state of the answering node. A public response never quotes an error, because an error of the
- * state machine may contain the application's data.
+ * The routes that report this node's state. Public routes need no authorization, so they never include error messages:
+ * an error from the state machine may contain application data.
  */
 export const STATUS_ROUTES: Routes = {
   "/metrics.json": {
@@ -39,9 +39,9 @@ export const STATUS_ROUTES: Routes = {
 };
 
 /**
- * Decides whether a node has caught up. The node's own commit index can't tell, because it never passes the end of the
- * node's own log. So each check is a linearizable read without a query (thesis §6.4): the node asks the leader for its
- * commit index, and waits until this index is applied.
+ * Decides whether a node has caught up with the leader. The node's own commit index is no help: a follower that is far
+ * behind has an equally old commit index. Instead, each check performs an empty linearizable read (thesis §6.4). The
+ * node asks for the leader's commit index, and waits until it has applied the log up to that index.
  */
 export class Readiness {
   #isShuttingDown = false;

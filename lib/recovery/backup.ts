@@ -49,8 +49,8 @@ export async function* encodeBackup({ meta, chunks }: ExportedSnapshot): AsyncGe
   const info: BackupInfo = { last: meta.last, takenAt: new Date().toISOString(), bytes: meta.bytes };
   let header = Buffer.from(`${JSON.stringify({ format: FORMAT, version: VERSION, ...info })}\n`);
   const hash = createHash("sha256").update(header);
-  // The header is yielded together with the first chunk. If it were yielded before the loop and the reader stopped
-  // there, `chunks` would never be closed.
+  // The header is yielded inside the loop, together with the first chunk. If the consumer stops early, `for await`
+  // closes `chunks`, but only once the loop has begun. A `yield` before the loop could therefore leave `chunks` open.
   for await (const chunk of chunks) {
     hash.update(chunk);
     yield Buffer.concat([header, chunk]);
@@ -59,7 +59,7 @@ export async function* encodeBackup({ meta, chunks }: ExportedSnapshot): AsyncGe
   yield Buffer.concat([header, hash.digest()]);
 }
 
-/** Writes a backup to a temporary file, reads it back, and only then renames it to `file`. */
+/** Writes a backup to a temporary file, verifies the written data, and only then renames the file to `file`. */
 export async function writeBackup(file: string, take: () => Promise<AsyncIterable<Uint8Array>>): Promise<BackupInfo> {
   const temporary = `${file}.tmp-${randomUUID().slice(0, 8)}`;
   const handle = await open(temporary, "wx", 0o600);

@@ -25,15 +25,16 @@ const COPY_BYTES = 4 << 20;
 
 export interface RecoveryOptions {
   /**
-   * Receives a text for people that says what will happen and what may be lost. If `confirm` returns false, the
+   * Called with a human-readable description of what will happen and what may be lost. If `confirm` returns false, the
    * recovery changes nothing and resolves with false. Default: the recovery goes ahead without asking.
    */
   readonly confirm?: (statement: string) => boolean | Promise<boolean>;
 }
 
 /**
- * Gives a stopped node new addresses for the members of its cluster. Call it with the same addresses for every node.
- * No data is lost. A member that is not listed keeps its address. The given `metadata` is added to a member's labels.
+ * Updates the members' addresses in the data directory of a stopped node. Call it on every node with the same
+ * addresses. No data is lost. Unlisted members keep their addresses. Any `metadata` is merged into the member's
+ * existing metadata.
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {ConfigError} if an id or an address is not valid.
  */
@@ -56,8 +57,9 @@ export async function recoverAddresses(
         { option: "addresses", value: unknown.join(), allowed: `ids from ${members.join(", ")}` },
       ]);
     const moves = stored.identity?.moves ?? 0;
-    // The stored addresses (the "move") override the log's. So only changed addresses are stored: an unchanged address
-    // could override a newer address in an entry that this node has not received yet.
+    // The new addresses are saved outside the log, as a numbered "move" that overrides the addresses in the log. The
+    // move lists only addresses that have changed. This node's log may be behind, so an address that looks unchanged
+    // may be outdated, and must not override the newer address when the node catches up.
     const all = { ...(before === stored ? {} : state.move?.nodes), ...given };
     const moved = withMove(stored, { number: moves + 1, nodes: all });
     const nodes = Object.fromEntries(
@@ -74,7 +76,7 @@ export async function recoverAddresses(
       "If this directory is a copy, the original must never run again.",
     ];
     if (!(await confirm(statement.join("\n")))) return false;
-    // A script may repeat the command after the log has recorded the move. The repeat must not count as a new move.
+    // Skips the write if the log has already recorded this move, for example when a script runs the command again.
     if (moves === 0 || before !== stored || !isDeepStrictEqual(after, stored))
       await writeMove(dataDir, { number: moves + 1, nodes });
     return true;
@@ -87,11 +89,13 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
 }
 
 /**
- * Recovers a cluster in which a majority of the voters has lost its data for good. Begins a new history with the data
- * of one stopped node. A new history is a cluster with a new identity, which refuses the old cluster's nodes.
- * **Acknowledged writes that never reached this node are lost.** The node becomes the only voter. The other members
- * rejoin when they start with empty directories. The old data is kept in a folder inside `dataDir`. After a crash, the
- * directory has either the old history or the new one.
+ * Recovers a cluster after a majority of the voters have permanently lost their data. Starts a new cluster from the
+ * data of one stopped node. **Acknowledged writes that never reached this node are lost.**
+ *
+ * The new cluster has a new identity, called its "history", and refuses nodes that still have the old cluster's data.
+ * This node becomes the only voter. The other members rejoin when they start with empty directories.
+ *
+ * The old data is kept in a folder inside `dataDir`. The switch to the new data is atomic, even if the process crashes.
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {CorruptLogError} if the data of this node is damaged.
  */
@@ -124,13 +128,14 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
     );
     return true;
   });
-  if (isConfirmed) await withStorage(dataDir, identity, async () => undefined); // puts the new data in place
+  if (isConfirmed) await withStorage(dataDir, identity, async () => undefined); // opening swaps in the new data
   return isConfirmed;
 }
 
 /**
- * Copies snapshot and log, and replaces every configuration in them, because each names the old history. Otherwise a
- * member that received an old configuration while catching up would join the old history, and refuse its leader.
+ * Copies the snapshot and the log, replacing every configuration in them with `configuration`. The old configurations
+ * carry the old cluster's identity. A member that received one while catching up would adopt that identity, and then
+ * refuse the new leader.
  */
 async function copyData(
   from: Storage,
@@ -152,8 +157,8 @@ async function copyData(
 
 export interface RestoreOptions extends RecoveryOptions {
   /**
-   * The node that gets the backup. Its id must sort first among the ids in `peers`. So if a script runs the restore on
-   * every machine, only one machine begins a cluster.
+   * The node that gets the backup. Its id must sort first among the ids in `peers`. This rule keeps a script that runs
+   * on every machine from creating several separate clusters.
    */
   readonly id: NodeId;
   /** All nodes of the new cluster, this node included. Their ids and addresses may differ from the old cluster's. */
@@ -165,8 +170,8 @@ export interface RestoreOptions extends RecoveryOptions {
 }
 
 /**
- * Begins a new cluster with the state of a backup. **Every write after the backup is lost.** Call it for one node. The
- * other nodes join when they start with empty directories. After a crash, the directory has the whole state or none.
+ * Starts a new cluster from a backup. **Every write after the backup is lost.** Call it on one node only. The other
+ * nodes join when they start with empty directories. The restore is atomic: a crash never leaves a partial state.
  * @throws {StorageError} if the backup is damaged, or the directory has data or is in use.
  * @throws {ConfigError} if an option is wrong.
  */
@@ -208,8 +213,8 @@ function requireEmpty(dataDir: string, { lastLog }: RecoveredState): void {
 }
 
 /**
- * The first configuration of a new history. `id` is the only voter. The other former voters are learners until they
- * catch up.
+ * Builds the first configuration of the recovered cluster, with a new identity. `id` is the only voter. The other
+ * former voters are learners until they catch up.
  */
 function newHistory(old: Configuration, id: NodeId, incarnation: Incarnation): Configuration {
   const learners = membersOf(old).filter((member) => member !== id);
@@ -229,10 +234,10 @@ function howOthersJoin({ learners }: Pick<Configuration, "learners">): string[] 
 }
 
 /**
- * The term with which a new history begins. Terms serve as fencing tokens, so this term must exceed all earlier terms.
- * But the highest earlier term is unknown: the old cluster may have held further elections, and the same backup may
- * have been restored before. So the term is the number of seconds since 2020, which grows faster than the terms of a
- * cluster. In case the clock is behind, the term is at least `known` + 1000.
+ * Chooses the first term of the recovered cluster. Terms serve as fencing tokens, so it must exceed every earlier term.
+ * `known` may not be the highest: the old cluster may have held more elections, or the same backup may have been
+ * restored before. The function therefore uses the number of seconds since 2020, assuming that a cluster averages less
+ * than one election per second. The minimum of `known` + 1000 guards against a clock that is behind.
  */
 function termAfter(known: Term): Term {
   return Math.max(known + 1000, Math.floor((Date.now() - Date.UTC(2020, 0)) / 1000));

@@ -15,7 +15,10 @@ import type { KvNode } from "./kv-server.js";
 /** Without `authorize`, clients on this machine may do everything, and other clients get only health and metrics. */
 export interface HttpServiceOptions extends Pick<OpsOptions, "authorize" | "allowedHosts" | "onError"> {
   readonly limits?: Partial<HttpLimits>;
-  /** Turns on HTTPS. Called for each connection; a new object replaces the certificate. Must return a valid pair. */
+  /**
+   * Turns on HTTPS. Called for each connection, and must return a valid key pair. To rotate the certificate, return a
+   * different object.
+   */
   readonly tls?: () => KeyPair;
 }
 
@@ -28,34 +31,34 @@ export interface KeyPair {
 export interface HttpLimits extends OpsLimits {
   /** The largest value that a PUT may have. Default and maximum: 1 MiB, the limit of the store. */
   readonly maxBodyBytes: number;
-  /** The most checksums of the whole store in progress at the same time. Default 4. */
+  /** The maximum number of concurrent `/state.json` requests, each of which hashes the whole store. Default 4. */
   readonly maxChecksums: number;
-  /** The most open connections; the oldest idle connection gives way to a new one. Default 2048. */
+  /** The maximum number of connections. At the limit, a new connection evicts the longest idle one. Default 2048. */
   readonly maxConnections: number;
   /** How long the headers of a request may take to arrive. Default 10 s. */
   readonly headersTimeoutMs: number;
-  /** How long a connection may idle between two requests. Default 75 s, because load balancers often wait 60 s. */
+  /** How long a connection may idle between requests. Default 75 s, to outlast the 60 s of many load balancers. */
   readonly keepAliveTimeoutMs: number;
 }
 
 export const DEFAULT_HTTP_LIMITS: HttpLimits = Object.freeze({
   maxBodyBytes: KV_LIMITS.maxValueBytes,
   maxChecksums: 4,
-  maxConnections: 2048, // above `maxInFlight`, so that some connections are idle
+  maxConnections: 2048, // higher than `maxInFlight`, so that there are idle connections to evict
   headersTimeoutMs: 10_000,
   keepAliveTimeoutMs: 75_000,
   ...DEFAULT_OPS_LIMITS,
 });
 
-/** Connections that wait to be accepted. When this queue is full, a new client has to retry after a second or more. */
+/** The length of the accept queue. When the queue is full, a new client has to retry after a second or more. */
 const BACKLOG = 4096;
 
 /**
- * The HTTP server of `rxraft serve`: the resources of `opsHandler`, and the keys. Create the service before the node
- * starts, so that the event streams have every event. The service neither starts nor stops the node.
+ * The HTTP server of `rxraft serve`. It serves the routes of `opsHandler` and the key-value routes. Create the service
+ * before the node starts, so that it records every event. The service neither starts nor stops the node.
  *
- * For a clean shutdown, call `drain()`, stop the node, then call `close()`. The event streams then end with the last
- * event of the node.
+ * For a clean shutdown, call `drain()`, stop the node, then call `close()`. In this order, clients of the event streams
+ * receive the node's final events.
  */
 export class HttpService {
   readonly limits: HttpLimits;
@@ -101,7 +104,7 @@ export class HttpService {
       // Without `exclusive`, workers of `node:cluster` would share the port, and a client would reach a random node.
       this.#server.listen({ host, port, exclusive: true, backlog: BACKLOG }, () => {
         this.#server.off("error", reject).on("error", this.ops.onError); // a failed `accept` must not end the process
-        const { address, port: actual } = this.#server.address() as AddressInfo; // not a path: the server uses TCP
+        const { address, port: actual } = this.#server.address() as AddressInfo; // only Unix sockets give a string
         resolve({ host: address, port: actual });
       });
     });
@@ -132,9 +135,9 @@ export class HttpService {
   }
 
   /**
-   * Resolves at the end of the current pass of the event loop. Every PUT and DELETE waits for this. So all writes that
-   * arrive in one pass are proposed together. The node handles them as one batch, with one disk write and one message
-   * to each peer. With 64 clients, this saves a fifth of the leader's CPU time for each put.
+   * Resolves at the end of the current event loop iteration. Every PUT and DELETE awaits this promise, so that writes
+   * from the same iteration are proposed together. The node handles them as one batch, with one disk write and one
+   * message to each peer. With 64 clients, this saves 20% of the leader's CPU time per PUT.
    */
   endOfPass(): Promise<void> {
     this.#gathering ??= new Promise((resolve) =>
@@ -147,8 +150,9 @@ export class HttpService {
   }
 
   /**
-   * Runs costly tasks one at a time, and rests after each task for as long as it took. Node.js accepts one connection
-   * in each pass of the event loop, so slow passes would keep a health check waiting behind other new connections.
+   * Runs expensive tasks one at a time, and pauses after each task for as long as the task took. The pauses keep the
+   * server responsive. Node.js accepts only one connection per event loop iteration, so if every iteration were slow, a
+   * health check would wait a long time in the accept queue.
    */
   paced(task: () => void): Promise<void> {
     let startedAt = 0;
@@ -201,7 +205,10 @@ export class HttpService {
     else this.ops.serve(incoming, outgoing);
   }
 
-  /** Node.js would send these refusals itself, but their requests would then escape the limits on pipelining. */
+  /**
+   * Refuses an invalid request. Node.js could send the same response itself, but that would bypass the limits on
+   * pipelining in `connections.schedule`.
+   */
   #refuse(outgoing: ServerResponse, status: 400 | 417): void {
     this.ops.connections.schedule(outgoing, () => outgoing.writeHead(status, { Connection: "close" }).end());
   }
@@ -215,7 +222,8 @@ export class HttpService {
 }
 
 /**
- * Trusts the clients on this machine. A request that a proxy has forwarded may come from anywhere.
+ * Grants `admin` to clients on this machine. Requests forwarded by a local proxy are excluded, because they may come
+ * from anywhere.
  * @throws {HttpProblem} 403 for all other clients.
  */
 export function trustLoopback(request: OpsRequest): AccessRole {
@@ -229,7 +237,10 @@ export function isLoopback(ip: string): boolean {
   return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || ip === "::1";
 }
 
-/** A connection counts by its TCP socket during the handshake, and by its TLS socket afterwards. */
+/**
+ * Creates the HTTPS server. Each connection has both a TCP socket and a TLS socket, but must be counted only once.
+ * `connections` tracks the TCP socket during the handshake, and the TLS socket afterwards.
+ */
 function createSecureServer(options: ServerOptions, tls: () => KeyPair, connections: Connections): Server {
   let keyPair = tls();
   const server = new HttpsServer({ ...options, ...keyPair });
@@ -263,7 +274,8 @@ function refuseUnreadable(
 ): void {
   const current = socket._httpMessage;
   if (!socket.writable || current?.headersSent === true) return void socket.destroy();
-  // The client would take a refusal as the response to its earlier request, which may be a write that succeeds.
+  // An earlier request on this connection still awaits its response, and may be a write that succeeds. The client would
+  // mistake an error sent now for that response. Let the earlier request finish, then close the connection.
   if (current?.req.complete === true) return void (current.shouldKeepAlive = false);
   if (error.code === "ERR_HTTP_REQUEST_TIMEOUT")
     socket.end(rawResponse(408, "slow_client", "the request did not arrive in time"));
@@ -272,7 +284,7 @@ function refuseUnreadable(
   else socket.end(rawResponse(400, "bad_request", `this is not a valid HTTP request: ${error.message}`));
 }
 
-/** The text of a whole response, for a socket from which Node.js could not read a complete request. */
+/** Builds a raw HTTP response, for writing directly to a socket whose request could not be parsed. */
 function rawResponse(status: 400 | 408 | 431, code: string, message: string): string {
   const { body } = new HttpProblem(status, code, message);
   const reason = { 400: "Bad Request", 408: "Request Timeout", 431: "Request Header Fields Too Large" }[status];

@@ -10,8 +10,8 @@ export type KvCommand =
   | { readonly type: "delete"; readonly key: string; readonly expect?: Expectation };
 
 /**
- * The precondition of a write: the key is absent, is present, or has one of these revisions. With a revision, a put is
- * a compare-and-set.
+ * The precondition of a write: the key must be absent, be present, or have one of the listed revisions. A list of
+ * revisions turns a put into a compare-and-set.
  */
 export type Expectation = "absent" | "present" | readonly number[];
 
@@ -69,7 +69,8 @@ interface KvListed {
 }
 
 /**
- * The limits of the store. All nodes must refuse the same commands, so all nodes of a cluster need the same limits.
+ * The limits of the store. They must be the same on every node. Otherwise one node could apply a command that another
+ * node refuses.
  */
 export const KV_LIMITS = Object.freeze({
   maxKeyBytes: 1024,
@@ -77,8 +78,8 @@ export const KV_LIMITS = Object.freeze({
   maxExpectedRevisions: 16,
   maxPageEntries: 1000,
   /**
-   * The greatest size of one page: the characters of its keys, plus the bytes of its values if the query asks for
-   * values. If the first entry is larger, the page has only this entry.
+   * The maximum size of a page of `list` results. Counts the characters of the keys, plus the bytes of any returned
+   * values. An entry that exceeds the limit by itself gets a page of its own.
    */
   maxPageBytes: 1024 * 1024,
 });
@@ -127,7 +128,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   }
 
   snapshot(): AsyncIterable<Uint8Array> {
-    // Takes the view in this call, not when the first chunk is read: the snapshot must not contain later commands.
+    // Captures the state now. The chunks are read later, when further commands may have been applied.
     const chunks = encodeStore(this.#index, this.#entries.view());
     return (async function* () {
       yield* chunks;

@@ -22,8 +22,8 @@ import {
 } from "./kv-machine.js";
 
 /**
- * The requests for keys. Every node answers them: a follower forwards writes to the leader. Before a follower answers a
- * linearizable read or a lease read, it asks the leader for the commit index.
+ * The routes of the key-value store. Any node can serve them. A follower forwards writes to the leader, and asks the
+ * leader for the commit index before it answers a linearizable read or a lease read.
  */
 export function kvRoutes(service: HttpService): Routes {
   return {
@@ -86,14 +86,17 @@ async function remove(exchange: Exchange, service: HttpService): Promise<void> {
   if (write.expect === "absent")
     throw badPrecondition("If-None-Match: * would delete a key only if the key is absent; leave the header out");
   await service.endOfPass();
-  await Promise.resolve(); // `put` awaits its body here, and a pipelined DELETE must not overtake a PUT
+  await Promise.resolve(); // matches the extra `await` in `put`, so that a pipelined DELETE can't overtake a PUT
   const { value: result } = await propose(exchange, service, { type: "delete", ...write });
   if (result.type !== "deleted") throw unexpected(result);
   if (!result.existed) throw notFound(write.key);
   exchange.empty(204);
 }
 
-/** A larger page takes so long to encode that hundreds of them in a row would delay heartbeats and health checks. */
+/**
+ * Pages above this size are encoded one at a time, with pauses in between. Encoding hundreds of them back to back would
+ * delay heartbeats and health checks.
+ */
 const LARGE_PAGE_BYTES = 32 * 1024;
 
 async function list(exchange: Exchange, service: HttpService): Promise<void> {
@@ -156,8 +159,8 @@ async function read(
   const { stalenessMs } = node;
   const answer = await node.read(query, { ...options, signal: exchange.gone });
   if (options.consistency === "stale") {
-    // If the node's data is older than `maxStalenessMs`, the node makes a linearizable read instead. The answer then
-    // includes every write that was acknowledged before `startedAt`.
+    // If the node's data was older than `maxStalenessMs`, the node fell back to a linearizable read. That read saw
+    // every write acknowledged before `startedAt`, so its age counts from `startedAt`.
     const wasRefreshed = stalenessMs > (options.maxStalenessMs ?? Infinity);
     const ageMs = (wasRefreshed ? 0 : stalenessMs) + performance.now() - startedAt;
     exchange.set("X-Raft-Staleness-Ms", Number.isFinite(ageMs) ? String(Math.ceil(ageMs)) : "unknown");

@@ -30,7 +30,10 @@ interface KvServerOptions {
   readonly electionTimeoutMaxMs?: number;
   /** When to take snapshots, and how much log to keep. Default `DEFAULT_SNAPSHOT_POLICY`. */
   readonly snapshotPolicy?: Partial<SnapshotPolicy>;
-  /** Runs the node in a thread of its own. Default false, because no application code can block this process. */
+  /**
+   * Runs the node in its own thread, where application code can't block it. Default false, because this server runs no
+   * application code.
+   */
   readonly isolate?: boolean;
   /** How long `stop()` may take. Default 5000. */
   readonly stopTimeoutMs?: number;
@@ -53,7 +56,7 @@ export interface KvServer {
   stop(): Promise<void>;
 }
 
-/** The parts of `stopTimeoutMs` that the steps of `stop()` may wait. The rest is for closing the storage. */
+/** The fraction of `stopTimeoutMs` that each step of `stop()` may use. The remainder is for closing the storage. */
 const STOP_SHARES = { requests: 0.3, node: 0.4, eventStreams: 0.1 } as const;
 
 /**

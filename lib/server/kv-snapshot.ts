@@ -92,7 +92,7 @@ export class StoreDecoder {
 
   /** @throws {Error} when the bytes are not a snapshot of this version. */
   push(chunk: Uint8Array): void {
-    if (chunk.length === 0) return; // crc32 of zero bytes would reset the checksum
+    if (chunk.length === 0) return; // crc32() can return 0 for an empty buffer, losing the running checksum
     this.#pending = Buffer.concat([this.#pending, chunk]);
     let at = 0;
     if (this.#remaining === null) {
@@ -125,7 +125,8 @@ export class StoreDecoder {
   }
 
   /**
-   * Decodes the record at `at` and returns its end. Returns null when the record is incomplete, or no record is left.
+   * Decodes the record at offset `at`, and returns the offset just past it. Returns null if the record is incomplete,
+   * or if all records have been read.
    */
   #readRecord(at: number): number | null {
     const bytes = this.#pending;
@@ -141,7 +142,7 @@ export class StoreDecoder {
     const problem = keyProblem(key);
     if (problem !== null) throw new Error(`a record of the snapshot is wrong: ${problem}`);
     if (this.#lastKey !== null && key <= this.#lastKey) throw new Error("the records of the snapshot are not in order");
-    const value = new Uint8Array(bytes.subarray(valueAt, end)); // a copy, which does not keep the chunk alive
+    const value = new Uint8Array(bytes.subarray(valueAt, end)); // copied, so that the large buffer can be freed
     this.#entries.set(key, { value, revision: integer(bytes.readDoubleBE(at + 8), "revision") });
     this.#lastKey = key;
     this.#remaining -= 1;

@@ -5,8 +5,9 @@ export interface SortedView<V> {
 }
 
 /**
- * Neighbouring keys with their values. `epoch` is the number of views that had been taken when the bucket was created.
- * If a view was taken since then, that view may share the bucket.
+ * A run of consecutive keys with their values. The map increments its epoch at each `view()`, and `epoch` records the
+ * epoch in which the bucket was created. A bucket from an earlier epoch may be shared with a view, and must be copied
+ * before a write.
  */
 interface Bucket<V> {
   readonly epoch: number;
@@ -18,10 +19,10 @@ const MAX_BUCKET = 256;
 const MIN_BUCKET = 64;
 
 /**
- * A map in key order (UTF-16 code units). `view()` is cheap, and later writes don't change the view.
+ * A map sorted by key (in UTF-16 code units). `view()` returns a cheap, immutable snapshot.
  *
- * The keys are in buckets of up to 256 keys. `view()` copies the list of buckets, but not the buckets. The first write
- * to a bucket after `view()` copies this bucket. So a view of a million keys copies only several thousand references.
+ * Keys are stored in copy-on-write buckets of up to 256 keys. `view()` copies only the list of buckets, which is a few
+ * thousand references for a million keys. A bucket itself is copied on the first write to it after a `view()`.
  */
 export class SortedMap<V> {
   /** The buckets in key order. A bucket that becomes empty is removed. */
@@ -74,8 +75,8 @@ export class SortedMap<V> {
   }
 
   /**
-   * The entries whose key is at least `from`. Do not write to the map during the iteration. To write meanwhile, iterate
-   * over a `view()`.
+   * Iterates over the entries with keys >= `from`. The map must not change during the iteration; use `view()` if it
+   * might.
    */
   *entriesFrom(from: string): IterableIterator<readonly [string, V]> {
     const index = this.#indexOf(from);
@@ -91,8 +92,7 @@ export class SortedMap<V> {
   }
 
   /**
-   * Returns the position of the bucket to which a key belongs: the last bucket whose first key is not greater than
-   * `key`, or else the first bucket.
+   * Returns the index of the bucket for `key`: the last bucket that starts at or before `key`, or 0 if there is none.
    */
   #indexOf(key: string): number {
     let low = 0;
@@ -123,8 +123,8 @@ export class SortedMap<V> {
   }
 
   #split(index: number, bucket: Bucket<V>): void {
-    // Keys that arrive in ascending order all go into the last bucket. So the last bucket is split near its end: the
-    // left part will get no more of these keys, and should stay nearly full.
+    // The last bucket is split near its end, to suit keys that are inserted in ascending order. Such keys only ever go
+    // into the last bucket, so an even split would leave all earlier buckets half empty for good.
     const at = index === this.#buckets.length - 1 ? MAX_BUCKET - MIN_BUCKET : MAX_BUCKET / 2;
     const right: Bucket<V> = { epoch: this.#epoch, keys: bucket.keys.splice(at), values: bucket.values.splice(at) };
     this.#buckets.splice(index + 1, 0, right);

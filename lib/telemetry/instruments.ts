@@ -4,7 +4,7 @@ import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import type { PeerMetrics, RaftCounters, RaftMetrics } from "../node/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 
-/** The part of a node that is measured. Every `RaftNode` fits. */
+/** The parts of a node that the metrics need. You can pass any `RaftNode`. */
 export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "id" | "events" | "metrics">;
 
 export type Instrument = Reading | Histogram;
@@ -12,22 +12,24 @@ export type Instrument = Reading | Histogram;
 interface Named {
   /** The name by OpenTelemetry's conventions, without the prefix `rxraft.`. `prometheusName` converts it. */
   readonly name: string;
-  /** A UCUM unit: `s`, or the counted thing in braces. Empty for a flag or a position. */
+  /** The unit in UCUM notation: `s` for seconds, or a count such as `{entry}`. Empty for flags, terms and indexes. */
   readonly unit: string;
   readonly help: string;
 }
 
-/** An instrument that is read from the node's metrics at each collection. It costs nothing in between. */
+/**
+ * A gauge or counter. Its value is read from the node's metrics at each scrape, so it costs nothing between scrapes.
+ */
 export interface Reading extends Named {
   readonly type: "gauge" | "counter";
-  /** The label that tells the series of one node apart, if there are several. */
+  /** Set if a node has several series of this instrument. For example, the label `peer` gives one series per peer. */
   readonly label?: string;
   readonly read: (metrics: RaftMetrics) => readonly Sample[];
 }
 
 type Sample = readonly [value: number, labelValue?: string];
 
-/** An instrument that takes a duration from each event of one kind. */
+/** A histogram of durations. Each event of type `kind` contributes a measurement. */
 export interface Histogram extends Named {
   readonly type: "histogram";
   readonly kind: EventType;
@@ -121,7 +123,7 @@ export const HISTOGRAMS: readonly Histogram[] = [
   ),
 ];
 
-/** The upper bounds of every histogram's buckets: from a write to a fast disk up to a large snapshot. */
+/** The upper bounds of the histogram buckets. They cover everything from a fast disk write to a large snapshot. */
 export const BUCKET_SECONDS: readonly number[] = [
   0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60,
 ];
@@ -174,7 +176,7 @@ function byPeer({ replication }: RaftMetrics, read: (peer: PeerMetrics) => numbe
   });
 }
 
-/** Takes a row for every counter of the node, so that the compiler asks for the row of a new counter. */
+/** Builds the counter instruments. The type of `rows` makes it a compile error to omit a field of `RaftCounters`. */
 function counters(rows: Record<keyof RaftCounters, [name: string, unit: string, help: string]>): Reading[] {
   return (Object.keys(rows) as (keyof RaftCounters)[]).map((field) => {
     const [name, unit, help] = rows[field];

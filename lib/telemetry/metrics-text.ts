@@ -13,8 +13,9 @@ import {
 export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 
 /**
- * Returns a function that writes the node's current metrics in the text format of Prometheus. It needs no library.
- * @param until the histograms count from this call until the node ends, or until this signal aborts.
+ * Returns a function that renders the node's current metrics in the Prometheus text format, without a client library.
+ * The histograms start recording now, and stop when the node stops.
+ * @param until stops the recording earlier.
  */
 export function metricsText(node: MeasuredNode, until?: AbortSignal): () => string {
   const histograms: Buckets[] = [];
@@ -36,7 +37,7 @@ export function metricsText(node: MeasuredNode, until?: AbortSignal): () => stri
 }
 
 class Buckets {
-  /** Each bucket counts all durations up to its bound, also those of the smaller buckets. */
+  /** The buckets are cumulative: each counts all durations up to its bound. */
   private readonly buckets = BUCKET_SECONDS.map((bound) => ({ bound, count: 0 }));
   private count = 0;
   private sum = 0;

@@ -30,7 +30,7 @@ import { BUCKET_SECONDS, type MeasuredNode, type Reading, READINGS, recordDurati
 export type { MeasuredNode };
 
 export interface RecordMetricsOptions {
-  /** Default: the global provider at the time of the call. So start your SDK first. */
+  /** Default: the global provider. It is looked up only once, so start your SDK before you call `recordMetrics`. */
   readonly meterProvider?: MeterProvider;
   /** More attributes for every data point. Default: none. */
   readonly attributes?: Attributes;
@@ -38,7 +38,7 @@ export interface RecordMetricsOptions {
 
 /**
  * Reports a node's metrics, with the attribute `rxraft.node.id`. Gauges and counters are read at each collection.
- * Histograms count from this call on. A node that has ended reports `rxraft.running` as 0.
+ * Histograms start recording with this call. A stopped or failed node reports `rxraft.running` as 0.
  *
  * @returns a subscription that ends the reports when you unsubscribe.
  * @throws {ConfigError} if an option is unknown.
@@ -72,8 +72,9 @@ export function recordMetrics(node: MeasuredNode, options: RecordMetricsOptions 
 }
 
 /**
- * A series that has vanished is reported once more, as 0. A cumulative SDK repeats the last value of every series for
- * ever, so a removed peer would otherwise stay unreachable.
+ * Returns a function that reads the data points of one instrument. When a series disappears, the function reports it
+ * one last time, as 0. An SDK with cumulative temporality repeats the last value of a series for ever. Without the
+ * final 0, a peer that was removed while it was down would still show as unreachable.
  */
 function observerOf({ read, label }: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
   let known: (string | undefined)[] = [];
@@ -96,11 +97,11 @@ export interface TraceProposalsOptions {
   readonly attributes?: Attributes;
 }
 
-/** The part of a node that is traced. Every `RaftNode` fits. */
+/** The parts of a node that tracing needs. You can pass any `RaftNode`. */
 export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" | "propose">;
 
 /**
- * Creates a span for each proposal, also for those of sessions and of `store.dispatch`. Call it on every node.
+ * Creates a span for each proposal, including those made by sessions and `store.dispatch`. Call it on every node.
  *
  * ```
  * the caller's span     ├──────────────────────┤
@@ -108,8 +109,8 @@ export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" 
  *     rxraft.replicate       ├──────────┤          on the leader, until the commit; only if forwarded
  * ```
  *
- * This function wraps `node.propose`, so a node without tracing pays nothing. Each retry of a session has its own span.
- * Spans never contain commands.
+ * Tracing works by replacing `node.propose` with a wrapper; untraced nodes have no overhead. When a session retries a
+ * command, each attempt gets its own span. Spans never contain commands.
  *
  * @returns a subscription that ends the tracing when you unsubscribe.
  * @throws {ConfigError} if an option is unknown, or if the node is traced already.
@@ -151,10 +152,16 @@ export function traceProposals<C, R>(node: TracedNode<C, R>, options: TracePropo
 
 const IS_TRACED = Symbol("isTraced");
 
-/** Spans have a fixed size, so this also bounds their bytes. Further spans end at the append, not at the commit. */
+/**
+ * Limits the memory for spans that are waiting for a commit. At the limit, a new span ends as soon as its entry is
+ * appended.
+ */
 const MAX_OPEN_SPANS = 10_000;
 
-/** Builds the leader's spans from its events. The times also come from the events, which may arrive late from a thread. */
+/**
+ * Builds the leader's `rxraft.replicate` spans from its events. Uses the events' timestamps rather than the clock,
+ * because events arrive with a delay if the node runs in another thread.
+ */
 class LeaderSpans {
   /** The spans that wait for their commit, in log order. `offsetMs` converts the node's monotonic time to wall time. */
   private readonly open = new Queue<{ readonly span: Span; readonly index: number; readonly offsetMs: number }>();
@@ -204,7 +211,9 @@ class LeaderSpans {
   }
 }
 
-/** Returns null unless the span is sampled, so that other proposals cost the leader nothing. */
+/**
+ * Returns the W3C `traceparent` of a sampled span. Otherwise returns null, which spares the leader any tracing work.
+ */
 function traceparentOf(span: Span): string | null {
   const { traceId, spanId, traceFlags } = span.spanContext();
   return (traceFlags & TraceFlags.SAMPLED) === 0 ? null : `00-${traceId}-${spanId}-01`;

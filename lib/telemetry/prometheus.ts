@@ -30,12 +30,12 @@ export interface PrometheusOptions {
 }
 
 /**
- * Adds a node's metrics to a registry, with the label `node_id`. Several nodes can share a registry. Gauges and counters
- * are read at each scrape. Histograms count from this call on. A node that has ended shows `rxraft_running 0`, until you
- * unsubscribe or register a new node with the same id and labels.
+ * Adds a node's metrics to a registry, with the label `node_id`. Several nodes can share a registry. Gauges and
+ * counters are read at each scrape. Histograms start recording with this call. A stopped or failed node shows
+ * `rxraft_running 0` until you unsubscribe, or register a new node with the same id and labels.
  *
  * @returns a subscription that removes the node's series when you unsubscribe.
- * @throws {ConfigError} if an option is wrong, or if a node with the same id and labels is registered and has not ended.
+ * @throws {ConfigError} if an option is wrong, or if the registry already has a live node with the same id and labels.
  * @example
  * registerMetrics(store.node, { registry });
  */
@@ -55,7 +55,10 @@ export function registerMetrics(node: MeasuredNode, options: PrometheusOptions =
 
 const OWN_LABELS = ["node_id", "peer", "role", "le"];
 
-/** A registered metric holds its `SharedMetrics` under this key, so `registry.clear()` drops both. */
+/**
+ * Each registered metric points to its `SharedMetrics` under this key, which is how `registerMetrics` finds the
+ * instance for a registry. Unlike a separate lookup table, this link disappears with `registry.clear()`.
+ */
 const OWNER = Symbol("owner");
 
 interface Member {
@@ -63,7 +66,7 @@ interface Member {
   readonly labels: Record<string, string>;
 }
 
-/** The metrics of one registry. Its nodes share them, because a registry takes each name only once. */
+/** The metric objects of one registry. All nodes share them, because a metric name can be registered only once. */
 class SharedMetrics {
   /** The nodes, by the values of their labels. */
   private readonly members = new Map<string, Member>();
