@@ -24,11 +24,11 @@ const SLOW_LINK_MS = 120;
 const FOUNDING_MS = 1300;
 
 export interface ClusterOptions {
-  /** The number of founders. Their ids are A, B, C and so on. */
+  /** The number of initial members (founders). Their ids are A, B, C and so on. */
   readonly size: number;
-  /** Decides the random election timeouts. Default 0. */
+  /** Seeds the random election timeouts. Default 0. */
   readonly seed?: number;
-  /** With 1, each append carries a single entry. Default 64 KiB. */
+  /** The size limit of an append message. Set it to 1 to send one entry per message. Default 64 KiB. */
   readonly maxAppendBytes?: number;
 }
 
@@ -40,7 +40,7 @@ export class Cluster implements Surroundings {
   readonly history = new SceneHistory();
   readonly founders: readonly NodeId[];
   readonly maxAppendBytes: number;
-  /** Picks single messages that the network loses. */
+  /** If set, the network drops every message for which this function returns true. */
   loses: ((from: NodeId, to: NodeId, message: PeerMessage) => boolean) | null = null;
   links: Scene["links"] = new Map();
   readonly #servers = new Map<NodeId, Server>();
@@ -69,8 +69,8 @@ export class Cluster implements Surroundings {
   }
 
   /**
-   * Lets `ms` of virtual time pass. Stops early and returns true once `until` holds. Calls must not overlap. The run of
-   * the nodes does not depend on how the time is divided into calls.
+   * Lets `ms` of virtual time pass. Stops early and returns true once `until` holds. Calls must not overlap. The nodes
+   * behave the same however the time is split up: `run(10)` twice is equivalent to `run(20)`.
    */
   async run(ms: number, until: () => boolean = () => false): Promise<boolean> {
     const { clock } = this;
@@ -88,14 +88,14 @@ export class Cluster implements Surroundings {
     return false;
   }
 
-  /** Adds the present scene to the history. */
+  /** Saves the current scene (nodes, links and messages), so that the time slider can return to it. */
   record(): void {
     this.history.add(this.scene);
   }
 
   get scene(): Scene {
     const timeMs = this.clock.wallTime();
-    // Sums of wall times are rounded, so a message that has just arrived can seem to be a microsecond away.
+    // Allow 1 µs for floating-point error, or a message that has just arrived could still count as in flight.
     this.#flights = this.#flights.filter(({ arrivesMs }) => arrivesMs > timeMs + 0.001);
     const nodes = [...this.#servers.values()].map(({ view }) => view);
     return { timeMs, nodes, links: this.links, flights: this.#flights };
@@ -153,7 +153,7 @@ export class Cluster implements Surroundings {
     }
   }
 
-  /** Sends a write to the leader. Resolves with a sentence once the write is committed. */
+  /** Sends a write to the leader. Resolves with a status message once the write is committed. */
   async write(key: string, value: string): Promise<string> {
     const { index } = await this.#leadingServer().call((node) => node.propose([key, value]));
     return `${key}=${value} is committed as entry ${index}.`;
@@ -202,7 +202,7 @@ export class Cluster implements Surroundings {
   }
 
   noticeSent(from: NodeId, to: NodeId, message: PeerMessage): void {
-    // The network's hook sees no message on a link that is cut.
+    // `network.intercept` never sees messages on a cut link. Record them here, so that they are drawn as lost.
     if (linkState(this, from, to) === "cut") this.#addFlight(from, to, message, true);
   }
 
@@ -226,12 +226,12 @@ export class Cluster implements Surroundings {
   }
 }
 
-/** The nodes' chains of promises are shorter than this. A longer chain would only end at a later virtual time. */
+/** Enough microtasks to finish any promise chain in a node. A longer chain would just finish later in virtual time. */
 const MICROTASKS = 100;
 
 /**
- * Lets the nodes' promises settle. Browsers have no `setImmediate`, and any other task could let the browser draw
- * a frame between two callbacks of the same instant.
+ * Lets the nodes' promises settle, using only microtasks. Browsers have no `setImmediate`, and waiting for a task such
+ * as `setTimeout` could let the browser draw a frame between two callbacks that are due at the same virtual time.
  */
 async function settled(): Promise<void> {
   for (let count = 0; count < MICROTASKS; count++) await Promise.resolve();

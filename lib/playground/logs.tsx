@@ -14,7 +14,7 @@ interface LogsProps {
   readonly controlsOf: (node: NodeView) => JSX.Element;
 }
 
-/** The newest entries of every log. Entries with the same index stand in one column. */
+/** The newest entries of every log. Entries with the same index share a column. */
 export function Logs({ nodes, controlsOf }: LogsProps): JSX.Element {
   const ruler = useRef<HTMLDivElement>(null);
   const [columns, setColumns] = useState(MIN_COLUMNS);
@@ -100,7 +100,7 @@ function lastIndexOf({ compacted, log }: NodeView): LogIndex {
   return compacted + log.length;
 }
 
-/** The node's keys, newest first. */
+/** The caption under a node's name: its key-value pairs, newest first, or a note during joint consensus. */
 function detailOf({ keys, configuration }: NodeView): string {
   if (configuration.votersOutgoing.length > 0) return "joint voters";
   return keys

@@ -14,12 +14,12 @@ import { mountPage } from "../dashboard/page.js";
 import { Player } from "./player.js";
 import { Stage } from "./stage.js";
 
-/** A hidden tab gets no frames. When the tab returns, the cluster must not make up for all the lost time. */
+/** Caps the time per frame. A hidden tab gets no frames, so the cluster would otherwise jump ahead on return. */
 const MAX_FRAME_MS = 100;
 
 runPlayground(document.getElementById("root") ?? document.body);
 
-/** Plays the place that the URL names after its `#`. */
+/** Starts the playground at the `place` in the URL fragment, such as `#figure-8/3` or `#nodes/5`. */
 function runPlayground(root: HTMLElement): void {
   let current: { readonly player: Player; readonly playing: Subscription } | undefined;
   const open = (place: string): void => {

@@ -3,45 +3,45 @@ import type { Action, Source } from "../dashboard/source.js";
 import { Cluster, MAX_NODES, MIN_NODES } from "./cluster.js";
 import { type Step, STORIES, type Story } from "./stories.js";
 
-/** A step of a story that takes longer than this virtual time is stuck. */
+/** A story counts as stuck if one step takes more virtual time than this. */
 const MAX_STEP_MS = 10_000;
-/** A story runs this much faster while the nodes only wait for their election timers. */
+/** A story runs this much faster while the nodes are just waiting for an election timeout. */
 const SILENCE_SPEED_UP = 3;
 const WRITE_INTERVAL_MS = 300;
 /** Free play begins after this virtual time, so that logs and charts have something to show. */
 const WARM_UP_MS = 890;
 
-/** A step of a story that has begun. */
+/** The progress of one story step. */
 interface Progress {
   readonly step: Step;
   /** Counted from 1. */
   readonly number: number;
   readonly sinceMs: number;
-  /** `ending` once the step's condition has held. */
+  /** `running` until `step.until` holds, then `ending` for `step.thenMs`, then `over`. */
   phase: "running" | "ending" | "over";
 }
 
 /**
- * Plays one cluster, freely or along a story. The player has no timer of its own: only `tick` moves the virtual clock.
- * Subscribe to `updates` before `start()`.
+ * Drives one cluster, either through a scripted story or in free play, where the visitor is in control. The player has
+ * no timer of its own: only `tick` moves the virtual clock. Subscribe to `updates` before calling `start()`.
  */
 export class Player implements Source {
   readonly cluster: Cluster;
   readonly updates: Source["updates"];
-  /** Emits when the stage must be drawn again. */
+  /** Emits when the UI needs to be redrawn. */
   readonly changes = new Subject<void>();
   /** Undefined in free play. */
   story: Story | undefined;
   /** The steps that have begun. */
   readonly progress: Progress[] = [];
   settings = { speed: 1 / 20, isStopped: false, keepsWriting: false };
-  /** The answer to the latest call of a client. */
+  /** The status message for the latest client call. */
   answer = "";
-  /** The error of the latest regular write; empty if the write succeeded. */
+  /** The error from the latest automatic write (see `keepsWriting`); empty if the write succeeded. */
   backgroundFailure = "";
   isReady = false;
   readonly #firstStep: number;
-  /** The visitor's requests that move the clock. The next tick carries them out, so that runs never overlap. */
+  /** Visitor actions that advance the clock. Queued for the next tick, because `cluster.run` calls can't overlap. */
   #requests: (() => Promise<unknown>)[] = [];
 
   /** @param place `figure-8/3` for a step of a story, or `nodes/7` for free play. Anything else means `nodes/5`. */
@@ -61,12 +61,12 @@ export class Player implements Source {
     return `${this.story.id}/${Math.max(this.#firstStep, this.progress.length)}`;
   }
 
-  /** True if a step of a story is over. The clock then stands still. */
+  /** True between two steps of a story. The clock is paused until the visitor continues. */
   get isWaiting(): boolean {
     return this.story !== undefined && this.progress.at(-1)?.phase === "over";
   }
 
-  /** Founds the cluster, and runs at full speed to the player's place. */
+  /** Founds the cluster, and fast-forwards to the `place` given to the constructor. */
   async start(): Promise<void> {
     await this.cluster.start();
     this.#writeRegularly(1);
@@ -111,7 +111,7 @@ export class Player implements Source {
     });
   }
 
-  /** Lets the visitor change the cluster. This ends a story, because its sentences might no longer be true. */
+  /** Lets the visitor change the cluster. This ends a story, because its narration might no longer be true. */
   intervene(act: Step["act"]): void {
     this.#requests.push(async () => {
       this.#leaveStory();
@@ -123,7 +123,7 @@ export class Player implements Source {
     return this.cluster.clock.wallTime();
   }
 
-  /** Also starts the clock, because an action takes virtual time. */
+  /** Performs a dashboard action. Resumes the clock, because the action can't finish while time is stopped. */
   perform(action: Action): Promise<string> {
     this.set({ isStopped: false });
     return new Promise((resolve) => this.intervene((cluster) => resolve(cluster.perform(action))));

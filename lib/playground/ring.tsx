@@ -17,14 +17,14 @@ interface Point {
 
 const RING_RADIUS = 150;
 const NODE_RADIUS = 35;
-/** A message begins and ends its way at this distance from the centre of a node, where the node covers it. */
+/** Messages start and end this far from a node's centre, hidden behind the node's circle. */
 const HIDDEN_RADIUS = 24;
 const AFTER_CLICK = { fast: "cut", cut: "slow", slow: "fast" } as const;
 
-/** The nodes, their links, and the messages on their way. The stage also has a button for each click action. */
+/** Draws the nodes, links and messages in flight. Every click action is also available as a button in `Stage`. */
 export function Ring({ scene, timeMs, onNode, onLink }: RingProps): JSX.Element {
   const { nodes, flights } = scene;
-  // A ring with an odd number of nodes has no node at the bottom, so it moves down to stay in the middle.
+  // An odd number of nodes leaves a gap at the bottom of the ring. Shift the ring down to centre it vertically.
   const shift = nodes.length % 2 === 0 ? 0 : (RING_RADIUS * (1 - Math.cos(Math.PI / nodes.length))) / 2;
   const pointOf = (id: NodeId): Point => {
     const angle = (2 * Math.PI * nodes.findIndex((node) => node.id === id)) / nodes.length;
@@ -86,7 +86,7 @@ export function roleName({ role, log, compacted }: NodeView): string {
   return role === "preCandidate" ? "pre-vote" : role;
 }
 
-/** The node's vote, until an entry of its term is committed. */
+/** The vote to display for a node. Null once the election is over: an entry of this term or later has committed. */
 function openVoteOf({ role, term, votedFor }: NodeView, { nodes }: Scene): NodeId | null {
   const isSettled = nodes.some(({ log, committed }) =>
     log.some((entry) => entry.term >= term && entry.index <= committed),

@@ -1,11 +1,11 @@
 import type { Configuration, EntryKind, LogId, LogIndex, NodeId, PeerMessage, Role, Term } from "../index.js";
 
-/** Everything that the stage draws for one moment. Scenes never change, and share their parts. */
+/** Everything needed to draw the cluster at one moment. Scenes are immutable, so they can share unchanged parts. */
 export interface Scene {
-  /** Like all times of a scene, in virtual ms since 1970. */
+  /** Virtual time in ms since 1970. All other times in a scene use the same clock. */
   readonly timeMs: number;
   readonly nodes: readonly NodeView[];
-  /** The state of links by `linkName`. A missing link is fast. */
+  /** Link states, keyed by `linkName`. Links that are not listed are `fast`. */
   readonly links: ReadonlyMap<string, LinkState>;
   readonly flights: readonly Flight[];
 }
@@ -16,7 +16,7 @@ export interface NodeView {
   readonly term: Term;
   readonly votedFor: NodeId | null;
   readonly configuration: Configuration;
-  /** The end of the election timeout; null if the node is down, leads, or is no voter. */
+  /** When the election timer fires; null for leaders, non-voters and nodes that are down. */
   readonly timeoutAtMs: number | null;
   readonly log: readonly EntryView[];
   readonly compacted: LogIndex;
@@ -90,21 +90,21 @@ export function describeScene(scene: Scene): string {
     : "There is no leader. The first node whose timer runs out will ask the others for their votes.";
 }
 
-/** The newest scenes, for the slider over time. */
+/** Keeps recent scenes for the time slider. */
 export class SceneHistory {
   readonly #scenes: Scene[] = [];
 
-  /** @param capacity the greatest number of scenes. Five busy nodes make about 100 scenes in a virtual second. */
+  /** @param capacity the maximum number of scenes. Five busy nodes produce about 100 scenes per virtual second. */
   constructor(private readonly capacity = 30_000) {}
 
-  /** Adds the newest scene. It replaces a scene of the same time. */
+  /** Adds the newest scene. Replaces the previous scene if both have the same timestamp. */
   add(scene: Scene): void {
     if (this.#scenes.at(-1)?.timeMs === scene.timeMs) this.#scenes.pop();
     if (this.#scenes.length >= this.capacity) this.#scenes.splice(0, Math.ceil(this.capacity / 10));
     this.#scenes.push(scene);
   }
 
-  /** The scene in force at a time; undefined if the history does not reach back so far. */
+  /** The latest scene at or before `timeMs`; undefined if the history does not go back that far. */
   at(timeMs: number): Scene | undefined {
     return this.#scenes.findLast((scene) => scene.timeMs <= timeMs);
   }

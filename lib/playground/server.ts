@@ -19,16 +19,16 @@ import type { EntryView, Keys, NodeView } from "./scene.js";
 type Write = Keys[number];
 export type PlaygroundNode = RaftNode<Write, Reduced, never, unknown>;
 
-/** The surroundings that all servers of a cluster share. */
+/** The environment shared by all servers in a cluster. */
 export interface Surroundings {
   readonly clock: Clock;
   readonly network: MemoryNetwork;
   readonly updates: Observer<Update>;
   readonly founders: readonly NodeId[];
   readonly maxAppendBytes: number;
-  /** Returns a new number for each call, and the same numbers in each cluster. */
+  /** Returns a different seed on each call. The sequence is deterministic, so runs are repeatable. */
   nextSeed(): number;
-  /** Receives each message of the core, even if the network has no route for it. */
+  /** Called for every message that a node sends, even if the network can't deliver it. */
   noticeSent(from: NodeId, to: NodeId, message: PeerMessage): void;
 }
 
@@ -99,7 +99,7 @@ export class Server {
     return firstValueFrom(merge(Promise.resolve(request(this.node)), death));
   }
 
-  /** The same object until the server changes. */
+  /** The server's state for drawing. Cached: returns the same object until the state changes. */
   get view(): NodeView {
     if (this.#view !== null) return this.#view;
     const { role, term, persistedTerm, votedFor, committed, membership } = this.node.metrics.value;
@@ -110,7 +110,7 @@ export class Server {
       term,
       votedFor: persistedTerm === term ? votedFor : null,
       configuration: membership.effective,
-      timeoutAtMs: hasTimer ? this.#wakeAtMs : null, // such a node wakes only for its election timeout
+      timeoutAtMs: hasTimer ? this.#wakeAtMs : null, // with `hasTimer`, the next wake-up is the election timeout
       log: this.#readLog(),
       compacted: this.#disk.image.compacted.index,
       committed: committed.index,
@@ -136,7 +136,7 @@ export class Server {
       stateMachine,
       electionTimeoutMinMs: MAX_TIMEOUT_MS / 2,
       electionTimeoutMaxMs: MAX_TIMEOUT_MS,
-      commitNoticeDelayMs: 100, // the next heartbeat tells of a commit, so that fewer messages crowd the stage
+      commitNoticeDelayMs: 100, // let the next heartbeat carry the commit index, to keep the picture uncluttered
       requestTimeoutMs: 3000,
       maxAppendBytes,
       snapshotPolicy: { entries: 30, keepEntries: 20 },
@@ -162,7 +162,7 @@ export class Server {
     for (const { to, message } of output.messages) this.surroundings.noticeSent(this.id, to, message);
   }
 
-  /** The entries on the disk and on their way to it. Returns the same array while the log is the same. */
+  /** The log, including entries that are not synced yet. Returns the same array until the log changes. */
   #readLog(): readonly EntryView[] {
     const { image } = this.#disk;
     let entries = [...image.entries];
@@ -190,7 +190,7 @@ function setKey(keys: Keys, write: Write): Keys {
   return [...keys.filter(([key]) => key !== write[0]), write].slice(-MAX_KEYS);
 }
 
-/** A clock whose timers die with their process. */
+/** Wraps a clock so that a node's timers stop firing once the node is killed. */
 function whileAlive(clock: Clock, isAlive: () => boolean): Clock {
   const guarded = (callback: () => void) => (): void => {
     if (isAlive()) callback();

@@ -10,9 +10,9 @@ import "./stage.css";
 
 interface Props {
   readonly player: Player;
-  /** The moment of the page's slider; null while the page is live. */
+  /** The past time selected with the dashboard's slider; null while the page is live. */
   readonly pastMs: number | null;
-  /** Replaces the player with a new one. The element with the same `id` gets the focus again. */
+  /** Restarts the playground at `place`, such as `figure-8/3`. Keyboard focus is restored by element `id`. */
   readonly open: (place: string) => void;
 }
 
@@ -28,7 +28,8 @@ export function Stage(props: Props): JSX.Element {
   const isPast = pastMs !== null;
   const present = player.cluster.scene;
   const scene = isPast ? player.cluster.history.at(pastMs) : present;
-  // An invisible scene keeps the stage's height, so that the slider stays under the pointer.
+  // If the history has no scene for this time, render the present scene invisibly. Otherwise the panel would collapse,
+  // and the slider would jump away from the pointer.
   const drawn = scene ?? present;
   return (
     <section

@@ -2,7 +2,7 @@ import type { LogIndex, NodeId, PeerMessage } from "../index.js";
 import type { Cluster, ClusterOptions } from "./cluster.js";
 import type { NodeView } from "./scene.js";
 
-/** A script for real nodes. It begins with a cluster in which A leads in term 2, and every log has two entries. */
+/** A scripted scenario that runs on real nodes. At the start, A leads in term 2 and every log has two entries. */
 export interface Story extends ClusterOptions {
   /** The story's name in URLs. */
   readonly id: string;
@@ -10,10 +10,13 @@ export interface Story extends ClusterOptions {
   readonly steps: readonly Step[];
 }
 
-/** `spec/playground/stories.spec.ts` checks the claims of each `text`. */
+/** One step of a story. `spec/playground/stories.spec.ts` checks that the cluster does what `text` says. */
 export interface Step {
   readonly text: string;
-  /** Begins the step. A promise is a client's call: the stage shows its answer, but the step does not wait for it. */
+  /**
+   * Runs at the start of the step. May return a promise for the result of a client call. The page shows the result
+   * when it arrives, but the step does not wait for it.
+   */
   readonly act?: ((cluster: Cluster) => Promise<string>) | ((cluster: Cluster) => void);
   /** The step ends `thenMs` after this condition holds. Default: the condition holds at once. */
   readonly until?: Condition;
@@ -37,7 +40,7 @@ const hasOnDisk =
   (cluster) =>
     cluster.view(id).log[index - 1]?.isDurable === true;
 
-/** Ends a step while its last messages are in the middle of their links. */
+/** About half a network delay. As `thenMs`, it ends a step with the latest messages halfway to their targets. */
 const MID_FLIGHT_MS = 14;
 
 const ELECTION: Story = {
@@ -114,7 +117,7 @@ const SPLIT_VOTE: Story = {
   ],
 };
 
-/** True for the pre-vote of any node but `winner`. If these messages are lost, only `winner` can be elected. */
+/** True for pre-vote requests from nodes other than `winner`. Dropping them ensures that only `winner` can win. */
 function isRivalOf(winner: NodeId, from: NodeId, message: PeerMessage): boolean {
   return message.type === "preVoteRequest" && from !== winner;
 }
@@ -180,7 +183,7 @@ const FIGURE_8: Story = {
 const CUT_OFF: Story = {
   id: "cut-off",
   title: "Leader cut off",
-  seed: 1, // the first election succeeds
+  seed: 1, // with this seed, C, D and E elect a leader on their first try
   size: 5,
   steps: [
     {

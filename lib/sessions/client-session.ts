@@ -24,7 +24,7 @@ import type { SessionId, SessionRefusal, SessionResult } from "./session-machine
 
 /** `timeoutMs` and `signal` apply only to `openSession` itself, not to the commands of the session. */
 export interface OpenSessionOptions extends CallOptions {
-  /** The time limit of each call that has no `timeoutMs` of its own, ms. Default 10 000. */
+  /** The timeout for calls that don't pass `timeoutMs`. Default 10 000. */
   readonly requestTimeoutMs?: number;
   /**
    * If a command has no result after this many milliseconds, the session proposes it again. The time doubles with each
@@ -32,14 +32,15 @@ export interface OpenSessionOptions extends CallOptions {
    */
   readonly attemptTimeoutMs?: number;
   /**
-   * The greatest number of commands that wait for their first attempt. The cluster stores only a limited number of
-   * results for each session (`maxResultsPerSession`, an option of `withSessions`). With a limit of 1 000, command
-   * 1 001 waits until command 1 has ended. If `maxWaiting` commands already wait, `propose` rejects with
+   * The maximum number of commands queued for their first attempt. Beyond this limit, `propose` rejects with
    * OverloadedError. Default 100 000.
+   *
+   * Commands queue up because the cluster stores at most `maxResultsPerSession` results per session (see
+   * `withSessions`). For example, if it stores 1 000 results, command 1 001 must wait for command 1 to finish.
    */
   readonly maxWaiting?: number;
   /**
-   * The greatest estimated size of all pending commands of the session. At this limit, `propose` rejects with
+   * The maximum total size (estimated) of the session's pending commands. At this limit, `propose` rejects with
    * OverloadedError. Default 64 MiB.
    */
   readonly maxPendingBytes?: number;
@@ -100,8 +101,8 @@ export async function openSession<C, R>(
     return session;
   } catch (error) {
     proposer.close();
-    // The cluster may have opened a session. Such a session is harmless, because it stays unused until it expires.
-    // Therefore an unknown outcome is reported as a plain failure, not as a ProposalIndeterminateError.
+    // The caller doesn't need to know whether the cluster opened a session, because an unused session simply expires.
+    // So report a ProposalIndeterminateError as an ordinary failure.
     if (error instanceof ProposalIndeterminateError && error.reason === "aborted") throw error.cause as Error;
     if (error instanceof ProposalIndeterminateError && error.reason === "timeout")
       throw new TimeoutError("openSession", limits.timeoutMs, { cause: error, diagnosis: proposer.diagnose(error) });
@@ -159,8 +160,8 @@ export class ClientSession<C, R> {
   }
 
   /**
-   * `expired` and `closed` are final. The state can still be `open` for a while after the session has expired in the
-   * cluster.
+   * `expired` and `closed` are final. The client learns of an expiry only when the cluster refuses a command or a
+   * keep-alive, and reports `open` until then.
    */
   get state(): "open" | "expired" | "closed" {
     return this.currentState;
@@ -174,7 +175,7 @@ export class ClientSession<C, R> {
    * @throws {SessionExpiredError} the command has no effect. Open a new session.
    * @throws {ProposalIndeterminateError} the outcome is unknown. The command takes effect once or not at all.
    * @throws {CommandTooLargeError} the command has no effect, and a retry would fail again.
-   * @throws {StorageFullError} this node, or too many voters, have a full disk. The call has no effect.
+   * @throws {StorageFullError} the disk is full on this node or on too many voters. The call has no effect.
    * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason: the command has no effect.
    */
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
@@ -244,7 +245,7 @@ export class ClientSession<C, R> {
     }
   }
 
-  /** @param release is called if the command gets no sequence number. */
+  /** @param release frees the command's share of `maxPendingBytes`. Called here only if the wait fails. */
   private async waitForSequence(limits: Limits, release: () => void): Promise<number> {
     let waiting: ReturnType<SequenceWindow["wait"]> | undefined;
     try {
@@ -296,9 +297,9 @@ interface WaitingSequence {
 }
 
 /**
- * Gives each command of a session its sequence number. The cluster stores results only for the `size` sequence numbers
- * that follow `ackedThrough`. So a sequence number is free only if it is at most `ackedThrough + size`, and a command
- * waits until a number is free. A command is settled when its call has ended.
+ * Assigns sequence numbers to a session's commands from a sliding window. The window ends at `ackedThrough + size`,
+ * because the cluster stores at most `size` results per session. When the window is full, new commands wait for
+ * `ackedThrough` to advance. A command is "settled" once its `propose` call has resolved or rejected.
  *
  *     1 … ackedThrough │ ackedThrough + 1 … next − 1 │ next …
  *       all settled    │     pending or settled      │ not in use yet
@@ -335,7 +336,7 @@ class SequenceWindow {
     });
     const cancel = (): void => {
       if (place === null || this.waiting.delete(place)) return this.notifyIdle();
-      // The wait is already over. If a number was granted, no command will use it, so it is settled at once.
+      // Too late to cancel. If a number was granted, settle it: an unused number would block `ackedThrough` forever.
       void sequence.then(
         (granted) => this.settle(granted),
         () => undefined,
@@ -404,8 +405,8 @@ class KeepAlive {
   }
 
   /**
-   * Records that a command was applied. `at` is the monotonic time at which the command was created. The cluster
-   * measures idle time from the same moment: the `wallTime` in the command.
+   * Records that a command was applied. `at` is the monotonic time at which the command was created, not applied,
+   * because the cluster measures idle time from the command's `wallTime`.
    */
   noteActive(at: number): void {
     if (at > this.activeAt) this.activeAt = at;

@@ -48,7 +48,7 @@ const MAX_PAUSE_MS = 1_000;
  */
 export class RetryingProposer<C, R> {
   private readonly subscription: Subscription;
-  /** For each current attempt or pause, a function that ends it early. */
+  /** Callbacks that interrupt the attempts and pauses in progress. */
   private readonly interrupts = new Set<() => void>();
   /** The last known leader and its term. */
   private leader: string | null = null;
@@ -65,15 +65,16 @@ export class RetryingProposer<C, R> {
   }
 
   /**
-   * @param build creates the command for each attempt, because the command contains the current time.
+   * @param build creates the command. Called for each attempt, so that every attempt carries the current time.
    * @throws {TimeoutError} or the signal's reason if no attempt took effect.
    * @throws {ProposalIndeterminateError} if an attempt may have taken effect.
-   * @throws the error of the node if a retry would fail again.
+   * @throws the node's own error if retrying would not help.
    */
   propose(build: () => SessionCommand<C>, limits: Limits): Promise<Persisted<Applied<SessionResult<R>>>> {
     const proposeOnce = (options: CallOptions): Promise<Applied<SessionResult<R>>> => {
       const command = build();
-      // A keep-alive belongs to no trace, but its timer inherits the trace of the call that opened the session.
+      // Don't trace keep-alives. Their timer inherits the async context of `openSession`, so they would all show up in
+      // the trace of the request that opened the session.
       return this.parts.node.propose(
         command,
         command.type === "keepAlive" ? { ...options, traceparent: null } : options,
@@ -82,7 +83,7 @@ export class RetryingProposer<C, R> {
     return this.retry("propose", proposeOnce, limits);
   }
 
-  /** Like `propose`, for any call of the node that is safe to repeat. */
+  /** Retries an arbitrary call to the node, as `propose` does. The call must be safe to repeat. */
   async retry<T>(operation: string, call: (options: CallOptions) => Promise<T>, limits: Limits): Promise<Persisted<T>> {
     let uncertain: ProposalIndeterminateError | null = null;
     let cause: unknown;
@@ -183,7 +184,8 @@ export class RetryingProposer<C, R> {
    * leader, and the cluster will elect a new leader.
    */
   private isTemporary(error: unknown, isUncertain: boolean): boolean {
-    // A StorageFullError tells the caller that the command has no effect, but an earlier attempt may still have one.
+    // Throwing a StorageFullError would promise that the command has no effect. That may be false after an attempt
+    // with an unknown outcome, so keep retrying in that case.
     if (error instanceof StorageFullError) return isUncertain;
     if (error instanceof StoppedError)
       return !this.hasEnded && this.parts.node.metrics.value.runningState === "running";
@@ -270,13 +272,16 @@ export function within<T>(
   });
 }
 
-/** Limits the total size of the commands that a session holds. A single command may exceed the limit. */
+/** Limits the total size of the commands that a session holds. A command always fits if no others are held. */
 export class PendingBytes {
   private bytes = 0;
 
   constructor(private readonly limit: number = DEFAULT_LIMITS.maxPendingBytes) {}
 
-  /** Counts the command until the returned function is called. @throws {OverloadedError} if the command doesn't fit. */
+  /**
+   * Reserves space for the command, and returns a function that releases the space.
+   * @throws {OverloadedError} if the command doesn't fit.
+   */
   reserve(command: unknown): () => void {
     const bytes = estimateBytes(command);
     if (this.bytes > 0 && this.bytes + bytes > this.limit) throw new OverloadedError("maxPendingBytes", this.limit);
@@ -296,7 +301,7 @@ function estimateBytes(command: unknown): number {
     else if (typeof value === "object" && value !== null) objects.add(value);
   };
   count(command);
-  // The loop also visits the objects that `count` adds meanwhile.
+  // `count` adds nested objects to the set during the iteration, so this loop visits them too.
   for (const object of objects)
     if (Array.isArray(object) || object instanceof Map || object instanceof Set) for (const item of object) count(item);
     else
@@ -308,15 +313,15 @@ function estimateBytes(command: unknown): number {
 }
 
 /**
- * Opens a session for the first command, and a new session whenever the current one has expired. If the expired session
- * has refused a command, the command is proposed again in the new session. But if an earlier attempt may have taken
- * effect, `propose` rejects with ProposalIndeterminateError.
+ * Opens a session on first use, and replaces the session whenever it expires. A command that is refused because of
+ * the expiry is proposed again in the new session. The exception is a command that may already have taken effect: the
+ * new session could not detect the duplicate, so `propose` rejects with ProposalIndeterminateError.
  */
 export class ReopeningSession<C, R> {
   private current: Promise<ClientSession<C, R>> | null = null;
   private readonly clock: Clock;
   private readonly requestTimeoutMs: number;
-  /** The commands that wait for a session to open. */
+  /** Limits the total size of the commands that are waiting for a session to open. */
   private readonly waiting: PendingBytes;
   /** The error of the latest attempt to open a session. */
   private openingError: unknown;
@@ -335,8 +340,8 @@ export class ReopeningSession<C, R> {
   }
 
   /**
-   * Replicates a command, which takes effect exactly once. @throws like `ClientSession.propose`, except
-   * SessionExpiredError.
+   * Replicates a command, which takes effect exactly once.
+   * @throws the same errors as `ClientSession.propose`, except SessionExpiredError.
    */
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     const { clock } = this;
@@ -387,7 +392,7 @@ export class ReopeningSession<C, R> {
       this.options,
     );
     this.current = opening;
-    opening.catch(() => this.forget(opening)); // the commands that wait for this session get the error
+    opening.catch(() => this.forget(opening)); // `propose` awaits `opening` too, and handles the error
     return opening;
   }
 

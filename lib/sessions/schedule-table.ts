@@ -1,10 +1,13 @@
 import type { Term } from "../core/entry.js";
 
-/** The latest slot of a schedule. All earlier slots are finished or skipped. */
+/**
+ * The state of a schedule's latest slot. A slot is one scheduled run of a job, such as "today at 03:00". All earlier
+ * slots have finished or were skipped.
+ */
 export interface ScheduleProgress {
   /** The time of the slot, ms since 1970. Before the first slot, the time at which the schedule was created. */
   readonly slot: number;
-  /** The number of the latest attempt to run the slot, from 1. It is 0 once the slot is finished. */
+  /** Counts the attempts to run the slot, starting at 1. Reset to 0 when the slot finishes. */
   readonly attempt: number;
   /** The term of the leader that started the latest attempt. */
   readonly term: Term;
@@ -20,14 +23,17 @@ export type ScheduleCommand =
 export const MAX_SCHEDULES = 10_000;
 export const MAX_NAME_LENGTH = 200;
 
-/** True for a text that is short enough and survives UTF-8: it has no half of a surrogate pair and no byte order mark. */
+/**
+ * True for a non-empty string of at most `MAX_NAME_LENGTH` characters. Lone surrogates and byte order marks are
+ * rejected, because they may not survive a round trip through UTF-8.
+ */
 export function isScheduleName(name: unknown): name is string {
   return typeof name === "string" && name !== "" && name.length <= MAX_NAME_LENGTH && !/[\p{Cs}\uFEFF]/u.test(name);
 }
 
 /**
- * Applies a command to the schedules, which are part of the replicated state. Beyond `MAX_SCHEDULES`, deletes the
- * schedule that was unused for the longest time. That schedule comes first in the map.
+ * Applies a command to the schedules, which are part of the replicated state. If there are more than `MAX_SCHEDULES`,
+ * evicts the least recently used schedule, which is the first entry in the map.
  * @param entryTerm the term of the command's log entry.
  */
 export function applyToSchedules(
@@ -53,7 +59,8 @@ function progressAfter(before: ScheduleProgress, command: ScheduleCommand, entry
     case "startSlot": {
       const { slot, attempt, term } = command;
       const isNext = before.attempt === 0 ? slot > before.slot : slot === before.slot && attempt > before.attempt;
-      // A former leader's command may be forwarded to its successor. The former leader must not start a slot.
+      // Only the current leader may start a slot. A deposed leader's command can still reach the log by being forwarded
+      // to the new leader, but its `term` is then older than the entry's term.
       return isNext && term === entryTerm ? { slot, attempt, term } : before;
     }
     case "finishSlot":

@@ -41,9 +41,9 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
   A
 > {
   readonly notices: Observable<MachineNotice>;
-  /** Adds this node's session limits or version to a command. A wrapper of this machine must forward `prepare`. */
+  /** Adds this node's session limits or version to a command. If you wrap this machine, delegate `prepare` to it. */
   prepare(command: SessionCommand<C>): SessionCommand<C>;
-  /** `hasEffect` is correct for entries from this index on. The information about older entries was deleted. */
+  /** The lowest index for which `hasEffect` is reliable. Records of older entries have been discarded. */
   readonly effectsKnownFrom: LogIndex;
   /**
    * True if the command of the entry at `index` was passed to the inner state machine. False if the command was a retry
@@ -82,12 +82,12 @@ export function withSessions<C, R, Q = never, A = never>(
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }
 
-/** The decision about a log entry, made before the inner state machine applies the batch. */
+/** How to answer a log entry. Decided before the inner (wrapped) state machine applies the batch. */
 type Verdict<R> =
   | SessionResult<R>
   /**
-   * The command is new. `position` is its position in the inner machine's batch. `record` will store the result.
-   * `record` is null if the command has no session.
+   * The command is new, and is at `position` in the inner machine's batch. Its result will be saved in `record` for
+   * retries. A command without a session has a null `record`.
    */
   | {
       readonly type: "first";
@@ -95,7 +95,7 @@ type Verdict<R> =
       readonly record: CachedResult | null;
       readonly position: number;
     }
-  /** An earlier entry has the same command. `record` stores its result. */
+  /** The command is a retry. `record` holds the result of the original command. */
   | { readonly type: "again"; readonly record: CachedResult };
 
 class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
@@ -257,16 +257,15 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     try {
       if (bytes !== null) return { type: "applied", index, term, value: this.resultCodec.decode(bytes) };
     } catch {
-      // The codec can't decode the bytes that it has encoded, so the result is lost. The same happens on every node, so
-      // the replicas still agree.
+      // The codec can't decode its own output, so the result is lost. The replicas stay consistent, because decoding
+      // fails on all of them.
     }
     return { type: "refused", reason: "resultLost" };
   }
 
   /**
-   * Encodes a result for the table. Returns null if the codec can't encode it. The codec then fails on every node, so
-   * the replicas still agree. The bytes are copied, because the codec may return a view of a large buffer, and storing
-   * the view would keep the whole buffer in memory.
+   * Encodes a result for the table. Returns null if encoding fails; the replicas stay consistent, because it fails on
+   * all of them. Copies the bytes, because the codec may return a view that would keep a large buffer alive.
    */
   private encode(value: R): Uint8Array | null {
     try {
@@ -308,8 +307,8 @@ function checkedLimits(options: Partial<SessionLimits>): SessionLimits {
 export type SessionId = LogIndex;
 
 /**
- * A command of a state machine with sessions. `wallTime` is the proposer's time, ms since 1970. The cluster's
- * replicated time is the greatest `wallTime` in the log so far. The proposing node adds the limits and the `version`.
+ * A command of a state machine with sessions. `wallTime` is the proposer's time, ms since 1970. Session expiry
+ * uses the highest `wallTime` in the log as its clock. The proposing node fills in the limits and the `version`.
  */
 export type SessionCommand<C> =
   | ({ readonly type: "openSession"; readonly wallTime: number } & Partial<SessionLimits>)
@@ -365,7 +364,7 @@ export type SessionResult<R> =
 export type SessionRefusal = "noSession" | "acknowledged" | "beyondWindow" | "malformed" | "resultLost";
 
 /**
- * True if a decoded value is a session command. The answer depends only on the value, so every node decides the same.
+ * True if a decoded value is a session command. The check is deterministic, so all nodes agree.
  */
 export function isSessionCommand(value: unknown): value is SessionCommand<unknown> {
   if (typeof value !== "object" || value === null) return false;

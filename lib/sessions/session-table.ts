@@ -11,17 +11,16 @@ import type { SessionId } from "./session-machine.js";
  */
 export interface SessionLimits {
   /**
-   * A session expires after it was idle for this many milliseconds. The time must be much longer than the differences
-   * between the nodes' clocks. Default 300 000.
+   * A session expires after being idle for this long. Must be much larger than the clock skew between nodes.
+   * Default 300 000.
    */
   readonly sessionTimeoutMs: number;
   /**
-   * The greatest number of open sessions. If a client opens a further session, the session that was idle for the
-   * longest time expires. Default 10 000.
+   * The maximum number of open sessions. Opening one more evicts the least recently used session. Default 10 000.
    */
   readonly maxSessions: number;
   /**
-   * The greatest number of results that the cluster stores for each session. A session can't have more pending commands
+   * The maximum number of results that the cluster stores for each session. A session can't have more pending commands
    * than this. Default 1 000.
    */
   readonly maxResultsPerSession: number;
@@ -44,8 +43,8 @@ interface Session extends Omit<SessionLimits, "maxSessions"> {
   /** The stored results by sequence number. All these numbers are above `ackedThrough`. */
   readonly results: Map<number, CachedResult>;
   /**
-   * For copy-on-write: the table's `generation` when this object was created. If the table's `generation` is higher
-   * now, a snapshot may still use this object, so `touch` changes a copy.
+   * The table's `generation` when this object was created. Each snapshot starts a new generation. An object from an
+   * older generation may be shared with a snapshot, so `touch` copies the object before changing it.
    */
   readonly generation: number;
 }
@@ -54,7 +53,7 @@ interface Session extends Omit<SessionLimits, "maxSessions"> {
 interface TableView {
   readonly neededVersion: number;
   readonly time: number;
-  /** The session that was idle for the longest time comes first. */
+  /** Least recently used first. */
   readonly sessions: readonly Session[];
   readonly skippedFrom: LogIndex;
   readonly entriesWithoutEffect: readonly LogIndex[];
@@ -62,31 +61,32 @@ interface TableView {
 }
 
 /**
- * The decision about a session's command. `first`: the command is new, and `result` will store its result. `again`: an
- * earlier entry has the same command, and `result` stores its result. The other kinds are refusals: see
- * `SessionRefusal`.
+ * How to handle a session's command:
+ * - `first`: the command is new. `result` is filled in once the command has been applied.
+ * - `again`: the command is a retry. `result` belongs to the original command.
+ * - The other kinds are refusals; see `SessionRefusal`.
  */
 type CommandAdmission =
   | { readonly kind: "first" | "again"; readonly result: CachedResult }
   | { readonly kind: "noSession" | "acknowledged" | "beyondWindow" };
 
 /**
- * The open sessions, each with the results for retries (thesis §6.3). The table is part of the replicated state, so
+ * The open sessions and their cached results (thesis §6.3). The table is part of the replicated state, so
  * only log entries may change it.
  */
 export class SessionTable {
   readonly skipped: SkippedEntries;
   /** The progress of each schedule, by name. */
   readonly schedules: Map<string, ScheduleProgress>;
-  /** The highest version of the state machine that a command in the log has named so far. */
+  /** The highest state machine version required by any command so far. */
   neededVersion: number;
   /** Replicated time, ms since 1970: the greatest `wallTime` in the log so far. */
   private time: number;
-  /** The session that was idle for the longest time comes first. A session moves to the end when it is active. */
+  /** Least recently used first: `touch` moves a session to the end. */
   private readonly sessions: Map<SessionId, Session>;
   /** The number of `view` calls so far. */
   private generation = 0;
-  /** `advanceTime` looks for expired sessions only after `time` has passed this value. No session expires earlier. */
+  /** No session can expire before this time, so `advanceTime` skips its scan until then. */
   private nextExpiryAt = 0;
 
   constructor(
@@ -120,10 +120,7 @@ export class SessionTable {
     }
   }
 
-  /**
-   * Opens a session for the entry at `index`. If `maxSessions` are already open, the session that was idle for the
-   * longest time expires.
-   */
+  /** Opens a session for the entry at `index`. At `maxSessions`, first evicts the least recently used session. */
   open(index: LogIndex, { sessionTimeoutMs, maxSessions, maxResultsPerSession }: SessionLimits): SessionId {
     for (const session of this.sessions.values()) {
       if (this.sessions.size < maxSessions) break;
@@ -222,7 +219,7 @@ function acknowledge(session: Session, through: number): void {
   }
 }
 
-/** When `SkippedEntries` has stored twice this number of entries, it deletes the older half. */
+/** `SkippedEntries` grows to `2 * REMEMBERED` indexes, then drops the older half. */
 const REMEMBERED = 4096;
 
 /**
@@ -235,7 +232,7 @@ class SkippedEntries {
   private readonly known: Set<LogIndex>;
 
   /**
-   * @param knownFrom the information is complete from this index on.
+   * @param knownFrom every skipped entry at or after this index is listed in `indexes`.
    * @param indexes in ascending order.
    */
   constructor(
