@@ -52,7 +52,8 @@ export interface ObservedRun {
 
 interface InvariantsOptions {
   /**
-   * False if clocks differ by more than the lease's margin. Leases may then overlap and are not checked. Default true.
+   * Set to false if clocks may drift apart by more than `leaseDriftMargin`. Two leaders can then hold a lease at the
+   * same time, so the lease check is skipped. Default true.
    */
   readonly areLeasesSafe?: boolean;
 }
@@ -61,6 +62,8 @@ interface InvariantsOptions {
  * Checks the properties of Raft over a whole cluster. Most properties are functions in `invariants/protocol.ts` and
  * `invariants/events.ts`. Every node reports its turns (`turnObserver`), events and metrics. The checks also look at
  * the disks. If a property does not hold, the method that checks it throws an `InvariantViolation`.
+ *
+ * A "run" lasts from a server's start until it stops or crashes. In a "turn", a node processes its queued inputs.
  */
 export class Invariants {
   readonly log = new AgreedLog();
@@ -79,8 +82,8 @@ export class Invariants {
   }
 
   /**
-   * Call this when a server has lost its data and starts again with an empty disk. It may have forgotten its term. The
-   * checks remember the server's earlier votes, because a candidate may still win with them.
+   * Call this when a server has lost its data and starts again with an empty disk. The server is allowed to forget its
+   * term. Its earlier votes stay on record, because a candidate may still use them to win an election.
    */
   replaceDisk(id: NodeId, image: DiskImage): void {
     this.#servers.set(id, new ServerRecord(id, image, this.#server(id).votes));
@@ -122,15 +125,17 @@ export class Invariants {
   }
 
   /**
-   * Call this when the process of a node is paused. The node can't use its lease until its next turn, so another node
-   * may hold a lease.
+   * Call this when the process of a node is paused. A paused node can't notice that its lease has expired, but can't
+   * use the lease either. The lease check therefore ignores the node until its next turn.
    */
   suspend(id: NodeId): void {
     const { run } = this.#server(id);
     if (run !== null) run.isSuspended = true;
   }
 
-  /** Call this when the process of a node has crashed or stopped. The server must still keep its term and its votes. */
+  /**
+   * Call this when the process of a node has crashed or stopped. Checks that its disk has kept the term and the vote.
+   */
   endRun(id: NodeId): void {
     const server = this.#server(id);
     server.run = null;
@@ -153,7 +158,7 @@ export class Invariants {
     );
   }
 
-  /** Call this when a node emits metrics, before `observeEvent` for the events that the metrics include. */
+  /** Call this when a node emits a turn's metrics, before passing that turn's events to `observeEvent`. */
   observeMetrics(id: NodeId, metrics: RaftMetrics): void {
     metricsAreWhole(id, this.#run(id), metrics);
   }
@@ -167,7 +172,7 @@ export class Invariants {
     if (before === null) run.log = new ShadowLog(server.image.compacted, server.image.entries);
     turnsLeaveNothingDue(id, turn);
     leaderAppendOnly(id, before, turn);
-    electionSafety(this.#leaders, id, turn); // first, because a second leader breaks Log Matching in the same turn
+    electionSafety(this.#leaders, id, turn); // before logMatching, which would report only a symptom of two leaders
     logMatching(this.log, id, run, turn.output);
     run.status = status;
     run.isSuspended = false;
@@ -203,7 +208,7 @@ export class Invariants {
       }
       run.appliedIndex = index;
       const committed = this.log.committed[index - 1];
-      // The turn that commits an entry may pass the entry to the state machine before `observeTurn` is called.
+      // A node may apply an entry before `observeTurn` has recorded the commit. In that case, use the node's own log.
       const entry = committed ?? run.log.at(index);
       if (entry !== undefined)
         must(
@@ -323,24 +328,24 @@ export interface RunRecord {
   readonly metrics: () => RaftMetrics;
   /** Metrics that are computed from the published events alone, independently of the node's own metrics. */
   readonly fold: MetricsFold;
-  /** For each configuration in the metrics, the core's configuration that was found equal to it. */
+  /** Caches comparisons for `foldEqualsState`: maps a configuration in the metrics to an equal one in the core. */
   readonly equalConfigurations: Map<unknown, unknown>;
   /** The node's state according to its events. */
   readonly told: ReportedState;
   /** The sequence number of the last event. */
   seq: number;
-  /** The sequence number of the last event that the latest metrics include. */
+  /** The `seq` of the most recently emitted metrics. */
   metricsSeq: number;
   turns: number;
   /** The state of the core after the last turn; null before the first. */
   status: CoreStatus | null;
-  /** A copy of the log: the entries on the disk before the first turn, with the writes of this run applied to them. */
+  /** A copy of the node's log. It starts with the entries on disk, and is updated with every write. */
   log: ShadowLog;
   /** The configuration in force on the server, according to its events. */
   inForce: Configuration;
   /** True between LeadershipAcquired and LeadershipLost. */
   isLeading: boolean;
-  /** True from a pause of the process until the node's next turn. Meanwhile the lease in `status` does not count. */
+  /** True from a pause of the process until the node's next turn. The lease check skips a suspended node. */
   isSuspended: boolean;
   hasEnded: boolean;
   /** The membership changes and leadership transfers that the core has not answered yet. */
@@ -349,7 +354,7 @@ export interface RunRecord {
   appliedIndex: LogIndex;
 }
 
-/** The terms and votes that a server has announced in all its runs. The server must not forget them in a crash. */
+/** Tracks a server across restarts, to check that it never forgets a term or a vote that it has sent to a peer. */
 export class ServerRecord {
   run: RunRecord | null = null;
   /** The highest term in a message of this server. Pre-votes don't count. */
@@ -371,8 +376,8 @@ export class ServerRecord {
 }
 
 /**
- * A copy of a node's log. Each write of the node is also applied to the copy. The copy begins after `base`. A snapshot
- * covers the entries through `base`.
+ * A copy of a node's log, updated with each of the node's writes. It holds the entries after `base`; a snapshot covers
+ * the rest.
  */
 export class ShadowLog {
   readonly #entries: Entry[];

@@ -1,26 +1,23 @@
 import { type DeadEnd, Search, type SearchLimits } from "./linearizability-search.js";
 import { type Call, endOf, type Model, type ModelWords } from "./linearizability.js";
 
-/** A history without a linearizable order, after the shrinker has made it smaller. */
+/** A non-linearizable history after shrinking. */
 interface HistoryFailure<Operation, Result> {
   readonly calls: readonly Call<Operation, Result>[];
-  /**
-   * The call whose answer is wrong: without this call, the others have an order. Null if the search for the call took
-   * too many steps.
-   */
+  /** The first call whose answer made the history non-linearizable. Null if finding it took too many steps. */
   readonly culprit: Call<Operation, Result> | null;
 }
 
 /**
- * Makes a history without a linearizable order smaller, so that a person can see what is wrong.
+ * Shrinks a non-linearizable history, so that a person can see what is wrong.
  *
- * First, the shrinker finds the culprit: until the culprit's answer arrives, the history has a linearizable order, and
- * from then on it has none. Then the shrinker removes groups of other calls, large groups first. It removes a group
- * only if two conditions hold:
- * - The remaining calls have no order, even if each removed call may have taken effect. So the failure does not depend
- *   on the removed calls.
- * - The culprit is still the only wrong call: the remaining calls have an order once the culprit may take effect at any
- *   time. (If the culprit's result fits at no time, this test treats its outcome as unknown instead.)
+ * First, the shrinker finds the culprit: the first call whose answer makes the history non-linearizable. Then the
+ * shrinker removes groups of other calls, large groups first. It removes a group only if two conditions hold:
+ * - The history still fails if the removed calls are included with unknown outcomes. This guards against creating a new
+ *   failure, for example by removing a write whose value a later read returns.
+ * - The culprit is still the only wrong call. To test this, the shrinker lets the culprit take effect at any time, and
+ *   checks that the remaining calls become linearizable. (If the culprit's result is impossible at every point in the
+ *   history, the test gives the culprit an unknown outcome instead.)
  */
 export class HistoryShrinker<State, Operation, Result> {
   #stepsLeft: number;
@@ -87,13 +84,13 @@ export class HistoryShrinker<State, Operation, Result> {
   }
 
   /**
-   * Finds the shortest prefix of the history that has no linearizable order. A binary search works, because if a prefix
-   * has no order, adding more answers never creates one.
+   * Finds the shortest prefix of the history that has no linearizable order. Binary search works because once a prefix
+   * fails, every longer prefix fails too.
    */
   #firstFailure(calls: readonly Call<Operation, Result>[]): HistoryFailure<Operation, Result> {
     const answered = calls.filter(({ outcome }) => outcome.type === "returned").sort((a, b) => endOf(a) - endOf(b));
-    let fits = 0; // the history up to this number of answers has an order
-    let fails = answered.length; // the history up to this number of answers has none
+    let fits = 0; // the prefix with this many answers is linearizable
+    let fails = answered.length; // the prefix with this many answers is not linearizable
     while (fails - fits > 1) {
       const middle = (fits + fails) >>> 1;
       const result = this.#search(beginning(calls, answered, middle), this.#stepsLeft);
@@ -132,12 +129,12 @@ function opened<Operation, Result>(call: Call<Operation, Result>): Call<Operatio
 
 /** A timeline shows at most this many calls, the ones that started last. */
 const MAX_CALLS = 40;
-/** The number of characters between two times in a timeline. */
+/** The width of one time step in a timeline, in characters. */
 const COLUMN = 3;
 
 /**
- * Describes a failure. Each call has a line, with time from left to right. Below the calls, the text shows the longest
- * order that the search found, the state after this order, and the state that each possible next call would need.
+ * Draws a failure as a timeline, with one line per call. The text below the timeline explains where the search got
+ * stuck: it lists the longest valid order, the resulting state, and the state required by each call that could follow.
  *
  * ```
  *   a  put "1"  ├──┤               stored

@@ -13,8 +13,8 @@ export type KeyValueOperation =
   | { readonly type: "delete"; readonly key: string; readonly expect?: KeyValueExpectation };
 
 /**
- * The answer to a call. Fields that the store did not return are left out and are not checked. A revision is the
- * position of a write in the log, so the revisions of a key grow, with gaps.
+ * The answer to a call. Omit any field that the store did not return; the model then skips that check. A revision is
+ * the log index of a write, so a key's revisions increase but need not be consecutive.
  */
 export type KeyValueResult =
   | { readonly type: "entry"; readonly entry: { readonly value: string; readonly revision?: number } | null }
@@ -23,7 +23,7 @@ export type KeyValueResult =
   /** The precondition did not hold. `revision` is the key's revision; null if the key is absent. */
   | { readonly type: "conflict"; readonly revision?: number | null };
 
-/** The state of a key, as far as the answers show it. */
+/** The state of a key, as inferred from the answers so far. */
 export interface KeyValueState {
   /** Null if the key is absent. */
   readonly value: string | null;
@@ -83,9 +83,10 @@ function written(
 }
 
 /**
- * The lower limit of the key's revision under the precondition `expect`; undefined if the precondition can't hold. If
- * the precondition allows several revisions, the result is the lowest, because a higher guess could make a correct
- * later answer look impossible.
+ * Returns the key's `floor`, assuming that the precondition `expect` holds. Returns undefined if it can't hold.
+ *
+ * For example, if the key's revision is unknown and `expect` is [5, 9], the floor is 5. Guessing 9 would wrongly rule
+ * out a later write at revision 7.
  */
 function floorWhere(state: KeyValueState, expect: KeyValueExpectation | undefined): number | undefined {
   if (expect === undefined) return state.floor;
@@ -123,7 +124,7 @@ function mayHave({ value, revision: known, floor }: KeyValueState, revision: num
   return known === null ? revision > floor : revision === known;
 }
 
-/** The revisions of a key only grow. So once the key has moved past a revision, no answer can have that revision. */
+/** Revisions only increase. For example, once a key is at revision 7, a result with revision 5 can never fit. */
 function isStillPossible(state: KeyValueState, _: KeyValueOperation, result: KeyValueResult): boolean {
   const revision =
     result.type === "entry" ? result.entry?.revision : result.type === "deleted" ? undefined : result.revision;

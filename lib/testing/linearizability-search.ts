@@ -8,11 +8,11 @@ export interface SearchLimits {
   readonly maxMemoryBytes: number;
 }
 
-/** The longest order that the search found, and the calls that can't continue it. */
+/** Where the search got stuck: the longest valid order it found, and the state after that order. */
 export interface DeadEnd<State, Operation, Result> {
   readonly order: readonly Call<Operation, Result>[];
   readonly state: State;
-  /** One of these calls must come next, but none can have its result in `state`. */
+  /** One of these calls must come next, but each returned a result that is impossible in `state`. */
   readonly next: readonly Call<Operation, Result>[];
 }
 
@@ -22,7 +22,7 @@ type SearchResult<State, Operation, Result> = { readonly steps: number } & (
   | { readonly type: "gave up"; readonly limit: keyof SearchLimits }
 );
 
-/** A state with a number. Equal states share one `KnownState` object, so `===` compares states. */
+/** An interned state. Equal states share one `KnownState` object, so `===` compares states. */
 interface KnownState<State> {
   readonly id: number;
   readonly state: State;
@@ -33,14 +33,18 @@ interface Successor<State> {
   /** The call's number; null at the beginning, before the first call. */
   readonly call: number | null;
   readonly state: KnownState<State>;
-  /** For rule 2 of `Search`: the state before the call. Null unless the call is open (has an unknown outcome). */
+  /**
+   * If the call is open (its outcome is unknown), the state before the call; otherwise null. See rule 2 of `Search`.
+   */
   readonly before: KnownState<State> | null;
 }
 
 /** One level of the search: a call that has a place in the order, and the calls that may follow. */
 interface SearchFrame<State> {
   readonly call: number | null;
-  /** The latest start of all placed calls. An open call whose `until` is earlier can't be placed any more. */
+  /**
+   * The latest start time among the placed calls. It is too late to place an open call whose `until` is before then.
+   */
   readonly latestStart: number;
   readonly successors: Iterator<Successor<State>, void>;
 }
@@ -50,19 +54,21 @@ const BYTES_PER_ENTRY = 64;
 
 /**
  * Searches for a linearizable order of calls. The algorithm is Wing & Gong's with Lowe's cache ("Testing for
- * linearizability", 2017): if a set of placed calls and a state led to no order, the search does not try the same set
- * and state again.
+ * linearizability", 2017): the search backtracks, and never explores the same combination of ordered calls and state
+ * twice.
  *
- * A call is "placed" once it has a position in the order, and "open" if its outcome is unknown. Two rules keep the
- * search short, and neither makes it miss a linearizable history. Without rule 1, simulated histories take a hundred
- * times as many steps. Without rule 2, each call with an unknown outcome doubles the work.
+ * A call is "placed" once it has a position in the order, and "open" if its outcome is unknown. An open call may have a
+ * deadline for taking effect, `until`. Two rules prune the search without changing its verdict. Without rule 1,
+ * simulated histories take a hundred times as many steps. Without rule 2, each call with an unknown outcome doubles the
+ * work.
  *
  * 1. If a read has the right result and does not change the state, the search places the read at once and tries no
- *    other call at this position. This is safe: if there is an order with the read at a later position, the read can
- *    also come at this position. The rule does not apply if an open call's `until` is before the read's start,
- *    since the open call may have to come first.
- * 2. An open call is placed only before a call that needs it: without the open call, the next call would fail or lead
- *    to another state. If the open call makes no such difference, the order is just as good without it.
+ *    other call at this position. This is safe because any valid order stays valid when the read is moved up to this
+ *    position. Exception: if an open call's deadline is before the read's start, placing the read would rule out the
+ *    open call, so the search tries the alternatives too.
+ * 2. An open call is placed only if it matters to the next call, by making that call's result possible or by changing
+ *    the state after it. For example, an open put matters to a get that returns its value, but not to a put that
+ *    overwrites the value.
  */
 export class Search<State, Operation, Result> {
   /**
@@ -162,8 +168,8 @@ export class Search<State, Operation, Result> {
   }
 
   /**
-   * The calls with a result that may come next: an unplaced call qualifies once all answered calls that ended before
-   * its start are placed. The list is sorted by end time.
+   * Returns the answered calls that may come next, sorted by end time. If call A ended before call B started, B becomes
+   * a candidate only after A is placed.
    */
   #candidates(): number[] {
     const found: number[] = [];
@@ -253,9 +259,9 @@ export class Search<State, Operation, Result> {
   }
 
   /**
-   * The set of placed calls as text. Equal texts mean equal sets. An open call that can't be placed any more counts as
-   * placed, since this makes no difference to the rest of the search. To stay short, the text omits the leading words
-   * of `#placed` that are all ones and the trailing words that are all zeros.
+   * Encodes the set of placed calls as a cache key. An open call that has missed its deadline is encoded as placed,
+   * since either way the search can no longer use it. To stay short, the key omits the leading words of `#placed` that
+   * are all ones and the trailing words that are all zeros.
    */
   #placedText(latestStart: number): string {
     const words = this.#placed.slice();

@@ -12,7 +12,7 @@ export interface LinearizabilityOptions {
   /** The search gives up when it uses about this much memory. Default: 256 MiB. */
   readonly maxMemoryBytes?: number;
   /**
-   * The highest number of model steps for making a failing history smaller. Default: 5,000,000. 0 turns shrinking off.
+   * The maximum number of model steps spent on shrinking a failing history. Default: 5,000,000. 0 turns shrinking off.
    */
   readonly maxShrinkSteps?: number;
 }
@@ -21,13 +21,13 @@ export interface LinearizabilityOptions {
 export type Linearizability<Operation, Result> = {
   /** The verdict as text. For a failure, the text has a timeline of the calls. */
   readonly text: string;
-  /** The number of model steps that the search took. Steps for making a failure smaller are not included. */
+  /** The number of model steps that the search took. Steps spent on shrinking are not included. */
   readonly steps: number;
 } & (
   | { readonly type: "linearizable" }
   | {
       readonly type: "not linearizable";
-      /** The first part of the state whose calls are not linearizable. */
+      /** The first part of the state (such as a key) that failed the check. */
       readonly part: string;
       /** A few of the part's calls. They are enough to show the failure. */
       readonly calls: readonly Call<Operation, Result>[];
@@ -168,8 +168,8 @@ function count(options: LinearizabilityOptions, name: keyof LinearizabilityOptio
 /** The end of a call. */
 export type Outcome<Result> =
   /**
-   * The call returned `result` at the time `at`. `at` is `Infinity` if the client got no answer, but the result is
-   * known.
+   * The call returned `result` at the time `at`. `at` is `Infinity` if the client never got the answer, and the result
+   * is known from another source, such as the log.
    */
   | { readonly type: "returned"; readonly at: number; readonly result: Result }
   /**
@@ -197,9 +197,10 @@ export interface Call<Operation, Result> {
 /**
  * Describes the system under test as if it handled one call at a time. A state is immutable plain data.
  *
- * A part of a state may be unknown. For example, the revision of an unanswered write is unknown until a client reads
- * the key. For this read, `step` returns a state that contains the revision. In such a model, `stepOpen` must be at
- * least as permissive as `step`: if a later call fits after `step` with some result, it must also fit after `stepOpen`.
+ * A state may leave some details unknown. For example, after a write that was never answered, the key's revision is
+ * unknown until a read reveals it; `step` then fills in the revision. In such a model, the state from `stepOpen` must
+ * cover every result that the operation could have had: any call that is valid after `step` must also be valid after
+ * `stepOpen`.
  */
 export interface Model<State, Operation, Result> {
   readonly initial: State;
@@ -265,9 +266,9 @@ export interface CallHandle<Result> {
 }
 
 /**
- * Records the calls of concurrent clients, for `checkLinearizable`. Retries in a session are a *single* call, from the
- * first attempt to the last answer, since the system applies the command once. Without a session, each attempt is a
- * call of its own, and attempts without an answer are `unknown`.
+ * Records the calls of concurrent clients, for `checkLinearizable`. If a client retries within a session, the command
+ * is applied only once, so record all attempts as a *single* call. Without a session, record each attempt as a separate
+ * call, and mark unanswered attempts as `unknown`.
  *
  * ```ts
  * const history = new History<KeyValueOperation, KeyValueResult>();

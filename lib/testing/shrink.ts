@@ -7,8 +7,8 @@ export interface ShrinkOptions {
   /** The search ends after this many runs. Default 200. */
   readonly maxRuns?: number;
   /**
-   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the number of random
-   * decisions in the smallest failure that was found before this run.
+   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the size of the smallest
+   * failure from earlier runs, counted in faults, operations and client calls.
    */
   readonly onProgress?: (runs: number, decisions: number) => void;
 }
@@ -20,7 +20,7 @@ export interface ShrunkFailure<C = unknown, R = unknown, Q = unknown, A = unknow
   readonly error: SimulationError;
   /** The faults, operations and client calls of this simulation. */
   readonly decisions: readonly Decision[];
-  /** The most important events of the whole run, one a line. */
+  /** The most important events of the whole run, one per line. */
   readonly transcript: readonly string[];
   readonly runs: number;
 }
@@ -74,7 +74,7 @@ class SimulationShrinker<C, R, Q, A> {
       await this.#leaveOut("call");
     }
     const { options } = this.smallest;
-    const error = (await failureOf(options)) ?? this.smallest.error; // run again: the message must show these options
+    const error = (await failureOf(options)) ?? this.smallest.error; // rerun to get the final options into the message
     return { options, error, decisions: error.decisions, transcript: error.story, runs: this.#runs };
   }
 
@@ -83,7 +83,7 @@ class SimulationShrinker<C, R, Q, A> {
     return this.smallest.error.decisions.length;
   }
 
-  /** Ends the faults soon after the turn that failed. The run up to that turn stays the same. */
+  /** Tries a shorter simulation that stops injecting faults just after the point of failure. */
   async #endSooner(): Promise<void> {
     const { options, error } = this.smallest;
     const turns = turnsFor(options, error);
@@ -128,7 +128,7 @@ class SimulationShrinker<C, R, Q, A> {
     if (this.#runs >= this.#maxRuns) return false;
     this.#runs += 1;
     const { options: before } = this.smallest;
-    // With fewer faults and calls, the failure may come later than in the smallest run so far, so allow more turns.
+    // Allow extra turns, because with fewer faults and calls the failure may take longer to appear.
     const options = { ...before, turns: Math.min(this.#mostTurns, 2 * turnsOf(before) + 20), ...change };
     const error = await failureOf(options);
     this.limits.onProgress?.(this.#runs, this.#left);
@@ -149,8 +149,8 @@ function turnsOf({ turns = 2000 }: { readonly turns?: number }): number {
 }
 
 /**
- * A simulation injects faults during its first `turns * nodes` turns. Returns the smallest `turns` option that keeps
- * the faults going beyond the turn that failed.
+ * Returns the smallest `turns` option for which faults are still being injected at the failing turn. (A simulation
+ * injects faults for `turns * nodes` turns.)
  */
 function turnsFor({ nodes = 5 }: { readonly nodes?: number }, { turn }: SimulationError): number {
   return Math.floor(turn / nodes) + 1;

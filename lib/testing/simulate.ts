@@ -15,7 +15,10 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
   readonly seed: number;
   /** The number of nodes in the first configuration. Default 5. */
   readonly nodes?: number;
-  /** The faults end once all servers together have taken `turns * nodes` turns. Default 2000. */
+  /**
+   * How long faults are injected, in average turns per node. In one turn, a node processes all its queued inputs. The
+   * faults end after `turns * nodes` turns in total. Default 2000.
+   */
   readonly turns?: number;
   /** Replaces parts of `planOf(seed)`. */
   readonly plan?: Partial<SimulationPlan>;
@@ -59,7 +62,7 @@ export class SimulationError extends RaftError {
     message: string,
     /** The random decisions up to the failure. `SimulationOptions.skip` can leave them out. */
     readonly decisions: readonly Decision[],
-    /** The most important events of the whole run, one a line. */
+    /** The most important events of the whole run, one per line. */
     readonly story: readonly string[],
     options: ErrorOptions,
   ) {
@@ -71,7 +74,7 @@ export class SimulationError extends RaftError {
 const CALM_TIMEOUTS = 20;
 /** A cluster with a long log gets more time to recover: this many ms for each entry. */
 const CATCH_UP_MS_PER_ENTRY = 30;
-/** The leadership counts as stable once no leader was elected for this many election timeouts. */
+/** The leadership counts as stable after this many election timeouts without a new leader. */
 const REST_TIMEOUTS = 4;
 
 /**
@@ -138,7 +141,7 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
   };
 }
 
-/** A wrong option must not look like a failure of the simulated cluster. */
+/** Validates the options up front, so that a bad option is not reported as a failure of the simulated cluster. */
 function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" | "turns" | "plan">> = {}): void {
   const { seed, nodes, turns, plan = {} } = options;
   const problems: ConfigProblem[] = [
@@ -203,8 +206,8 @@ function recoveryDeadline({ clock, servers, electionTimeoutMs }: SimulatedCluste
 }
 
 /**
- * Proposes until a command is acknowledged, and returns its index. This index is higher than the index of any command
- * that was acknowledged before this call.
+ * Proposes until a command is acknowledged, and returns its index. All previously acknowledged commands have lower
+ * indexes.
  */
 async function commitOne(cluster: SimulatedCluster, deadline: number): Promise<number> {
   const { clock } = cluster;
@@ -237,7 +240,7 @@ async function becomeQuiet(cluster: SimulatedCluster): Promise<void> {
   }
 }
 
-/** Thesis §4.2.3: servers outside the configuration must not disturb the cluster. So the leader must stay the same. */
+/** Checks that servers outside the configuration don't keep deposing the leader (thesis §4.2.3). */
 async function comeToRest(cluster: SimulatedCluster): Promise<void> {
   const { clock, invariants, electionTimeoutMs } = cluster;
   const deadline = clock.now() + CALM_TIMEOUTS * electionTimeoutMs;
@@ -277,7 +280,7 @@ function failureOf<C, R, Q, A>(
   return new SimulationError(seed, transcript.turns, message, decisions.taken, story, { cause });
 }
 
-/** The text of the call that repeats the run. */
+/** Returns the source code of a `simulate` call that reproduces the run. */
 function replayOf<C, R, Q, A>({
   seed,
   nodes = 5,

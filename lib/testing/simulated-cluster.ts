@@ -31,8 +31,8 @@ export interface SimulatedClusterOptions {
 
 /**
  * Real nodes on a simulated network and simulated disks, in virtual time. The cluster also has simulated clients and
- * operators, and injects faults. The invariants check every turn of every node, and the transcript records every turn.
- * All randomness comes from the seed.
+ * operators, and injects faults. Each time a node processes its queued inputs (a "turn"), the cluster checks the
+ * invariants and records the turn in the transcript. All randomness comes from the seed.
  */
 export class SimulatedCluster {
   readonly seed: number;
@@ -52,14 +52,13 @@ export class SimulatedCluster {
   readonly faults: Faults;
   /** Each disk sync takes a random time from this range, unless a fault slows the disk down. */
   syncLatencyMs: Range;
-  /** The clock of a server that starts now runs at one of these speeds. 1 is the correct speed. */
+  /** When a server starts, its clock speed is picked from this list. 1 is normal speed. */
   clockRates: readonly number[];
   /** True once the simulation stops all servers. From then on, no server is restarted. */
   isEnding = false;
   /**
-   * The servers of a second cluster, during the fault `foreign cluster`. They have the same ids as servers of this
-   * cluster, so a message for `n2` reaches the `n2` of both clusters. The map holds a function for each id, which
-   * delivers a message to the foreign server.
+   * Used by the `foreign cluster` fault, which starts a second cluster that reuses this cluster's ids. Maps each id to
+   * a function that delivers a message to the foreign server, so that a message for `n2` reaches `n2` in both clusters.
    */
   readonly foreigners = new Map<NodeId, (from: NodeId, message: PeerMessage) => void>();
   /** The last message between two members since the faults ended. Heartbeats and their replies don't count. */
@@ -145,13 +144,14 @@ export class SimulatedCluster {
   }
 
   /**
-   * Runs the simulation until `isDone()` is true. @throws the first failure, or an error if no callback is scheduled.
+   * Runs the simulation until `isDone()` is true.
+   * @throws the simulation's first failure, or an error if the simulation is stuck with nothing scheduled.
    */
   async runUntil(isDone: () => boolean): Promise<void> {
     await settled();
     while (this.#failure === null && !isDone()) {
       if (!this.clock.runNext()) throw new Error("the simulation is stuck: no callback is scheduled");
-      // Several events of the same instant may reach a node in a single turn.
+      // Sometimes run simultaneous callbacks back to back, so that a node gets several inputs in one turn.
       const isMerged = this.clock.nextAt === this.clock.now() && this.#dice.chance(this.plan.mergeRate);
       if (!isMerged || this.#betweenTurns.length > 0) await this.#settle();
     }
@@ -199,8 +199,8 @@ export class SimulatedCluster {
   }
 
   /**
-   * The greatest payload of a message. There is no limit with a user's state machine, because its commands may have any
-   * size.
+   * The maximum payload size of a message. There is no limit with a user's state machine, because its commands may have
+   * any size.
    */
   get maxPayloadBytes(): number {
     return this.hasBuiltInMachine ? (this.plan.maxPayloadBytes ?? Infinity) : Infinity;

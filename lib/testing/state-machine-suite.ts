@@ -241,8 +241,7 @@ class Machines<C, R, Q, A> implements MachineBench {
 
   async #state(machine: StateMachine<C, R, Q, A>): Promise<unknown> {
     const { queries = [], snapshotsMayDiffer } = this.#fixture;
-    // Take the snapshot before the queries. If a query changes the state, two calls of this method then return
-    // different snapshots.
+    // Take the snapshot first, to catch queries that modify the state: the next call will see a different snapshot.
     const snapshot =
       snapshotsMayDiffer === true ? null : Buffer.concat(await collect(machine.snapshot())).toString("hex");
     const answers: A[] = [];
@@ -254,7 +253,7 @@ class Machines<C, R, Q, A> implements MachineBench {
   }
 }
 
-/** Reads and copies all chunks. The storages of rxraft copy them, too, so a machine may reuse a chunk's buffer. */
+/** Reads all chunks and copies each one, as rxraft's storages do, because a machine is allowed to reuse its buffer. */
 async function collect(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array[]> {
   const copies: Uint8Array[] = [];
   for await (const chunk of chunks) copies.push(new Uint8Array(chunk));

@@ -13,8 +13,8 @@ export interface StorageFixture {
    */
   create(): Storage;
   /**
-   * Ends the open storage like a power cut or `kill -9`. Writes that were not acknowledged may be lost. The next
-   * storage must find all acknowledged writes. The promises of the old storage may settle in any way, or never.
+   * Kills the open storage, as a power cut or `kill -9` would. Acknowledged writes must survive; other writes may be
+   * lost. Pending promises of the killed storage may resolve, reject or never settle.
    */
   crash(): void | Promise<void>;
   /** Deletes the data. */

@@ -3,22 +3,23 @@ import timers from "node:timers";
 import type { Clock } from "../ports.js";
 import { VirtualClock } from "./virtual-clock.js";
 
-// The real functions are kept here, before a test can install fake timers.
+// Capture the real timer functions at import time, before a test can install fake timers.
 const { setImmediate, setInterval, clearInterval } = timers;
 const realNow = performance.now.bind(performance);
 
 /** The clock looks for due timers this often. */
 const TICK_MS = 2;
 
-/** At most this much real time counts between two readings of the clock. */
+/** `now()` adds at most this much real time per call. A longer gap is treated as a stall of the process. */
 const MAX_GAP_MS = 4;
 
 /**
  * The clock of a test cluster. It follows real time, with two exceptions. It stands still while the process is stalled,
- * so a busy machine or a breakpoint causes no election. And it can skip the time in which the nodes only wait.
+ * so a busy machine or a breakpoint causes no election. It can also skip ahead to the next timer while all nodes are
+ * idle.
  */
 export class TestClock implements Clock {
-  /** Keeps the timers in order. Its own time is the time of the last timer that ran. */
+  /** Used only as a timer queue. `#timers.now()` lags behind `now()`, because it advances only when a timer fires. */
   readonly #timers = new VirtualClock();
   readonly #wallTimeAtStart = Date.now();
   readonly #ticker = setInterval(() => this.#runTimers(), TICK_MS);

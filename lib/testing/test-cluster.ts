@@ -29,12 +29,12 @@ export interface TestNodesOptions<C, R, Q = never, A = never> extends CommonOpti
 export interface TestStoresOptions<S, A> extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A>, "node"> {}
 
 /**
- * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. The methods that wait skip
- * idle time on `clock`, so an election takes a few real milliseconds. A method that gets an unknown id fails with
- * `ConfigError`.
+ * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. While a method such as
+ * `leader()` is waiting, `clock` skips over idle time, so an election takes only a few real milliseconds. A method that
+ * gets an unknown id fails with `ConfigError`.
  */
 export interface TestCluster<M> extends AsyncDisposable {
-  /** The members that the cluster has not stopped, in the order of `ids`. */
+  /** The members in the order of `ids`, except those stopped with `stop()` or `close()`. */
   readonly members: readonly M[];
   /** The network between the members. It can also lose and delay messages. */
   readonly network: MemoryNetwork;
@@ -43,12 +43,12 @@ export interface TestCluster<M> extends AsyncDisposable {
   /** Returns the member with this id. @throws {StoppedError} if the cluster has stopped the member. */
   member(id: NodeId): M;
   /**
-   * Waits until a leader is connected to a majority, and all members that are connected to the leader follow it.
+   * Waits for a leader that can reach a majority and is recognized by every member it can reach.
    * @throws {NotLeaderError} after 30 election timeouts on `clock`.
    */
   leader(): Promise<M>;
   /**
-   * Waits for a leader, then until all members that are connected to it have applied the entries committed so far.
+   * Waits for a leader, then waits until every member it can reach has applied the entries committed so far.
    * @throws {NotLeaderError | TimeoutError} after 30 election timeouts on `clock`.
    */
   caughtUp(): Promise<void>;
@@ -228,13 +228,17 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     for (;;) {
       await this.clock.nextRound();
       if (isDone() || this.clock.now() >= deadline) return;
-      // An asynchronous state machine needs real time. If the clock jumped meanwhile, calls would time out.
+      // Don't skip ahead while entries are being applied. An asynchronous state machine takes real time, and skipping
+      // would make pending calls time out.
       const isApplying = this.#running().some(({ applied, committed }) => applied.index < committed.index);
       if (!isApplying) this.clock.skip(deadline);
     }
   }
 
-  /** The role alone is not enough: after a partition, the old leader keeps its role for an election timeout. */
+  /**
+   * Finds a leader that a majority follows. Checking `role` is not enough, because an isolated leader keeps its role
+   * for another election timeout.
+   */
   #findLeader(): RaftMetrics | undefined {
     return this.#running().find((node) => {
       if (node.leadership?.established !== true) return false;
@@ -246,7 +250,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     });
   }
 
-  /** Returns the leader and those members of its configuration whose links to the leader work in both directions. */
+  /** Returns the leader, plus every member that has a working two-way link to it. */
   #connectedTo({ nodeId: leaderId, membership }: RaftMetrics): RaftMetrics[] {
     const isUp = (from: NodeId, to: NodeId): boolean => {
       const transport = this.#runs.get(from)?.transport;

@@ -356,7 +356,10 @@ async function within<T>(promise: Promise<T>, complaint: string): Promise<T> {
   }
 }
 
-/** Turns byte arrays into hexadecimal text, since a transport may return a subclass of `Uint8Array`. */
+/**
+ * Converts byte arrays to hex strings for comparison. A transport may deliver a subclass such as `Buffer`, which
+ * `deepEqual` would treat as different from a `Uint8Array` with the same bytes.
+ */
 function plain(value: unknown): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value).toString("hex");
   if (Array.isArray(value)) return value.map(plain);
@@ -365,7 +368,7 @@ function plain(value: unknown): unknown {
   return value;
 }
 
-/** Consecutive command entries of one term. Each payload is filled with the entry's position in the result. */
+/** Consecutive command entries of one term. The first payload is filled with 0s, the second with 1s, and so on. */
 export function sampleEntries(first: number, count: number, payloadBytes: number): Entry[] {
   const entries: Entry[] = [];
   for (let place = 0; place < count; place += 1) {

@@ -4,9 +4,7 @@ import type { Clock } from "../ports.js";
 export interface VirtualClockOptions {
   /** The wall time when the clock is at 0, in milliseconds since 1970. Default: 1 January 2026, UTC. */
   readonly wallTimeAtStart?: number;
-  /**
-   * Timers fire only at multiples of this time, so that several timers fire together. Default 0: at any time.
-   */
+  /** Rounds each timer's due time up to a multiple of this value, so that timers coincide. Default 0: no rounding. */
   readonly granularityMs?: number;
 }
 

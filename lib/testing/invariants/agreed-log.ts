@@ -19,9 +19,9 @@ interface Known {
 }
 
 /**
- * All entries that were ever in a log, and the committed entries among them. To check Log Matching (§5.3), this class
- * compares any two entries with the same index and term. They must be equal, and their predecessors must have the same
- * term. By induction, the two logs are then equal up to these entries.
+ * Records every entry that any server has appended, and which entries are committed. To check Log Matching (§5.3), this
+ * class compares any two entries with the same index and term. They must be equal, and their predecessors must have the
+ * same term. By induction, the two logs are then equal up to these entries.
  */
 export class AgreedLog {
   readonly #known = new Map<number, Known>(); // by index and term
@@ -113,7 +113,7 @@ class AgreedConfigurations {
     return this.committed[this.committed.length - 1] ?? { index: 0, configuration: NO_CONFIGURATION };
   }
 
-  /** Call this when an entry is in a log for the first time. */
+  /** Call this when an entry is first appended on any server. */
   noteAppended({ index, kind, payload }: Entry): void {
     if (kind === "configuration") this.#open.push({ index, configuration: decodeConfiguration(payload) });
   }
@@ -155,8 +155,8 @@ export function decisionsOverlap(server: string, before: Configuration, { index,
 
 /**
  * True if `holds` is true for a majority of the voters and, while the configuration is joint, for a majority of the
- * outgoing voters too (§6). The core has its own quorum function. The invariants don't call that function, because they
- * must detect its bugs.
+ * outgoing voters too (§6). This deliberately duplicates the core's quorum function, so that the invariants can catch
+ * bugs in the original.
  */
 export function isQuorum({ voters, votersOutgoing }: Configuration, holds: (id: NodeId) => boolean): boolean {
   return isMajority(voters, holds) && (votersOutgoing.length === 0 || isMajority(votersOutgoing, holds));
@@ -197,8 +197,10 @@ export class ChangeHistory {
   constructor(private readonly committed: readonly Membership[]) {}
 
   /**
-   * Call this when a node answers that the change is done. Checks that the resulting configuration is committed at the
-   * index in the answer, that it is the result of this change, and that the precondition held.
+   * Call this when a node answers that the change is done. Checks that:
+   * - the returned configuration is committed at the returned index,
+   * - applying the change to the previous configuration gives the returned configuration, and
+   * - the precondition held.
    */
   doneChangesAreCommitted(
     { node, change, uniqueAddress, expected }: MembershipCall,

@@ -10,9 +10,7 @@ export interface CommandCall {
   readonly client: string;
   readonly id: number;
   readonly command: unknown;
-  /**
-   * The highest index that was acknowledged to any client before this call began. The command must get a higher index.
-   */
+  /** The highest index acknowledged to any client before this call began. The command must be appended after it. */
   readonly floor: LogIndex;
   readonly handle: CallHandle<unknown>;
 }
@@ -27,8 +25,8 @@ interface QueryCall {
 }
 
 /**
- * A query with its answer. The state at some index from `floor` to `ceiling` must give this answer. `ceiling` is the
- * commit index at the time of the answer.
+ * A query with its answer. The answer must match the machine's state at some log index from `floor` to `ceiling`.
+ * `ceiling` is the commit index when the answer arrived.
  */
 interface AnsweredQuery extends QueryCall {
   readonly ceiling: LogIndex;
@@ -36,8 +34,8 @@ interface AnsweredQuery extends QueryCall {
 }
 
 /**
- * Checks the answers that clients get. An acknowledged command is compared with the log at once. At the end `check`
- * replays the log on a fresh machine, compares every answer to a query, and searches for a linearizable order.
+ * Checks the answers that clients get. An acknowledged command is compared with the log at once. At the end, `check`
+ * replays the log on a fresh machine to verify the answers to queries, and then checks linearizability.
  */
 export class ClientHistory {
   readonly applied: AppliedCommands;
@@ -131,10 +129,7 @@ export class ClientHistory {
     call.handle?.failed();
   }
 
-  /**
-   * Call this once all servers have stopped. Only then does the log show whether a command without an answer took
-   * effect.
-   */
+  /** Call this once all servers have stopped. Until then, an unanswered command could still take effect. */
   async check(): Promise<void> {
     for (const [id, errorName] of this.#refused) {
       const index = this.applied.indexOf(id);
@@ -159,7 +154,7 @@ export class ClientHistory {
     }
   }
 
-  /** How many calls of each kind were checked for linearizability, and how often the log repeated a command. */
+  /** How many calls of each kind were checked for linearizability, and how many log entries were retries. */
   get checked(): ReadonlyMap<string, number> {
     const counts = new Map<string, number>();
     const add = (kind: string, times = 1): void => void counts.set(kind, (counts.get(kind) ?? 0) + times);
@@ -240,9 +235,7 @@ interface AppliedEntry {
 class AppliedCommands {
   readonly #entries = new Map<LogIndex, AppliedEntry>();
   readonly #indexOf = new Map<number, LogIndex>();
-  /**
-   * How many entries repeated a session's command. Such an entry gets the result of the first entry with this command.
-   */
+  /** How many entries were retries of an earlier command. The session answers a retry with the original result. */
   repeats = 0;
 
   /** @param onEffect is called with the id of each command that takes effect, when the first server applies it. */
@@ -296,7 +289,7 @@ class AppliedCommands {
       .sort((a, b) => a.index - b.index);
   }
 
-  /** The result of the entry, as `withSessions` gives it. */
+  /** The entry's `SessionResult`, which wraps the result from the state machine. */
   resultAt(index: LogIndex): unknown {
     const entry = this.#entries.get(index);
     return entry === undefined ? undefined : this.valueCodec.decode(entry.result);

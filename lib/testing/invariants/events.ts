@@ -5,14 +5,14 @@ import type { RaftMetrics } from "../../node/metrics.js";
 import { must, type RunRecord } from "../invariants.js";
 
 /**
- * The events describe the whole state. So metrics that are computed ("folded") from the published events alone must
- * equal the core's state. The node's own metrics must equal this state, too.
+ * Checks that a node's state can be reconstructed from its events. Compares the core's state with two sets of metrics:
+ * the node's own, and a set computed ("folded") independently from the published events.
  */
 export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus): void {
   const property = "folding the events gives the state";
   const own = run.metrics();
   const known = run.equalConfigurations;
-  if (run.turns % 64 === 0) known.clear(); // finds a configuration that the core has changed in place
+  if (run.turns % 64 === 0) known.clear(); // the cache would hide a configuration that was mutated in place
   const difference =
     differenceOf(statusOf(own), status, known) ?? differenceOf(statusOf(run.fold.snapshot()), status, known);
   must(difference === null, property, () => `${id}${String(difference)}`);
@@ -46,7 +46,8 @@ export function metricsAreCurrent(id: NodeId, run: RunRecord, event: RaftEvent):
 }
 
 /**
- * Metrics are emitted once for all events of a turn. So a subscriber never sees a state between two events of a turn.
+ * Checks that metrics are emitted only once per turn (one batch of inputs), so that subscribers never see a state that
+ * reflects only some of the turn's events.
  */
 export function metricsAreWhole(id: NodeId, run: RunRecord, { seq }: RaftMetrics): void {
   must(
@@ -102,7 +103,7 @@ function statusOf(metrics: RaftMetrics): CoreStatus {
 
 /**
  * The first field in which the two values differ, as `.path: values`; null if they are equal.
- * @param known pairs of configurations that were found equal before. Comparing them again took 10 % of a simulation.
+ * @param known caches pairs of equal configurations, which saves 10 % of a simulation's running time.
  */
 function differenceOf(told: unknown, actual: unknown, known: Map<unknown, unknown>): string | null {
   if (!isRecord(told) || !isRecord(actual))
@@ -129,8 +130,9 @@ function isRecord(value: unknown): value is Record<string, unknown> {
 const PROPERTY = "every event follows from those before it";
 
 /**
- * A node's state according to its events. Each event must agree with the state that the earlier events left. Unlike
- * `foldEqualsState`, this check also finds events that come twice or change nothing.
+ * Rebuilds a node's state from its events, and checks each new event against that state. For example, `from` in a
+ * RoleChanged event must be the current role. Unlike `foldEqualsState`, this check also finds events that come twice or
+ * change nothing.
  */
 export class ReportedState {
   #role: Role = "follower";
@@ -145,7 +147,7 @@ export class ReportedState {
   #round = 0;
   readonly #peers = new Map<NodeId, ReplicationState>();
 
-  /** @throws {InvariantViolation} when the event contradicts the state that the earlier events left. */
+  /** @throws {InvariantViolation} when the event contradicts earlier events. */
   take(id: NodeId, event: RaftEvent): void {
     const follows = (field: string, told: unknown, now: unknown): void => {
       must(

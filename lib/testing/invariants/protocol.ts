@@ -68,13 +68,13 @@ function holdsLease({ leadership }: CoreStatus): boolean {
 }
 
 /**
- * Figure 2, "updated on stable storage before responding to RPCs": when a message leaves, its sender's disk already has
- * the term, the vote and the entries that the message promises.
+ * Figure 2, "updated on stable storage before responding to RPCs": before a server sends a message, any term, vote or
+ * acknowledged entry in the message must be on the server's disk.
  */
 export function durableBeforeSent(server: ServerRecord, run: RunRecord, to: NodeId, message: RaftMessage): void {
   const property = "durable before it is acknowledged (figure 2)";
   const { image, id } = server;
-  // A pre-vote has the term of a possible election. The sender has not entered this term.
+  // A pre-vote carries a future term that the sender has not entered, so that term need not be on disk.
   if (message.type === "preVoteRequest" || (message.type === "preVoteReply" && message.granted)) return;
   must(
     image.hardState.term >= message.term,
@@ -190,7 +190,7 @@ export function termAndCommitAreMonotonic(server: ServerRecord, before: CoreStat
   );
 }
 
-/** After a turn, the next deadline must be in the future. Otherwise the node takes turn after turn without effect. */
+/** A turn (one step of the core) must handle every timer that is due. Otherwise the node would spin in a busy loop. */
 export function turnsLeaveNothingDue(id: NodeId, { now, wakeAt }: ObservedTurn): void {
   must(
     wakeAt > now,
@@ -275,8 +275,9 @@ export function snapshotsAreOfWhatIsCommitted(agreed: AgreedLog, id: string, { i
 
 /**
  * One change at a time (thesis §4.1). A leader appends a configuration only once the previous configuration is
- * committed. The leader must also have committed an entry of its own term. Without such an entry, a configuration that
- * is missing from the leader's log could still be committed. Also checks that every configuration has voters.
+ * committed. The leader must also have committed an entry of its own term. Until then, an earlier leader's
+ * configuration entry could survive on another server and be committed later, in conflict with the new configuration.
+ * Also checks that every configuration has voters.
  */
 export function configurationsFollowOneAnother(
   id: string,
@@ -321,8 +322,8 @@ export function configurationsFollowOneAnother(
 type Deciding = Pick<RunRecord, "inForce" | "log">;
 
 /**
- * Elections and commits need a quorum of the configuration that is in force on the deciding server at that moment
- * (thesis §4.1).
+ * Checks that every election and commit has a quorum. The quorum is defined by the newest configuration in the leader's
+ * log at that moment (thesis §4.1).
  */
 export class Quorums {
   /** The configuration whose quorum committed the last entry. */
@@ -357,12 +358,14 @@ export class Quorums {
   }
 
   /**
-   * The last committed entry is durable on two quorums, at any time and after any crash:
+   * Checks that the last committed entry is on the disks of two quorums. This must hold at all times, even after a
+   * crash.
    *
    * 1. A quorum of the configuration that committed the entry. A crash loses no durable entry, and the servers of this
    *    quorum may be wiped only after a later configuration is committed.
-   * 2. A majority of the `voters` in the newest committed configuration. The next leader needs the votes of a majority
-   *    of these voters, even if a later configuration is in its log. `decisionsOverlap` guarantees this.
+   * 2. A majority of the `voters` in the newest committed configuration. Every candidate needs such a majority to win.
+   *    That includes a candidate whose log already has the next configuration, because consecutive configurations
+   *    overlap (see `decisionsOverlap`).
    *
    * The outgoing voters are not checked in the second quorum. Example: a joint configuration with voters a, b, c and
    * outgoing voters x, y, z is committed, and the leader appends the final configuration {a b c}. From then on, two of

@@ -27,9 +27,9 @@ interface Request {
 type Session = ClientSession<TaggedCommand, unknown>;
 
 /**
- * Simulated clients, which propose and read at random times. Most clients call one node, and some of these use that
- * node's session. A roaming client has its own session, and goes from node to node. `cluster.history` checks every
- * answer.
+ * Simulated clients, which propose and read at random times. Most calls go to a single node, either without a session
+ * or in a session shared by that node's clients. A `RoamingClient` has its own session, and retries on different nodes.
+ * `cluster.history` checks every answer.
  */
 export class Clients {
   /** Decides when clients call. */
@@ -127,8 +127,8 @@ export class Clients {
   }
 
   /**
-   * Proposes in the session that was opened through this node, and sometimes closes the session afterwards. If the node
-   * has no session, opens a session and proposes nothing.
+   * Proposes a command in this node's session, and occasionally closes the session afterwards. If the node has no
+   * session yet, opens one instead of proposing.
    */
   #proposeInSession({ run, timeoutMs, dice }: Request): void {
     const { cluster } = this;
@@ -223,15 +223,15 @@ export function isRefusal(error: unknown): boolean {
 type Answer = SessionResult<unknown> | null;
 
 /**
- * A client outside the cluster, with a session of its own. The client sends each command to one node after the other,
- * sometimes to two at once, until a node answers. So the log may contain the command several times.
+ * A client outside the cluster, with a session of its own. It keeps sending each command to random nodes, sometimes two
+ * at once, until it gets an answer. Each attempt may add another copy of the command to the log.
  */
 export class RoamingClient {
   readonly #dice: Dice;
   #session: SessionId | null = null;
   #sequence = 0;
   #isActive = true;
-  /** True if the current command may be in the log already, because the answer to an earlier attempt was lost. */
+  /** True if an unanswered attempt may have put the current command in the log. */
   #mayBeInLog = false;
 
   constructor(

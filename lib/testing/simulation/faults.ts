@@ -51,9 +51,7 @@ const CALM_LINK = Object.freeze({ lossRate: 0, duplicateRate: 0, delayMs: Object
 export class Faults {
   /** True once all faults have ended for good. */
   isOver = false;
-  /**
-   * Counts the faults that cut links. `healLater` uses the count to let only the newest fault restore the links.
-   */
+  /** Counts the faults that cut links. `healLater` uses the count to tell whether a newer cut has happened. */
   cuts = 0;
   readonly #dice: Dice;
   readonly #restarts: Dice;
@@ -68,7 +66,7 @@ export class Faults {
     this.#injectLater();
   }
 
-  /** Ends all faults for good: opens all links, makes links and disks fast, and starts the servers that are down. */
+  /** Ends all faults for good: restores all links, makes links and disks fast, and starts the servers that are down. */
   end(): void {
     const { cluster } = this;
     const { network, servers } = cluster;
@@ -101,8 +99,8 @@ export class Faults {
   }
 
   /**
-   * Starts a server that is down, after a delay. This also works after all faults have ended, since a server may still
-   * go down then.
+   * Restarts a server after a delay. Unlike `later`, this keeps working after the faults have ended, because an earlier
+   * fault can still bring a server down.
    */
   restartLater(server: SimulatedServer): void {
     this.cluster.clock.schedule(this.isOver ? 1 : this.#restarts.between([0, 500]), () => {
@@ -113,8 +111,8 @@ export class Faults {
   #injectLater(): void {
     const { faults, faultGapMs } = this.cluster.plan;
     this.later(this.#dice.between(faultGapMs), () => {
-      // A new cluster can form only while all its servers are reachable. Until then, skip 90 % of the faults. Otherwise
-      // the cluster could take most of the run to form.
+      // Skip 90 % of the faults until the cluster has formed. Forming requires all servers to be reachable, which could
+      // take most of the run at the full fault rate.
       const isDue = this.cluster.isFounded || this.#dice.chance(0.1);
       if (isDue && faults.length > 0) this.#inject(this.#dice.pick(faults));
       this.#injectLater();
@@ -140,7 +138,7 @@ export class Faults {
   }
 }
 
-/** Injects one fault. Returns false if the fault is left out, for example because no server suits it. */
+/** Injects one fault. Returns false if the fault was skipped, for example because there is no suitable server. */
 type Fault = (cluster: SimulatedCluster, dice: Dice) => boolean;
 
 const FAULTS: Readonly<Record<FaultName, Fault>> = {
@@ -156,8 +154,8 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     return true;
   },
   /**
-   * Cuts all links of one server. In half of the cases, the server's clock also runs slowly, which delays the end of an
-   * isolated leader's lease.
+   * Cuts all links of one server. In half of the cases, the server's clock also runs slowly, so that an isolated leader
+   * holds on to its lease for longer.
    */
   isolation(cluster, dice) {
     const id = shuffledIds(cluster, dice)[0] ?? "";
@@ -224,9 +222,9 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     return true;
   },
   /**
-   * Isolates the leader, and tries to make the other servers elect a new leader before the old leader's lease ends. For
-   * this, the old leader's clock runs slowly, and the clocks of the other servers run fast. In half of the cases, the
-   * other servers also restart, so they forget that they heard from the old leader.
+   * Isolates the leader, and tries to make the other servers elect a new leader before the old leader's lease ends. To
+   * that end, it slows down the leader's clock and speeds up all other clocks. In half of the cases, the other servers
+   * also restart, so they forget that they heard from the old leader.
    */
   coup(cluster, dice) {
     const leader = cluster.servers.find(({ isLeading }) => isLeading);
@@ -290,7 +288,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     server.disk.limitBytes(0);
     cluster.note(`the disk of ${server.id} is full`);
   }),
-  /** The power fails while the disk writes. A random number of the waiting writes survives, each as a whole. */
+  /** The power fails while the disk writes. Each pending write either survives intact or is lost entirely. */
   "torn write": onServer((server, cluster, dice) => {
     server.disk.holdSync();
     cluster.note(`the disk of ${server.id} is about to be cut off`);
@@ -301,7 +299,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
   "foreign cluster": foreignCluster,
   /** A client proposes without a pause, and does not wait for the answers. */
   flood(cluster, dice) {
-    // With so many concurrent commands, the search for a linearizable order may not finish for a user's model.
+    // Skip user-supplied machines: with this many concurrent commands, their linearizability check might not finish.
     if (!cluster.hasBuiltInMachine) return false;
     const server = cluster.servers.find(({ isLeading }) => isLeading) ?? dice.pick(cluster.servers);
     cluster.note(`a client floods ${server.id}`);
@@ -313,10 +311,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     propose(dice.whole(20, 150));
     return true;
   },
-  /**
-   * The monotonic clock jumps ahead. If `plan.areLeasesSafe` is true, the jump is so
-   * small that `leaseDriftMargin` covers it.
-   */
+  /** The monotonic clock jumps ahead. If `plan.areLeasesSafe` is true, the jump stays within `leaseDriftMargin`. */
   "clock jump": onServer((server, cluster, dice) => server.jump(dice.between(cluster.plan.clockJumpMs))),
   "slow subscriber": slowSubscriber,
   "calling subscriber": callingSubscriber,
@@ -377,7 +372,7 @@ function flap(cluster: SimulatedCluster, dice: Dice, from: NodeId, to: NodeId, t
   });
 }
 
-/** Opens all links after a while. If a later fault cuts links before that, the links open when the later fault ends. */
+/** Restores all links after a delay, unless a newer fault has cut links by then. That fault will restore them. */
 function healLater(cluster: SimulatedCluster, dice: Dice, durationMs: Range = [20, 1000]): void {
   const cut = (cluster.faults.cuts += 1);
   later(cluster, dice, durationMs, () => {
@@ -402,8 +397,8 @@ function driftFor(cluster: SimulatedCluster, dice: Dice, server: SimulatedServer
 
 /**
  * Crashes a server and flips a bit of an acknowledged entry on its disk. The server must refuse to start, and an
- * operator replaces it by another server. The cluster loses a server for good. So the fault is injected only if the
- * other servers form a healthy quorum and no membership change is under way.
+ * operator replaces it by another server. Because the server is lost for good, the fault is injected only if the other
+ * servers form a healthy quorum and no membership change is under way.
  */
 function bitRot(cluster: SimulatedCluster, dice: Dice): boolean {
   const { servers, configuration } = cluster;
@@ -430,8 +425,8 @@ function bitRot(cluster: SimulatedCluster, dice: Dice): boolean {
 }
 
 /**
- * The highest number of calls by one subscriber. Without a limit, a subscriber could react to the events of its own
- * calls for ever.
+ * The maximum number of proposals by a `callingSubscriber`. Each proposal causes events, which trigger more proposals,
+ * so without a limit the subscriber could loop forever.
  */
 const MAX_CALLS = 5;
 
@@ -475,8 +470,8 @@ function fickleSubscriber(cluster: SimulatedCluster, dice: Dice): boolean {
 }
 
 /**
- * The node's reporter throws at every event. There is no such fault for subscribers of `events`, because RxJS keeps
- * their exceptions away from the node.
+ * The node's reporter throws at every event. Subscribers of `events` need no equivalent fault, because RxJS catches
+ * their exceptions before they reach the node.
  */
 function throwingReporter(cluster: SimulatedCluster, dice: Dice): boolean {
   const up = cluster.servers.filter(({ callable }) => callable !== null);

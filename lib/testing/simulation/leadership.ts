@@ -2,16 +2,16 @@
 import type { SimulatedCluster } from "../simulated-cluster.js";
 
 /**
- * Each simulated node runs a dummy job with `whileLeader`. A leader's job must run within this multiple of the longest
- * election timeout.
+ * Each simulated node runs a dummy job with `whileLeader`. This is how long to wait for the job to run steadily on a
+ * leader, in election timeouts.
  */
 const JOB_TIMEOUTS = 20;
 /** Replaces `JOB_TIMEOUTS` while the disks are slow. */
 const SLOW_DISK_TIMEOUTS = 100;
 
 /**
- * The job of `whileLeader` must run on exactly one node, for a whole election timeout without a restart. So the leader
- * must have a valid lease, and must renew the lease in time.
+ * Checks that the dummy job runs on exactly one node, uninterrupted for a whole election timeout. The job runs only
+ * while the leader holds a lease, so this also shows that the leader renews its lease in time.
  */
 export async function expectRunningJob(cluster: SimulatedCluster): Promise<void> {
   const { clock, electionTimeoutMs } = cluster;
@@ -28,8 +28,8 @@ export async function expectRunningJob(cluster: SimulatedCluster): Promise<void>
 }
 
 /**
- * Makes every sync longer than an election timeout, and makes the leader step down. The cluster must still elect a
- * leader, which must start the job of `whileLeader`.
+ * Makes every disk sync take longer than an election timeout, and makes the leader step down. The cluster must still
+ * elect a leader, which must start the job of `whileLeader`.
  */
 export async function electWithSlowDisks(cluster: SimulatedCluster): Promise<void> {
   const { clock, electionTimeoutMs, syncLatencyMs } = cluster;

@@ -22,11 +22,11 @@ import { type SimulatedServer, SnapshotFault } from "./server.js";
  * };
  */
 export interface SimulatedMachine<C, R, Q = never, A = never> {
-  /** Makes an empty machine: one for each run of each node, and one on which the log is replayed at the end. */
+  /** Creates an empty machine. Called whenever a node starts, and once more at the end to replay the log. */
   create(): StateMachine<C, R, Q, A>;
-  /** Makes up a client's next command. Take all randomness from `dice`. Otherwise the seed can't replay the run. */
+  /** Generates a client's next command. Take all randomness from `dice`. Otherwise the seed can't replay the run. */
   nextCommand(dice: Dice): C;
-  /** Makes up a client's next query. Default: clients don't read. */
+  /** Generates a client's next query. Default: clients don't read. */
   nextQuery?(dice: Dice): Q;
   /** Turns commands into bytes. Default: MessagePack, for any plain data. */
   readonly commandCodec?: Codec<C>;
@@ -52,7 +52,7 @@ export interface TaggedCommand {
 
 type SessionEntry = Committed<SessionCommand<TaggedCommand>>;
 
-/** The options of a node that depend on its state machine, for one run of a server. */
+/** Builds a node's `stateMachine` and `commandCodec` options. Called each time a server starts. */
 export function machineOptions(
   machine: AnyMachine,
   server: SimulatedServer,
@@ -66,8 +66,8 @@ export function machineOptions(
 }
 
 /**
- * The simulated machine with client sessions around it. Delays batches if the plan says so, splits snapshots into small
- * chunks, and reports every batch, result and restore to the invariants.
+ * Wraps the simulated machine with client sessions. Also delays batches by `plan.applyLatencyMs`, splits snapshots into
+ * small chunks, and reports every batch, result and restore to the invariants.
  */
 class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
   readonly notices: Observable<MachineNotice>;
@@ -81,7 +81,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
     private readonly process: Process,
   ) {
     this.#inner = new UntaggingMachine(machine);
-    // A random factor makes the session limits differ between servers, and between the runs of one server.
+    // Vary the session limits at every start, to test that differently configured servers still agree.
     const { sessionTimeoutMs, maxSessions, maxResultsPerSession } = server.cluster.plan.sessions;
     const factor = server.dice.whole(1, 2);
     const sessions = withSessions(this.#inner, {
@@ -147,8 +147,8 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
 }
 
 /**
- * Passes the commands to the machine without their ids, and records the commands. `withSessions` has already removed
- * repeated commands.
+ * Records each command, strips its id and passes it to the machine. Retries never get here, because `withSessions`
+ * filters them out.
  */
 class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, unknown> {
   /** The commands that reached the machine during the last batch, by index. */

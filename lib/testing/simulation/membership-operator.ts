@@ -14,8 +14,8 @@ interface OpenChange {
   readonly run: ServerRun;
   readonly names: ReadonlySet<NodeId>;
   /**
-   * True if the asked node must forward the change. The leader may then still append the change after this node has
-   * crashed or given up.
+   * True if the request went to a follower, which forwards it to the leader. The leader may append the change even
+   * after the follower has crashed or timed out.
    */
   readonly isForwarded: boolean;
 }
@@ -33,7 +33,7 @@ export class MembershipOperator {
     this.history = new ChangeHistory(cluster.invariants.log.configurations.committed);
   }
 
-  /** Asks the node for a change, or for two at once. Returns false if no server suits the change. */
+  /** Asks the node for a change, or for two at once. Returns false if there is no suitable server to change. */
   change(name: MembershipOperationName, run: ServerRun, dice: Dice): boolean {
     if (this.cluster.servers.some(({ isDamaged }) => isDamaged)) return false; // a corrupt server is replaced first
     if (name !== "two changes at once") return this.#ask(run, MEMBERSHIP_CHANGES[name], dice);
@@ -98,7 +98,7 @@ export class MembershipOperator {
     const open: OpenChange = { run, names, isForwarded: !run.server.isLeading };
     this.#open.add(open);
     const timeoutMs = dice.pick([20, 500, 2000, 5000]);
-    const force = dice.chance(0.5) && isIntact(cluster); // a forced change could depend on a server that is lost for good
+    const force = dice.chance(0.5) && isIntact(cluster); // forcing could make the quorum depend on a lost server
     const condition = expected === null ? "" : `, if the configuration is at ${expected}`;
     cluster.note(`${run.server.id} is asked for ${JSON.stringify(change)}${condition}`);
     run.follow(
@@ -136,8 +136,8 @@ export class MembershipOperator {
   }
 
   /**
-   * True if a wiped server is among the names. The operator must not ask for a change with a wiped server, but an
-   * outdated configuration may still list such a server.
+   * True if `names` includes a wiped server. This can happen when a change is built from a node's outdated
+   * configuration. The operator must not request such a change.
    */
   #namesAWipedServer(names: ReadonlySet<NodeId>): boolean {
     const { cluster } = this;
@@ -193,8 +193,8 @@ interface MembershipView {
    */
   readonly outsiders: (atMost: number) => readonly NodeId[];
   /**
-   * Describes a server for the change. The server's address ends with the mark of this change, a number that no other
-   * change has. So the simulation can find the change in the log.
+   * Returns the server's `NodeInfo`, with an address such as `n3#7`. The suffix `#7` is the "mark": it is unique to
+   * this change, and lets the simulation find the change in the log.
    */
   readonly describe: (id: NodeId) => NodeInfo;
   /** The change must leave at least this many voters. */
@@ -209,7 +209,7 @@ interface WantedChange {
   readonly expected?: LogIndex;
 }
 
-/** Builds each kind of change. The result is null if no server suits the change. */
+/** Builds each kind of change. The result is null if there is no suitable server to change. */
 const MEMBERSHIP_CHANGES: Readonly<
   Record<Exclude<MembershipOperationName, "two changes at once">, (view: MembershipView) => WantedChange | null>
 > = {
@@ -266,10 +266,7 @@ const MEMBERSHIP_CHANGES: Readonly<
       ? null
       : { change: { voters, learners, nodes: described([...voters, ...learners], describe) }, marked: first };
   },
-  /**
-   * In half of the cases, the change expects the configuration that is in force on the asked node. Otherwise it expects
-   * another index.
-   */
+  /** Half of the time, `expected` is the node's current configuration index. Otherwise it is deliberately off. */
   "change with a precondition"(view) {
     const { dice, index } = view;
     const wanted = dice.pick([MEMBERSHIP_CHANGES.move, MEMBERSHIP_CHANGES.remove, MEMBERSHIP_CHANGES.add])(view);
@@ -306,7 +303,7 @@ function replacement(view: MembershipView, lost: NodeId): WantedChange | null {
 /** The id of a server that is in no configuration and never runs. */
 const STRANGER = "stranger";
 
-/** Removes the servers. One of the remaining members gets a new address with the mark of this change. */
+/** Removes the servers. Also marks the address of one remaining member, so that the change can be found in the log. */
 function removal({ dice, configuration, describe }: MembershipView, removed: readonly NodeId[]): WantedChange | null {
   const staying = membersOf(configuration).filter((id) => !removed.includes(id));
   if (staying.length === 0) return null;

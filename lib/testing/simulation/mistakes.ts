@@ -18,12 +18,12 @@ import type { SimulatedServer } from "./server.js";
 
 /**
  * A server loses its data and starts again under its old id, as a container without a volume does. It may be a voter, a
- * learner, or a removed server that is added again later. Only one member at a time lacks its data, because the cluster
- * can't get back what a majority has lost.
+ * learner, or a removed server that is added again later. The fault hits only one member at a time, because data lost
+ * by a majority can't be recovered.
  */
 export function lostDisk(cluster: SimulatedCluster, dice: Dice): boolean {
   const victim = dice.pick(cluster.servers);
-  // The founders are the first members. If they all lost their data, they would create a new cluster, as designed.
+  // At least one founder (initial member) must keep its data. If all were empty, they would bootstrap a new cluster.
   const isFounderLeft = cluster.servers.some((other) => other !== victim && other.isFounder && hasData(other));
   if (victim.isRetired || !isFounderLeft || !canSpareAServer(cluster)) return false;
   victim.crash("crashes");
@@ -39,8 +39,8 @@ export function canSpareAServer(cluster: SimulatedCluster): boolean {
 }
 
 /**
- * True if every member has data, no disk is corrupt, and every voter still has the disk (incarnation) that the
- * configuration records for it.
+ * True if every member has data, no disk is corrupt, and no voter's disk has been replaced. A replaced disk has a
+ * different id (incarnation) from the one recorded in the configuration.
  */
 export function isIntact({ configuration, members, servers }: SimulatedCluster): boolean {
   const isListed = ({ id, disk }: SimulatedServer): boolean =>
@@ -53,10 +53,9 @@ function hasData({ disk }: SimulatedServer): boolean {
 }
 
 /**
- * Starts a second cluster of two servers, whose ids equal those of two members of the simulated cluster. For a while,
- * wrong addresses connect the two clusters: each message also reaches the server with the same id in the other cluster.
- * The invariants check the simulated cluster as always. The second cluster must not get any entries of the simulated
- * cluster, and must not fail.
+ * Starts a second, two-server cluster that reuses two ids of the simulated cluster. For a while, the clusters are
+ * cross-wired as if by misconfigured addresses: a message for `n2` reaches `n2` in both. The invariants check the
+ * simulated cluster as always. The second cluster must not get any entries of the simulated cluster, and must not fail.
  */
 export function foreignCluster(cluster: SimulatedCluster, dice: Dice): boolean {
   const ids = dice.shuffled(cluster.members.map(({ id }) => id)).slice(0, 2);
@@ -89,7 +88,7 @@ function startForeigner(
   dice: Dice,
 ): void {
   const disk = new MemoryDisk({ clock, incarnation: 1 + dice.seedFor(`disk of ${id}`) });
-  // The term of the other cluster may be lower or higher, or the same.
+  // Start at a random term, which may be below, at or above the term of the simulated cluster.
   const hardState = { term: dice.whole(1, cluster.invariants.lastElectedTerm + 3), votedFor: null };
   disk.image.apply({ type: "append", write: { id: 0, hardState, truncateAfter: null, entries: [] } });
   const codec = msgpackCodec<unknown>();

@@ -60,8 +60,8 @@ export class Operators {
   }
 
   /**
-   * Starts operations at random times, until `end`. Servers with a corrupt disk are still replaced after `end`, until
-   * the simulation stops all servers.
+   * Starts operations at random times, until `end`. Also starts replacing servers that have a corrupt disk; these
+   * repairs continue until the simulation shuts down.
    */
   begin(): void {
     if (this.cluster.plan.operations.length > 0) this.#actLater();
@@ -96,7 +96,8 @@ export class Operators {
     const name = this.#dice.pick(cluster.plan.operations);
     const dice = cluster.decisions.next("operation", name);
     if (dice === null) return;
-    // Most operations make sense only on the leader. Followers forward transfers and changes of the membership.
+    // Prefer the leader, since most operations need it. Sometimes pick any server, to test that followers forward
+    // transfers and membership changes.
     const leaders = cluster.servers.filter(({ callable, isLeading }) => callable !== null && isLeading);
     const isForLeaders = isMembershipOperation(name);
     if (isForLeaders && leaders.length === 0 && dice.chance(0.9)) return;
@@ -107,7 +108,7 @@ export class Operators {
     if (this.#do(name, run, dice)) cluster.count("operations", name);
   }
 
-  /** Returns false if no server suits the operation. */
+  /** Returns false if the operation is not possible right now. */
   #do(name: OperationName, run: ServerRun, dice: Dice): boolean {
     const { node } = run;
     switch (name) {

@@ -37,18 +37,18 @@ export interface ScheduledFault {
 
 /** The conditions of a simulation. `planOf` draws them from the seed; `simulate` can replace any of them. */
 export interface SimulationPlan {
-  /** The loss, duplication and delay of every link while no fault changes them. */
+  /** The baseline loss, duplication and delay of every link. Faults override these values temporarily. */
   readonly link: LinkFaults;
   /** The size limit for the commands or the snapshot data in one message; null for no limit. */
   readonly maxPayloadBytes: number | null;
   readonly syncLatencyMs: Range;
   /** The time that the state machine takes for a batch; null if it applies batches synchronously. */
   readonly applyLatencyMs: Range | null;
-  /** Timers fire at multiples of this time only, so that several events share an instant. 0: at any time. */
+  /** Due times are rounded up to a multiple of this value, so that timers coincide. 0 means no rounding. */
   readonly granularityMs: number;
-  /** The probability that events of the same instant reach a node in the same turn. */
+  /** The probability that a node processes simultaneous inputs in one batch instead of one by one. */
   readonly mergeRate: number;
-  /** The clock of each run of a node has one of these speeds. 1 is the correct speed. */
+  /** Each time a node starts, its clock speed is picked from this list. 1 is normal speed. */
   readonly clockRates: readonly number[];
   /** True if the clocks differ by less than `leaseDriftMargin`. Only then do the invariants check leases. */
   readonly areLeasesSafe: boolean;
@@ -80,7 +80,7 @@ export interface SimulationPlan {
   /** The number of clients that go from node to node. `roamingGapMs` is the pause between two commands of a client. */
   readonly roamingClients: number;
   readonly roamingGapMs: Range;
-  /** Each run of a node multiplies its election timeouts and its heartbeat interval by one of these factors. */
+  /** At each start, a node multiplies its election timeouts and its heartbeat interval by one of these factors. */
   readonly timeoutFactors: readonly number[];
   /** True if operators forget to resume the elections that they have paused. */
   readonly forgetsToResume: boolean;
@@ -90,7 +90,7 @@ export interface SimulationPlan {
 }
 
 /**
- * The plan of a seed. Each seed has its own subset of faults and its own limits (swarm testing), so that rare
+ * Derives a plan from a seed. Each seed has its own subset of faults and its own limits (swarm testing), so that rare
  * combinations occur.
  */
 export function planOf(seed: number): SimulationPlan {
@@ -101,7 +101,7 @@ export function planOf(seed: number): SimulationPlan {
   const granularityMs = dice.pick([0, 0, 0.5, 1, 5]);
   const electionTimeoutMinMs = dice.pick([100, 150, 300]);
   const leaseDriftMargin = dice.pick([0.01, 0.1, 0.3, 0.5]);
-  // Late timers use up a part of the margin. The rest is for clocks that run at different speeds.
+  // Timers fire up to `granularityMs` late, which uses up part of the lease's margin. The rest is left for clock drift.
   const margin = leaseDriftMargin - granularityMs / electionTimeoutMinMs;
   const areLeasesSafe = margin > 0 && dice.chance(0.6);
   const drift = 0.9 * (margin / (2 - margin));
@@ -117,8 +117,8 @@ export function planOf(seed: number): SimulationPlan {
     mergeRate: dice.pick([0, 0.5, 0.9]),
     clockRates: areLeasesSafe ? [1 - drift, 1, 1 + drift] : [0.1, 0.3, 1, 1, 3],
     areLeasesSafe,
-    // The different clock speeds use up 90 % of the margin, and a jump at most another 5 %. A clock never jumps twice
-    // during one lease, so the margin covers both.
+    // Clock drift uses at most 90 % of `margin`, and a jump at most 5 %. A clock jumps at most once per lease, so the
+    // total stays within `margin`.
     clockJumpMs: areLeasesSafe ? [0, 0.05 * margin * electionTimeoutMinMs] : [1, dice.pick([100, 3000])],
     faults: FAULT_NAMES.filter(() => dice.chance(0.6)),
     faultGapMs: [0, 2 * faultGapMs],
@@ -132,8 +132,8 @@ export function planOf(seed: number): SimulationPlan {
     ...electionsOf(seed),
     node: {
       electionTimeoutMinMs,
-      // Thesis §9.3: the range of timeouts must be wider than a round trip, or votes are split for ever. Timers that
-      // fire only at multiples of `granularityMs` need an even wider range.
+      // Thesis §9.3: the range of timeouts must be wider than a round trip, or votes are split for ever. Rounding to
+      // `granularityMs` makes ties more likely, so widen the range further.
       electionTimeoutMaxMs: Math.max(
         electionTimeoutMinMs * dice.pick([1.05, 1.2, 2]),
         electionTimeoutMinMs + 20 + 10 * granularityMs,

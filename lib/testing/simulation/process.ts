@@ -27,7 +27,7 @@ const TIMER_LATE_MS = 1e-6;
 export class Process implements Clock {
   #state: "running" | "paused" | "dead" = "running";
   #backlog: (() => void)[] = [];
-  /** The process's clock showed `#base` at the true time `#since`. From then on the clock runs at the speed `#rate`. */
+  /** The reading of this clock at the moment when `trueClock` read `#since`. `now()` extrapolates from there. */
   #base: number;
   #since: number;
   #rate: number;
@@ -68,13 +68,13 @@ export class Process implements Clock {
     if (this.#state === "running") this.#state = "paused";
   }
 
-  /** Pauses the process. After `resume`, only the wall clock shows that time has passed. */
+  /** Pauses the process like a laptop going to sleep: the monotonic clock stops, but the wall clock keeps running. */
   suspend(): void {
     this.pause();
     this.#suspendedAt = this.now();
   }
 
-  /** Ends the pause, and runs the waiting callbacks at the current time, in order, each as a task of its own. */
+  /** Ends the pause. The callbacks that queued up during the pause run in order, each as a separate task. */
   resume(): void {
     if (this.#state !== "paused") return;
     this.#state = "running";
@@ -142,10 +142,12 @@ export class Process implements Clock {
   }
 }
 
-/** The storage of a simulated process. While the process is paused, the disk goes on working, and its results wait. */
+/**
+ * The storage of a simulated process. While the process is paused, the disk keeps working, but results are held back.
+ */
 export class ProcessStorage implements Storage {
   /**
-   * @param slowly makes the chunks of a snapshot small and slow to read.
+   * @param slowly splits a snapshot into small chunks and delays each one.
    * @param onClose called before the storage closes.
    */
   constructor(

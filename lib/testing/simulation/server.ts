@@ -81,14 +81,14 @@ export class SimulatedServer {
   }
 
   /**
-   * The upper limit for the duration of a sync. Without it, `slow disk` and `slow disks everywhere` would multiply
-   * their delays, and a sync could last until long after all faults have ended.
+   * The upper limit for the duration of a sync. Without it, the faults `slow disk` and `slow disks everywhere` would
+   * compound, and a sync could last until long after all faults have ended.
    */
   get #longestSyncMs(): number {
     return Math.max(this.cluster.syncLatencyMs[1], this.cluster.plan.syncLatencyMs[1] * this.diskSlowness);
   }
 
-  /** Replaces the disk of a server that is down by an empty disk. The server keeps its id. */
+  /** Swaps in an empty disk. The server must be down, and keeps its id. */
   loseDisk(): void {
     this.disk = this.#newDisk();
     this.expectedErrors.clear();
@@ -105,7 +105,7 @@ export class SimulatedServer {
     return this.founders !== null;
   }
 
-  /** The run whose node takes calls now, or null. */
+  /** The current run if its node can accept calls (it is running and not paused); otherwise null. */
   get callable(): ServerRun | null {
     return this.run?.state === "running" && !this.run.process.isPaused ? this.run : null;
   }
@@ -126,14 +126,14 @@ export class SimulatedServer {
   }
 
   /**
-   * Starts a node with the data on the disk. Does nothing if the server is retired, if `staysOff` is set, or if a start
-   * on the corrupt disk was already tried.
+   * Starts a node with the data on the disk. Does nothing if the server is retired, if `staysOff` is set, or if the
+   * node has already refused to start because its disk is corrupt.
    */
   boot(): void {
     if (this.#isRetired || this.#hasRefusedToStart || this.staysOff) return;
     if (this.isDamaged) {
       this.expectedErrors.add("checksum");
-      this.#hasRefusedToStart = true; // no second attempt is needed to see that the node refuses
+      this.#hasRefusedToStart = true; // this start must fail, so don't try again afterwards
     }
     this.disk.limitBytes(null);
     this.expectedErrors.delete("ENOSPC");
@@ -238,7 +238,7 @@ export class SimulatedServer {
     cluster.guard(() => cluster.invariants.stateMachineRestored(id, last));
   }
 
-  /** Cuts the power. A random number of the unsynced writes survives: always the oldest ones. */
+  /** Cuts the power. A random prefix of the unsynced writes survives. */
   crash(reason: string): void {
     const { run } = this;
     this.cluster.betweenTurns(() => {
@@ -368,7 +368,7 @@ export class ServerRun {
   /**
    * Waits for the answer to a call. A node must answer every call before it stops. After a crash neither callback runs.
    *
-   * @param name `SimulationCounts.calls` counts the outcome of the call under this name.
+   * @param name the label for this call in `SimulationCounts.calls`.
    */
   follow<T>(name: string, answer: Promise<T>, onDone: (value: T) => void, onError: (error: unknown) => void): void {
     const { cluster } = this.server;

@@ -20,9 +20,12 @@ interface EventLine {
 const TAIL_LINES = 60;
 
 /**
- * Records a whole run. The digest covers everything. In memory, the transcript keeps the last turns in full. It also
- * keeps a story of the whole run: the faults, operations and answers, and the most important events. Turns and events
- * become text only when `tail` or `story` is called.
+ * Records a simulation in three forms:
+ * - `digest`: a hash of everything that happened.
+ * - `tail`: the last few turns in full. A turn is one step of a node, with its inputs and outputs.
+ * - `story`: a summary of the whole run, with the faults, operations, answers and most important events.
+ *
+ * Turns and events become text only when `tail` or `story` is called.
  */
 export class Transcript {
   readonly #hash = new StructuralHash();
@@ -239,7 +242,7 @@ const imul = Math.imul.bind(Math);
  */
 const LOW_WORD = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1 ? 0 : 1;
 
-/** The hash represents `true`, `null` and the like by small codes. This offset keeps `true` apart from the number 1. */
+/** Values such as `true` and `null` are hashed as this offset plus a small code, so that `true` and 1 differ. */
 const NO_NUMBER = 0x5bd1e995;
 
 /** A 64-bit hash of a stream of plain data. It covers all values, the field names and the order of the fields. */

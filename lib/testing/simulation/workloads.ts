@@ -23,7 +23,7 @@ interface JournalState {
 
 const EMPTY_JOURNAL: JournalState = Object.freeze({ count: 0, digest: 0 });
 
-/** Few keys, so that clients often use the same key. With even fewer keys, the history would be slow to check. */
+/** Small enough that clients often contend for a key, but large enough that each key's history is quick to check. */
 const KEYS = 12;
 /** Few values, so that a precondition on the value often holds. */
 const VALUES = 4;
@@ -111,7 +111,7 @@ class Journal implements StateMachine<JournalCommand, JournalState, null, Journa
     return inOneChunk(journalBytes(this.#state));
   }
 
-  /** @throws {Error} when the bytes are not those of a single snapshot. */
+  /** @throws {Error} if the chunks come from different snapshots. */
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const bytes = await allBytes(chunks);
     const end = bytes.indexOf(0);
@@ -131,8 +131,8 @@ function after({ count, digest }: JournalState, { id }: JournalCommand): Journal
 }
 
 /**
- * Encodes the state, followed by up to 4000 bytes of padding that is computed from the state. So `restore` notices if
- * chunks of two snapshots are mixed.
+ * Encodes the state, followed by up to 4000 bytes of padding that is computed from the state. `restore` recomputes the
+ * padding to detect a mix of chunks from different snapshots.
  */
 function journalBytes(state: JournalState): Uint8Array {
   const padding = new Uint8Array(1 + ((state.digest >>> 0) % 4000));
