@@ -13,7 +13,7 @@ function moduleOf(file, name, text) {
   return { file, name, code: `export const ${name} = ${JSON.stringify(text)};\n` };
 }
 
-function bundleWorker() {
+export function bundleWorker() {
   const { outputFiles } = buildSync({
     entryPoints: ["lib/isolate/worker.ts"],
     bundle: true,

@@ -6,7 +6,7 @@ import { Child } from "../support/child.js";
 import { Addresses } from "./addresses.js";
 import { ROOT, type Program } from "./markdown.js";
 
-const tsc = join(ROOT, "node_modules/typescript/bin/tsc");
+const tsc = join(ROOT, "node_modules/typescript-7/bin/tsc");
 const run = promisify(execFile);
 
 /** A temporary project that imports the built `rxraft` package as a user's project does. */

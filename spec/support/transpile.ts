@@ -1,5 +1,4 @@
 import {
-  copyFileSync,
   linkSync,
   mkdirSync,
   mkdtempSync,
@@ -11,7 +10,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { dirname, join, relative, resolve } from "node:path";
-import type typescript from "typescript";
+import { transformSync } from "esbuild";
 
 const ROOT = resolve(__dirname, "../..");
 /** Inside `node_modules`, so that imports of packages resolve as usual. */
@@ -37,8 +36,7 @@ export interface Transpiled {
  * ```
  */
 export function transpile(entries: readonly string[]): Transpiled {
-  mkdirSync(CACHE, { recursive: true });
-  copyFileSync(join(ROOT, "package.json"), join(CACHE, "package.json"));
+  writeAtomically(join(CACHE, "package.json"), readFileSync(join(ROOT, "package.json"), "utf8"));
 
   const sources = new Set(entries.map((entry) => resolve(ROOT, entry)));
   for (const source of sources) for (const imported of importsOf(transpileOnce(source), source)) sources.add(imported); // the loop also visits the files that are added here
@@ -68,28 +66,28 @@ function transpiledIn(directory: string, sources: ReadonlySet<string>): Transpil
 /** Returns the JavaScript of one source file. A cached file is up to date if it has its source's modification time. */
 function transpileOnce(source: string): string {
   const target = javaScriptOf(CACHE, source);
-  const { atime, mtime } = statSync(source);
+  const { mtime } = statSync(source);
   if (statSync(target, { throwIfNoEntry: false })?.mtime.getTime() === mtime.getTime())
     return readFileSync(target, "utf8");
 
   const code = javaScriptFrom(source, readFileSync(source, "utf8"));
-  mkdirSync(dirname(target), { recursive: true });
-  const unfinished = `${target}.${process.pid}`; // other test files may write the same file now
-  writeFileSync(unfinished, code);
-  utimesSync(unfinished, atime, mtime);
-  renameSync(unfinished, target);
+  writeAtomically(target, code, mtime);
   return code;
 }
 
+/** Test files run in parallel, so another process may read or write the same file right now. */
+function writeAtomically(file: string, text: string, modifiedAt = new Date()): void {
+  mkdirSync(dirname(file), { recursive: true });
+  const unfinished = `${file}.${process.pid}`;
+  writeFileSync(unfinished, text);
+  utimesSync(unfinished, modifiedAt, modifiedAt);
+  renameSync(unfinished, file);
+}
+
 function javaScriptFrom(source: string, text: string): string {
-  const ts = jest.requireActual<typeof typescript>("typescript"); // the compiler takes half a second to load, so it is loaded only when a source has changed
-  const compilerOptions = {
-    module: ts.ModuleKind.ESNext,
-    target: ts.ScriptTarget.ES2022,
-    verbatimModuleSyntax: true,
-    removeComments: true,
-  };
-  return ts.transpileModule(text, { fileName: source, compilerOptions }).outputText;
+  // Docstrings must go, because `importsOf` would find the imports in their examples.
+  const { code } = transformSync(text, { sourcefile: source, loader: "ts", target: "node20" });
+  return code.replaceAll(/^ +\/\*\*\s[^]*?\*\//gm, "");
 }
 
 function importsOf(code: string, source: string): string[] {

@@ -1,9 +1,11 @@
-import { pathToFileURL } from "node:url";
-import { transpile } from "./transpile.js";
+import { execFileSync } from "node:child_process";
+import { resolve } from "node:path";
 
-/**
- * Replaces `lib/isolate/worker-code.ts` in tests, because a worker thread can run only JavaScript.
- */
-const scripts = transpile(["lib/isolate/worker.ts"]);
+const PRINT_BUNDLE = 'import("./.ci/embedded-modules.mjs").then(({ bundleWorker }) => console.log(bundleWorker()))';
 
-export const workerCode = `import(${JSON.stringify(pathToFileURL(scripts.file("lib/isolate/worker.ts")))})`;
+/** Replaces `lib/isolate/worker-code.ts` in tests. The node's thread runs the same bundle as in the package. */
+export const workerCode = execFileSync(process.execPath, ["--eval", PRINT_BUNDLE], {
+  cwd: resolve(__dirname, "../.."),
+  encoding: "utf8",
+  maxBuffer: Infinity,
+});

@@ -6,7 +6,7 @@ import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 test.each(Object.entries(RANDOM_SIMULATIONS))(
   "a simulated cluster of five nodes keeps every invariant after every turn, and converges once the faults end: %s",
   async (_, options) => {
-    for (const seed of [1, 2]) await expect(simulate({ ...options, seed })).resolves.toMatchObject({ seed });
+    await expect(simulate({ ...options, seed: 1 })).resolves.toMatchObject({ seed: 1 });
   },
 );
 

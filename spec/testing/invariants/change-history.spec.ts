@@ -39,7 +39,7 @@ describe("a change that a node reports as done", () => {
       "the change is invalid",
       { ...CALL, uniqueAddress: null, change: { voters: [] } },
       DONE,
-      "no committed configuration shows it",
+      'answers {a b} at 6 to {"voters":[]} of {a b c}',
     ],
     [
       "the change has another result",
