@@ -253,8 +253,8 @@ export interface CallHandle<Result> {
   /** The call was answered now. */
   done(result: Result): void;
   /**
-   * The call has taken effect, but its answer is still on its way. Calls that start later come after this call in every
-   * order.
+   * The call has taken effect, but its answer is still on its way. If `done` or `happened` later gives the result, the
+   * checker places this call before all calls that start from now on.
    */
   tookEffect(): void;
   /** The client never got an answer, but other evidence shows that the call took effect with this result. */

@@ -291,7 +291,13 @@ function replayOf<C, R, Q, A>({
 }: SimulationOptions<C, R, Q, A>): string {
   const parts = [`seed: ${seed}`, `nodes: ${nodes}`, `turns: ${turns}`];
   if (skip.length > 0) parts.push(`skip: ${JSON.stringify(skip)}`);
-  if (plan !== undefined) parts.push(`plan: ${JSON.stringify(plan)}`);
+  if (plan !== undefined) parts.push(`plan: ${sourceOf(plan)}`);
   if (machine !== undefined) parts.push("machine");
   return `await simulate({ ${parts.join(", ")} });`;
+}
+
+/** Like `JSON.stringify`, but keeps `Infinity`, which JSON would turn into null. */
+function sourceOf(value: object): string {
+  const json = JSON.stringify(value, (_key, part: unknown) => (part === Infinity ? "Infinity" : part));
+  return json.replaceAll('"Infinity"', "Infinity");
 }

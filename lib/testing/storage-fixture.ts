@@ -34,7 +34,10 @@ export function storeCase(newFixture: NewFixture, name: string, body: (store: St
     try {
       const store = new Store(fixture);
       await store.open();
-      await body(store);
+      await body(store).catch(async (failure: unknown) => {
+        await Promise.allSettled([store.storage.close()]); // an error while closing must not hide the failure
+        throw failure;
+      });
       await store.storage.close();
     } finally {
       await fixture.dispose();

@@ -54,7 +54,7 @@ interface Host {
 
 /** The transports of one case, with the messages and connection changes that each has emitted. */
 class TransportBench {
-  readonly #hosts: Host[] = [];
+  readonly #transports: Transport[] = [];
   readonly #fixture: TransportFixture;
 
   constructor(fixture: TransportFixture) {
@@ -62,7 +62,9 @@ class TransportBench {
   }
 
   create(id: NodeId): Transport {
-    return this.#fixture.create(id);
+    const transport = this.#fixture.create(id);
+    this.#transports.push(transport);
+    return transport;
   }
 
   async start(id: NodeId, clusterId = CLUSTER): Promise<Host> {
@@ -72,9 +74,7 @@ class TransportBench {
     transport.messages.subscribe((inbound) => received.push(inbound));
     transport.connections.subscribe((change) => changes.push(change));
     await transport.start({ clusterId, nodeId: id });
-    const host = { id, transport, address: this.#fixture.addressOf(id, transport), received, changes };
-    this.#hosts.push(host);
-    return host;
+    return { id, transport, address: this.#fixture.addressOf(id, transport), received, changes };
   }
 
   /** Starts one transport for each id, makes them each other's peers, and waits until all are connected. */
@@ -89,7 +89,7 @@ class TransportBench {
   }
 
   async stopAll(): Promise<void> {
-    for (const { transport } of this.#hosts) await transport.stop();
+    for (const transport of this.#transports) await transport.stop();
   }
 }
 

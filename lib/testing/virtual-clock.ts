@@ -1,4 +1,4 @@
-import { refuseUnknownOptions } from "../errors.js";
+import { ConfigError, refuseUnknownOptions } from "../errors.js";
 import type { Clock } from "../ports.js";
 
 export interface VirtualClockOptions {
@@ -71,8 +71,10 @@ export class VirtualClock implements Clock {
   /**
    * Moves the clock forward by `ms` milliseconds. Runs every callback that becomes due, and awaits `settled()` after
    * each.
+   * @throws {ConfigError} if `ms` is negative or not a number.
    */
   async advance(ms: number): Promise<void> {
+    if (!(ms >= 0)) throw new ConfigError([{ option: "ms", value: ms, allowed: "a number from 0" }]);
     const end = this.#now + ms;
     await settled();
     while (this.nextAt <= end) {

@@ -46,6 +46,16 @@ describe("a simulation of a machine with sessions", () => {
     expect(await simulate(options)).toEqual(await simulate(options));
   });
 
+  test("accepts queries that JSON can't print", async () => {
+    const machine: SimulatedMachine<number, number, bigint, number> = {
+      create: () => new Adder(),
+      nextCommand: () => 1,
+      nextQuery: () => 1n,
+    };
+    const { counts } = await simulate({ seed: 1, turns: 200, machine, plan: { faults: [] } });
+    expect(counts.calls["linearizable read done"]).toBeGreaterThan(0);
+  });
+
   test("accepts a state machine of the user, with or without queries", async () => {
     for (let seed = 1; seed <= 4; seed += 1) {
       await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });

@@ -178,6 +178,14 @@ describe("the invariants fail", () => {
     expect(failure.message).toMatch(/n1 failed without an injected fault: append/);
   });
 
+  test("with a replay command that keeps an infinite time of the plan", async () => {
+    const failure = await failureOf({
+      plan: { schedule: [{ fault: "crash", untilMs: Infinity }] },
+      tamper: (cluster) => cluster.fail(new Error("on purpose")),
+    });
+    expect(failure.message).toContain('"untilMs":Infinity');
+  });
+
   test("with an error that has the seed, the turn, the replay command and the latest events", async () => {
     const failure = await failureOf({
       tamper: (cluster) => {

@@ -78,3 +78,7 @@ describe("VirtualClock", () => {
     expect(ran).toEqual(Array.from({ length: 1000 }, (_, i) => i));
   });
 });
+
+test.each([-5, NaN])("a virtual clock refuses to advance by %d ms", async (ms) => {
+  await expect(new VirtualClock().advance(ms)).rejects.toThrow("a number from 0");
+});

@@ -81,7 +81,9 @@ export class AgreedLog {
 }
 
 export function isSame(a: Entry, b: Entry): boolean {
-  return a === b || (a.index === b.index && a.term === b.term && a.kind === b.kind && isEqual(a.payload, b.payload));
+  return (
+    a === b || (a.index === b.index && a.term === b.term && a.kind === b.kind && isSameBytes(a.payload, b.payload))
+  );
 }
 
 export function nameOf(entry: LogId | undefined): string {
@@ -92,7 +94,7 @@ function contentOf(entry: Entry): string {
   return `${nameOf(entry)} (${entry.kind}, ${entry.payload.length} bytes ${Array.from(entry.payload.subarray(0, 12), (byte) => byte.toString(16).padStart(2, "0")).join("")}…)`;
 }
 
-function isEqual(a: Uint8Array, b: Uint8Array): boolean {
+export function isSameBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a === b) return true;
   if (a.length !== b.length) return false;
   for (let i = 0; i < a.length; i += 1) if (a[i] !== b[i]) return false;

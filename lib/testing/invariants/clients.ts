@@ -4,6 +4,7 @@ import type { SessionResult } from "../../sessions/session-machine.js";
 import { InvariantViolation, must } from "../invariants.js";
 import { assertLinearizable, type CallHandle, History, LinearizabilityError } from "../linearizability.js";
 import type { AnyMachine, TaggedCommand } from "../simulation/machines.js";
+import { isSameBytes } from "./agreed-log.js";
 
 /** A client's command, from the first attempt to the last answer. */
 export interface CommandCall {
@@ -300,14 +301,11 @@ class AppliedCommands {
   }
 }
 
-function isSameBytes(a: Uint8Array, b: Uint8Array): boolean {
-  return a.length === b.length && a.every((byte, i) => byte === b[i]);
-}
-
 function nameOf(command: TaggedCommand | null): string {
   return command === null ? "no command" : `command ${command.id}, ${textOf(command.command)},`;
 }
 
-function textOf(value: unknown): string {
+/** Like `JSON.stringify`, but also accepts bigints, which a user's state machine may use. */
+export function textOf(value: unknown): string {
   return JSON.stringify(value, (_key, part: unknown) => (typeof part === "bigint" ? String(part) : part));
 }

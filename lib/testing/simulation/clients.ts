@@ -11,7 +11,7 @@ import {
 import { type ClientSession, openSession } from "../../sessions/client-session.js";
 import type { SessionNode } from "../../sessions/retrying-proposer.js";
 import type { SessionCommand, SessionId, SessionResult } from "../../sessions/session-machine.js";
-import type { CommandCall } from "../invariants/clients.js";
+import { type CommandCall, textOf } from "../invariants/clients.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { TaggedCommand } from "./machines.js";
 import { Dice } from "./plan.js";
@@ -116,7 +116,7 @@ export class Clients {
       `${consistency} read`,
       run.node.read(call.query, { consistency, timeoutMs }),
       (answer) => {
-        cluster.note(`${call.client} answers ${JSON.stringify(call.query)} (${consistency})`);
+        cluster.note(`${call.client} answers ${textOf(call.query)} (${consistency})`);
         history.answered(call, answer);
       },
       (error) => {
@@ -304,7 +304,7 @@ export class RoamingClient {
       if (!this.#mayBeInLog) cluster.history.refused(call, "the session has expired");
       this.#session = null;
     } else {
-      cluster.fail(new Error(`${this.name} gets ${JSON.stringify(result)} for command ${call.id}`));
+      cluster.fail(new Error(`${this.name} gets ${textOf(result)} for command ${call.id}`));
     }
   }
 
@@ -314,7 +314,7 @@ export class RoamingClient {
    */
   #mustBeSame(first: Answer, second: Answer): void {
     if (second?.type !== "applied") return;
-    const [one, other] = [JSON.stringify(first), JSON.stringify(second)];
+    const [one, other] = [textOf(first), textOf(second)];
     if (one !== other) this.cluster.fail(new Error(`${this.name} gets ${one}, and on a retry ${other}`));
   }
 
