@@ -351,10 +351,7 @@ export class FatalError extends RaftError {
     options: ErrorOptions,
   ) {
     const { cause } = options;
-    super(
-      `${operation} failed: ${cause instanceof Error ? cause.message : String(cause)}. The node has stopped and acknowledges nothing more`,
-      options,
-    );
+    super(`${operation} failed: ${messageOf(cause)}. The node has stopped and acknowledges nothing more`, options);
   }
 }
 
@@ -438,4 +435,18 @@ function show(value: unknown): string {
   if (typeof value === "object" && value !== null)
     return Array.isArray(value) ? `an array of ${value.length}` : "an object";
   return typeof value === "function" ? "a function" : String(value);
+}
+
+/** Returns the message of an error, or the text of any other thrown value. */
+export function messageOf(thrown: unknown): string {
+  return thrown instanceof Error ? thrown.message : textOf(thrown);
+}
+
+/** Like `String`, but also accepts a value for which `String` throws, such as an object without a prototype. */
+export function textOf(value: unknown): string {
+  try {
+    return String(value);
+  } catch {
+    return "an object that can't be converted to text";
+  }
 }

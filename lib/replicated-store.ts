@@ -6,6 +6,7 @@ import type { LogIndex, Term } from "./core/entry.js";
 import {
   ActionRefusedError,
   ConfigError,
+  messageOf,
   NotLeaderError,
   OverloadedError,
   StoppedError,
@@ -255,7 +256,7 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
           state = codec === undefined ? freezeState(next, state) : next;
           return { ok: true };
         } catch (error) {
-          return { ok: false, message: error instanceof Error ? error.message : String(error) };
+          return { ok: false, message: messageOf(error) };
         }
       });
       current.next({ state, index });

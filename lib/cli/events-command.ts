@@ -1,3 +1,4 @@
+import { ofNode } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { ESSENTIAL_EVENTS } from "../node/event-text.js";
 import { httpOf } from "../ops/member-report.js";
@@ -153,7 +154,7 @@ class FollowedNodes {
       return false;
     }
     this.#unreachable.delete(id);
-    const info = found.configuration?.nodes[id];
+    const info = ofNode(found.configuration?.nodes, id);
     this.#connect(id, address, httpOf(info) ?? address, since, info !== undefined);
     return true;
   }
@@ -301,7 +302,7 @@ export class EventTail {
           this.handlers.onMessage(message);
         }
       } catch (error) {
-        return lose(error instanceof Error ? error.message : String(error));
+        return lose(messageOf(error));
       }
       this.#lastEventId = parser.lastEventId;
       this.#retryMs = Math.min(parser.retryMs ?? DEFAULT_RETRY_MS, MAX_RETRY_MS);

@@ -52,8 +52,7 @@ export class UnsentError extends Error {
     const { code } = cause as { code?: string };
     const isUntrusted = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code ?? "");
     const hint = isUntrusted ? "; give the certificate of the authority with --ca <file>" : "";
-    // If Node.js has tried several addresses of a host, its error has a code but no message.
-    super(`${messageOf(cause) || String(code)}${hint}`, { cause });
+    super(`${messageOf(cause)}${hint}`, { cause });
     this.code = isUntrusted ? undefined : code;
   }
 }

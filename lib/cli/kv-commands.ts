@@ -97,6 +97,11 @@ function pageText({ entries, next }: ListPage, { terminal: { style } }: ClientCo
 
 function kvPath(key: string): string {
   if (key === "") throw new CliError("the key is empty; give at least one character", EXIT.usage);
+  if (key === "." || key === "..")
+    throw new CliError(
+      `the key "${key}" can't be sent, because URLs treat it as a directory; use another key`,
+      EXIT.usage,
+    );
   return `/kv/${encodeURIComponent(key)}`;
 }
 

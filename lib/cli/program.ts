@@ -32,7 +32,7 @@ import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.j
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
 import type { ServeFlags } from "./serve.js";
 import { statusCommand } from "./status-command.js";
-import { EXIT } from "./terminal.js";
+import { EXIT, messageOf } from "./terminal.js";
 import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 
 /** The functions behind the commands. Each resolves with the exit code. */
@@ -335,7 +335,7 @@ function parsed<T>(parse: (text: string) => T): (text: string) => T {
     try {
       return parse(text);
     } catch (error) {
-      throw new InvalidArgumentError(error instanceof Error ? error.message : String(error));
+      throw new InvalidArgumentError(messageOf(error));
     }
   };
 }

@@ -1,4 +1,5 @@
 import type { Configuration } from "../core/configuration.js";
+import { ofNode } from "../core/entry.js";
 import type { RaftMetrics } from "../node/metrics.js";
 import { httpOf } from "../ops/member-report.js";
 import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
@@ -94,7 +95,7 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
 
 function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: number): NodeStatus {
   const { role, term, leaderId, committed, applied, snapshot, membership, runningState } = metrics;
-  const member = membership.effective.nodes[id];
+  const member = ofNode(membership.effective.nodes, id);
   return {
     id,
     role: runningState !== "running" ? runningState : member === undefined ? `${role} (not a member)` : role,

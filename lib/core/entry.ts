@@ -86,3 +86,8 @@ function addChecksum(sum: number, { index, term, payload }: Entry): number {
 function mix(hash: number, value: number): number {
   return Math.imul(hash ^ value, 0x01000193);
 }
+
+/** Looks up a node's id in a table. Ignores inherited properties, because an id may be a word like "constructor". */
+export function ofNode<T>(table: Readonly<Record<NodeId, T>> | undefined, id: NodeId): T | undefined {
+  return table !== undefined && Object.hasOwn(table, id) ? table[id] : undefined;
+}

@@ -56,23 +56,31 @@ export function planChange(current: Configuration, change: MembershipChange): Pl
  * Checks the types of a change. The change may come from untyped JSON, and a wrong type must not make the leader fail.
  */
 function shapeFaultOf(change: unknown): string | null {
-  if (!isTable(change)) return "a membership change must be an object";
+  if (!isRecord(change)) return "a membership change must be an object";
   for (const list of ["voters", "learners", "promote", "demote", "remove"]) {
     const value = change[list];
     if (value !== undefined && !(Array.isArray(value) && value.every((id) => typeof id === "string")))
       return `${list} must be a list of node ids`;
   }
   for (const table of ["nodes", "add", "setAddress"])
-    if (change[table] !== undefined && !isTable(change[table]))
+    if (change[table] !== undefined && !isRecord(change[table]))
       return `${table} must be an object with node ids as keys`;
-  return null;
+  const isGiven = (field: string): boolean => change[field] !== undefined;
+  const whole = ["voters", "learners", "nodes"].find(isGiven);
+  const step = ["add", "promote", "demote", "remove", "setAddress"].find(isGiven);
+  if (whole === undefined) return null;
+  if (step !== undefined)
+    return `${whole} can't be combined with ${step}; give either the whole membership or only steps`;
+  return isGiven("voters")
+    ? null
+    : `${whole} is given without voters; list all voters too, or use steps such as add and setAddress`;
 }
 
 function isWhole(change: MembershipChange): change is WholeMembership {
   return "voters" in change && Array.isArray(change.voters);
 }
 
-function isTable(value: unknown): value is Record<string, unknown> {
+export function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
@@ -143,7 +151,7 @@ function nodeFaultOf({ address, metadata = {}, autoPromote = false, priority = 0
   if (typeof autoPromote !== "boolean") return "autoPromote must be true or false";
   if (!Number.isFinite(priority)) return "the priority must be a finite number";
   const isText =
-    isTable(metadata) &&
+    isRecord(metadata) &&
     Object.entries(metadata).every(([key, value]) => key !== "__proto__" && typeof value === "string");
   return isText ? null : "metadata must be an object with strings as values";
 }

@@ -232,7 +232,8 @@ function obstacleOf(
   const unknown = added.filter((id) => leadership.peers.get(id)?.incarnation === 0);
   if (current.identity !== undefined && unknown.length > 0)
     return `no answer from ${unknown.join(", ")}; check that each runs at its address and belongs to no other cluster`;
-  const isMoved = (id: NodeId): boolean => id in nodes && nodes[id]?.address !== current.nodes[id]?.address;
+  const isMoved = (id: NodeId): boolean =>
+    Object.hasOwn(nodes, id) && nodes[id]?.address !== current.nodes[id]?.address;
   const hasSameVoters = added.length === 0 && voters.length === current.voters.length;
   if (force || (hasSameVoters && (voters.length === 1 || !voters.some(isMoved)))) return null;
 

@@ -32,10 +32,8 @@ export function handleTransfer(raft: RaftState, { id, to, timeoutMs }: TransferI
   if (target === null) return refuseTransfer(raft, id, to, "no other reachable voter accepts leadership");
   if (target === raft.id) return refuseTransfer(raft, id, to, "this node leads already");
   if (!raft.configuration.voters.includes(target)) return refuseTransfer(raft, id, to, `${target} is not a voter`);
-  if (leadership.peers.get(target)?.isStorageFull === true)
-    return refuseTransfer(raft, id, to, `the disk of ${target} is full`);
-  if (leadership.peers.get(target)?.acceptsLeadership === false)
-    return refuseTransfer(raft, id, to, unwillingReason(target));
+  const peer = leadership.peers.get(target);
+  if (peer?.acceptsLeadership === false) return refuseTransfer(raft, id, to, unwillingReason(peer));
   raft.transfer = { id, to: target, deadline: raft.now + timeoutMs, isSent: false };
   raft.emit({ type: "LeadershipTransferStarted", term: raft.term, to: target });
 }
@@ -54,7 +52,7 @@ export function advanceTransfer(raft: RaftState, leadership: LeaderState): void 
   } else if (raft.now >= transfer.deadline) {
     endTransfer(raft, "timedOut", "");
   } else if (target?.acceptsLeadership === false) {
-    endTransfer(raft, "aborted", unwillingReason(transfer.to));
+    endTransfer(raft, "aborted", unwillingReason(target));
   } else if (!transfer.isSent && target?.match === raft.log.last.index) {
     transfer.isSent = true;
     leadership.isLeaseVoid = true; // the target may win at any time from now on, even while voters hear this leader
@@ -105,8 +103,9 @@ function refuseTransfer(raft: RaftState, id: number, to: NodeId | null, reason: 
   if (id > 0) raft.outbox.transferOutcomes.push({ id, to, outcome: "refused", reason });
 }
 
-function unwillingReason(target: NodeId): string {
-  return `${target} does not accept leadership now: its elections are paused, or it has just stepped down`;
+function unwillingReason({ id, isStorageFull }: PeerProgress): string {
+  if (isStorageFull) return `the disk of ${id} is full`;
+  return `${id} does not accept leadership now: its elections are paused, or it has just stepped down`;
 }
 
 /** True if this server leads and has told `candidate` to campaign. */

@@ -1,4 +1,5 @@
 /** Joins the reports of the nodes into one view of the cluster: who leads, who is down, and whether all is well. */
+import { ofNode } from "../core/entry.js";
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../index.js";
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
@@ -191,11 +192,6 @@ function absenceOf(
 
 function hasEnded({ runningState }: RaftMetrics): boolean {
   return runningState === "stopped" || runningState === "failed";
-}
-
-/** Looks up a node's id in a table. Ignores inherited properties, because an id may be a word like "constructor". */
-export function ofNode<T>(table: Readonly<Record<NodeId, T>> | undefined, id: NodeId): T | undefined {
-  return table !== undefined && Object.hasOwn(table, id) ? table[id] : undefined;
 }
 
 export type Tone = "good" | "info" | "warn" | "error";

@@ -13,9 +13,11 @@ import {
   EncodingError,
   FatalError,
   MembershipChangeError,
+  messageOf,
   ProposalIndeterminateError,
   StoppedError,
   StorageError,
+  textOf,
   TransferError,
 } from "../errors.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../node/admin-calls.js";
@@ -40,7 +42,7 @@ import type {
 import { readTimeoutOf } from "../node/reads.js";
 import { takeFreshSnapshot } from "../node/snapshot-keeper.js";
 import { type Committed, type Storage, systemClock, type Transport } from "../ports.js";
-import { openSnapshot } from "../storage/file/snapshots.js";
+import { SnapshotReaders } from "../storage/file/snapshots.js";
 import { type Pem, TcpTransport, type TlsOptions, type TlsSource } from "../transport/tcp.js";
 import { readTls } from "../transport/tcp/tls.js";
 import {
@@ -107,6 +109,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   private readonly host: MachineHost<C, R, Q, A>;
   private readonly answers: Answers<C, R, Q, A>;
   private readonly log: RemoteLog;
+  private readonly snapshotReaders = new SnapshotReaders();
   private state: State = "initial";
   private thread: NodeThread | null = null;
   private starting: Promise<void> = Promise.resolve();
@@ -156,7 +159,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     try {
       this.thread = new NodeThread(this.setup, (message) => this.handle(message));
     } catch (cause) {
-      this.threadEnded(new Error(`the node's thread can't start (${String(cause)}); allow worker threads`, { cause }));
+      this.threadEnded(new Error(`the node's thread can't start (${textOf(cause)}); allow worker threads`, { cause }));
       return this.starting;
     }
     void this.thread.ended.then((error) => this.threadEnded(error));
@@ -180,7 +183,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       this.assertRunning();
       signal?.throwIfAborted();
       const { commandCodec, stateMachine } = this.options;
-      const payload = commandCodec.encode(stateMachine.prepare?.(command) ?? command);
+      const payload = commandCodec.encode(stateMachine.prepare === undefined ? command : stateMachine.prepare(command));
       // Decode the payload now, so that an undecodable command fails here and never enters the log. The state machine
       // later applies this decoded copy.
       const copy = commandCodec.decode(payload);
@@ -229,9 +232,9 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
    */
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
     await takeFreshSnapshot(this, options);
-    const reader = await openSnapshot(this.setup.dataDir);
-    if (reader === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
-    return { meta: reader.meta, chunks: reader.chunks(0) };
+    const snapshot = await this.snapshotReaders.open(this.setup.dataDir);
+    if (snapshot === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
+    return snapshot;
   }
 
   stepDown(): void {
@@ -291,7 +294,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       } catch (cause) {
         call.reject(
           new EncodingError(
-            `the arguments of ${kind} can't be sent to the node's thread (${String(cause)}); pass plain data`,
+            `the arguments of ${kind} can't be sent to the node's thread (${textOf(cause)}); pass plain data`,
             { cause },
           ),
         );
@@ -378,6 +381,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     }
     this.post({ type: "stop" });
     const error = await this.thread.ended;
+    await this.snapshotReaders.close();
     if (error !== null && this.state === "stopped") throw error;
   }
 
@@ -489,7 +493,7 @@ function followTls(source: () => TlsOptions, thread: NodeThread): void {
       sent = tls;
     } catch (error) {
       sent = null;
-      thread.post({ type: "tls", tls: error instanceof Error ? error.message : String(error) });
+      thread.post({ type: "tls", tls: messageOf(error) });
     }
   }, TLS_INTERVAL_MS);
   void thread.ended.then(() => clearInterval(timer));

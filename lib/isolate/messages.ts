@@ -4,6 +4,7 @@ import type { Entry, LogIndex, Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import { Queue } from "../core/queue.js";
 import * as raftErrors from "../errors.js";
+import { textOf } from "../errors.js";
 import type { NodeOptions } from "../node/options.js";
 import type { ReadOptions } from "../node/raft-node.js";
 import type { MachineNotice } from "../ports.js";
@@ -196,7 +197,7 @@ export class ErrorCodec {
     const originalId = thrown === ABORTED ? ABORTED_ID : this.#idOf(thrown);
     // In Jest, the errors of Node.js's own modules are not instances of the global `Error`.
     if (!(thrown instanceof Error || types.isNativeError(thrown)))
-      return { name: "Error", message: String(thrown), stack: "", fields: {}, cause: null, originalId };
+      return { name: "Error", message: textOf(thrown), stack: "", fields: {}, cause: null, originalId };
     const { name, message, stack = "", cause } = thrown;
     const isCaused = cause !== undefined && depth < MAX_CAUSES;
     return {
@@ -247,7 +248,7 @@ function fieldsOf(error: Error): Record<string, unknown> {
   const fields: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(error)) {
     if (name !== "cause" && name !== "stack" && name !== "message")
-      fields[name] = isCloneable(value) ? value : String(value);
+      fields[name] = isCloneable(value) ? value : textOf(value);
   }
   return fields;
 }

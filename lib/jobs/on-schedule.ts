@@ -10,7 +10,8 @@ import {
   TimeoutError,
   unknownOptions,
 } from "../errors.js";
-import { aborted, MAX_TIMER_MS, type ObservedNode } from "../node/operators.js";
+import { aborted, type ObservedNode } from "../node/operators.js";
+import { MAX_TIMER_MS } from "../node/options.js";
 import type { Applied, CallOptions } from "../node/raft-node.js";
 import {
   isScheduleName,

@@ -15,7 +15,8 @@ import {
   takeUntil,
 } from "rxjs";
 import { ConfigError, type ConfigProblem, JobError, unknownOptions } from "../errors.js";
-import { type ActiveLeadership, activeLeadership, MAX_TIMER_MS, type ObservedNode } from "../node/operators.js";
+import { type ActiveLeadership, activeLeadership, type ObservedNode } from "../node/operators.js";
+import { MAX_TIMER_MS } from "../node/options.js";
 import { type Clock, systemClock } from "../ports.js";
 
 /** The argument of a job. */
@@ -180,7 +181,7 @@ export class JobRunner<T> implements Job {
     try {
       const result = this.job({ ...leadership, signal: controller.signal });
       if (result === undefined) return; // a JavaScript job may return nothing and just watch its signal
-      if (isPromise(result)) {
+      if (isThenable(result)) {
         this.running = Promise.resolve(result)
           .finally(() => (this.running = null))
           .then((value) => subscriber.next(value), retry);
@@ -213,7 +214,7 @@ export class JobRunner<T> implements Job {
   }
 }
 
-function isPromise<T>(value: ObservableInput<T>): value is PromiseLike<T> {
+function isThenable<T>(value: ObservableInput<T>): value is PromiseLike<T> {
   return typeof (value as Partial<PromiseLike<T>> | undefined)?.then === "function";
 }
 

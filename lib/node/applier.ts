@@ -154,15 +154,19 @@ class SliceLength {
 /** Restores the state machine from a snapshot. Returns the error if the snapshot needs a newer version; else null. */
 export async function restoreMachine(
   stateMachine: Pick<StateMachine<never, unknown>, "restore">,
-  chunks: AsyncIterable<Uint8Array>,
+  chunks: AsyncGenerator<Uint8Array, void>,
 ): Promise<OutdatedError | null> {
+  let outdated: OutdatedError | null = null;
   try {
     await stateMachine.restore(chunks);
-    return null;
   } catch (error) {
-    if (error instanceof OutdatedError) return error;
-    throw error;
+    if (!(error instanceof OutdatedError)) throw error; // the node fails, and its storage closes the snapshot
+    outdated = error;
   }
+  // Close the snapshot if the state machine left it open. `return()` alone skips the cleanup of an unstarted generator.
+  await chunks.next();
+  await chunks.return();
+  return outdated;
 }
 
 /** Returns one result for each entry. The result is undefined if the entry is not a command. */

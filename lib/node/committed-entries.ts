@@ -31,8 +31,8 @@ export function committedEntries<C>(
   return new Observable((subscriber) => {
     refuseUnknownOptions(options, ["from", "signal"]);
     const { from = 1, signal } = options;
-    if (!Number.isInteger(from))
-      throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry" }]);
+    if (!Number.isInteger(from) || from < 1)
+      throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry, at least 1" }]);
     let next = from;
     let isReading = false;
     let hasStopped = false;

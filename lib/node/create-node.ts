@@ -4,7 +4,15 @@ import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange, NewNode } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import { RaftCore } from "../core/raft.js";
-import { ConfigError, CorruptLogError, FatalError, type OutdatedError, StoppedError, StorageError } from "../errors.js";
+import {
+  ConfigError,
+  CorruptLogError,
+  FatalError,
+  messageOf,
+  type OutdatedError,
+  StoppedError,
+  StorageError,
+} from "../errors.js";
 import {
   type Clock,
   type Committed,
@@ -123,7 +131,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     try {
       const { commandCodec, stateMachine } = this.options;
-      const payload = commandCodec.encode(stateMachine.prepare?.(command) ?? command);
+      const payload = commandCodec.encode(stateMachine.prepare === undefined ? command : stateMachine.prepare(command));
       const proposal = new Proposal(payload, this.clock.now(), timeoutOf(options, this.requestTimeoutMs));
       proposal.traceparent = options.traceparent ?? null;
       this.submit(proposal, options.signal);
@@ -305,7 +313,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
       const action = operation === "start" ? "refusedToStart" : "stopped";
       events.push({ type: "CorruptionDetected", term, where: cause.message, action });
     }
-    const message = cause instanceof Error ? cause.message : String(cause);
+    const message = messageOf(cause);
     events.push({ type: "FatalErrorRaised", term, operation, error: message });
     events.push({ type: "NodeStopped", term, reason: "fatalError" });
     this.state = "failed";

@@ -1,6 +1,7 @@
 import { config, type Observable } from "rxjs";
 import type { NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
+import { messageOf } from "../errors.js";
 import { type Clock, nullReporter, type RaftReporter } from "../ports.js";
 import { Broadcast, endSubject } from "../subjects.js";
 import { MetricsStream } from "./metrics.js";
@@ -185,7 +186,7 @@ export class EventPublisher {
   private listenerFailed(error: unknown, event: RaftEvent): void {
     this.failures += 1;
     this.unreportedFailures += 1;
-    if (event.type !== "SubscriberFailed") this.failure = error instanceof Error ? error.message : String(error);
+    if (event.type !== "SubscriberFailed") this.failure = messageOf(error);
     if (this.failures > 1) return;
     try {
       this.options.onUnhandledError(error);

@@ -5,13 +5,14 @@ import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
 import {
   CommandTooLargeError,
+  messageOf,
   NotLeaderError,
   OverloadedError,
   ProposalIndeterminateError,
   ProposalRejectedError,
   StoppedError,
-  TimeoutError,
   StorageFullError,
+  TimeoutError,
 } from "../errors.js";
 import {
   type ConnectionChange,
@@ -298,18 +299,18 @@ export function notLeaderError(core: RaftCore, leaderId: NodeId | null = core.le
 /** Returns the leader's reply to a forwarded call that failed with `error`. */
 export function refusalOf(error: unknown): ForwardOutcome & { ok: false } {
   const leaderId = error instanceof NotLeaderError ? error.leaderId : null;
-  return { ok: false, code: codeOf(error), message: messageOf(error), leaderId };
+  return { ok: false, code: codeOf(error), message: detailOf(error), leaderId };
 }
 
 /**
  * Returns the `message` of the reply. The follower rebuilds the error in `errorOf`, so for some errors the message is
  * only the argument that the constructor needs: `reason` or `maxCommandBytes`.
  */
-function messageOf(error: unknown): string {
+function detailOf(error: unknown): string {
   if (error instanceof CommandTooLargeError) return String(error.maxCommandBytes);
   if (error instanceof StorageFullError) return error.reason;
   if (error instanceof ProposalRejectedError || error instanceof ProposalIndeterminateError) return error.reason;
-  return error instanceof Error ? error.message : String(error);
+  return messageOf(error);
 }
 
 function codeOf(error: unknown): ForwardErrorCode {

@@ -24,6 +24,7 @@ import type { CallSignal } from "../ports.js";
 import { diagnoseMetrics } from "./diagnosis.js";
 import { reduceLeadership } from "./metrics-rules.js";
 import type { Leadership, MembershipMetrics, RaftMetrics } from "./metrics.js";
+import { MAX_TIMER_MS } from "./options.js";
 import type { ObservableValue } from "./raft-node.js";
 
 /** The part of a node that the operators use. Recorded events and metrics can take the place of a real node. */
@@ -112,9 +113,6 @@ export interface WaitOptions {
   readonly signal?: CallSignal;
 }
 
-/** The longest delay of `setTimeout`. */
-export const MAX_TIMER_MS = 2_147_483_647;
-
 /**
  * Waits until the node's metrics satisfy the predicate, then resolves with these metrics. The predicate is called at
  * once, then whenever the metrics have changed.
@@ -137,6 +135,10 @@ export function waitFor(
   const problems = unknownOptions(options, ["timeoutMs", "signal"]);
   if (problems.length > 0) return Promise.reject(new ConfigError(problems));
   const { timeoutMs, signal } = options;
+  if (timeoutMs !== undefined && !(timeoutMs >= 0 && timeoutMs <= MAX_TIMER_MS))
+    return Promise.reject(
+      new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: `0 to ${MAX_TIMER_MS}` }]),
+    );
   const satisfied = node.metrics.pipe(
     filter((metrics) => predicate(metrics)),
     take(1),
@@ -158,11 +160,6 @@ export function aborted(signal: CallSignal | undefined): Observable<never> {
 
 function timedOut(node: Pick<ObservedNode, "metrics">, timeoutMs: number | undefined): Observable<never> {
   if (timeoutMs === undefined) return NEVER;
-  if (!(timeoutMs >= 0 && timeoutMs <= MAX_TIMER_MS)) {
-    return throwError(
-      () => new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: `0 to ${MAX_TIMER_MS}` }]),
-    );
-  }
   const timeoutError = (): TimeoutError => {
     const metrics = node.metrics.value;
     const lacksLeader = metrics.leaderId === null && metrics.runningState === "running";

@@ -153,15 +153,16 @@ export function memoryShares({
   return { maxPendingBytes, maxUncommittedBytes, logCacheBytes, maxInflightBytes };
 }
 
-const MAX_TIME_MS = 0x7fffffff;
+/** The longest delay of `setTimeout`. */
+export const MAX_TIMER_MS = 2_147_483_647;
 const MAX_BYTES = 2 ** 40;
 
 /** The smallest and the largest allowed value of every numeric option. */
 export const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> = {
-  electionTimeoutMinMs: [1, MAX_TIME_MS],
-  electionTimeoutMaxMs: [1, MAX_TIME_MS],
-  heartbeatIntervalMs: [1, MAX_TIME_MS],
-  commitNoticeDelayMs: [0, MAX_TIME_MS],
+  electionTimeoutMinMs: [1, MAX_TIMER_MS],
+  electionTimeoutMaxMs: [1, MAX_TIMER_MS],
+  heartbeatIntervalMs: [1, MAX_TIMER_MS],
+  commitNoticeDelayMs: [0, MAX_TIMER_MS],
   leaseDriftMargin: [0, 0.9],
   maxAppendBytes: [1, 1 << 30],
   maxInflightMessages: [1, 1 << 20],
@@ -169,16 +170,16 @@ export const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> 
   maxUncommittedBytes: [1, MAX_BYTES],
   maxApplyBytes: [1, 1 << 30],
   logCacheBytes: [0, MAX_BYTES],
-  requestTimeoutMs: [1, MAX_TIME_MS],
+  requestTimeoutMs: [1, MAX_TIMER_MS],
   maxCommandBytes: [1, 1 << 30],
   maxMemoryBytes: [1 << 20, MAX_BYTES],
   maxPendingBytes: [1, MAX_BYTES],
   maxPendingProposals: [1, 1 << 30],
   maxPendingReads: [1, 1 << 30],
   maxQueuedMessages: [16, 1 << 30],
-  drainTimeoutMs: [0, MAX_TIME_MS],
-  stallThresholdMs: [1, MAX_TIME_MS],
-  storageStallMs: [1, MAX_TIME_MS],
+  drainTimeoutMs: [0, MAX_TIMER_MS],
+  stallThresholdMs: [1, MAX_TIMER_MS],
+  storageStallMs: [1, MAX_TIMER_MS],
 };
 
 /** The names of all options. */

@@ -40,7 +40,7 @@ export type Proposed<C, R> =
  * errors, the stream errors at once. If the source completes, the stream completes after the last result. If the stream
  * ends early, it drops the queued commands and aborts the pending proposals. An aborted proposal may still take effect.
  *
- * @throws {ConfigError} if `concurrency` or `maxQueued` is out of range.
+ * @throws {ConfigError} if `concurrency`, `maxQueued` or `onError` is invalid.
  * @example
  * from(readings).pipe(proposeTo(node, { concurrency: 16 })).subscribe(({ index, value }) => console.log(index, value));
  */
@@ -182,6 +182,8 @@ function checked({ concurrency = 64, maxQueued = 100_000, onError = "throw", tim
     problems.push({ option: "concurrency", value: concurrency, allowed: "a whole number of at least 1" });
   if (!(maxQueued === Infinity || (Number.isSafeInteger(maxQueued) && maxQueued >= 0)))
     problems.push({ option: "maxQueued", value: maxQueued, allowed: "a whole number of at least 0, or Infinity" });
+  if (!["throw", "emit"].includes(onError))
+    problems.push({ option: "onError", value: onError, allowed: '"throw" or "emit"' });
   if (problems.length > 0) throw new ConfigError(problems);
   return { concurrency, maxQueued, onError, ...(timeoutMs === undefined ? {} : { timeoutMs }) };
 }

@@ -228,7 +228,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
   takeSnapshot(): Promise<SnapshotMeta>;
   /**
    * Takes a snapshot and opens it for reading. The snapshot contains everything that a `read` with these options would
-   * see. `saveBackup` of `rxraft/recovery` writes such a snapshot to a file.
+   * see. `saveBackup` of `rxraft/recovery` writes such a snapshot to a file. Read the chunks before you stop the node,
+   * because `stop` closes the snapshot.
    * @throws the errors of `read` and `takeSnapshot`.
    */
   exportSnapshot(options?: ReadOptions): Promise<ExportedSnapshot>;

@@ -1,6 +1,6 @@
 import { entriesBytes, type Entry, type LogId, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
-import { type OutdatedError, StoppedError, StorageError } from "../errors.js";
+import { messageOf, type OutdatedError, StoppedError, StorageError } from "../errors.js";
 import type { Applier } from "./applier.js";
 import type { NodeContext } from "./engine.js";
 import type { SnapshotPolicy } from "./options.js";
@@ -163,7 +163,7 @@ export class SnapshotKeeper {
       loop.report({
         type: "SnapshotFailed",
         term: core.term,
-        error: error instanceof Error ? error.message : String(error),
+        error: messageOf(error),
       });
       checkStorage(this.node);
       throw error;

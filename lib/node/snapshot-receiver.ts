@@ -2,7 +2,7 @@ import type { LogId, NodeId, Term } from "../core/entry.js";
 import type { InstallSnapshot, SnapshotMeta } from "../core/messages.js";
 import type { RaftCore } from "../core/raft.js";
 import type { SnapshotChunk } from "../core/turn.js";
-import { StorageFullError } from "../errors.js";
+import { messageOf, StorageFullError } from "../errors.js";
 import type { StateMachine, Storage, Transport } from "../ports.js";
 import { type Applier, restoreMachine } from "./applier.js";
 import type { NodeContext } from "./engine.js";
@@ -224,7 +224,7 @@ export class SnapshotReceiver {
     this.node.loop.report({
       type: "SnapshotFailed",
       term: this.node.core.term,
-      error: error instanceof Error ? error.message : String(error),
+      error: messageOf(error),
     });
     checkStorage(this.node);
   }

@@ -2,6 +2,7 @@
  * Checks the options of the functions in open.ts, before anything is opened. Types are checked too, because the caller
  * may be plain JavaScript. Each exported function throws a ConfigError that lists the problems.
  */
+import { isRecord } from "../core/membership.js";
 import { collectProblems, ConfigError, type ConfigProblem, nearestName, unknownOptions } from "../errors.js";
 import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../node/options.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
@@ -146,8 +147,4 @@ function valueProblems(options: Unchecked): ConfigProblem[] {
 function refuse(problems: readonly ConfigProblem[]): void {
   const distinct = problems.filter((problem) => problems.find(({ option }) => option === problem.option) === problem);
   if (distinct.length > 0) throw new ConfigError(distinct);
-}
-
-function isRecord(value: unknown): value is Unchecked {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }

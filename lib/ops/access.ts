@@ -74,7 +74,7 @@ export function isHostPattern(value: unknown): boolean {
  */
 export class Access {
   readonly #allowedHosts: readonly string[];
-  /** Caches the last Host header that passed the check, because most requests repeat it. */
+  /** Caches the last Host header that is allowed whatever the membership is, because most requests repeat it. */
   #lastHost = "";
 
   constructor(
@@ -154,13 +154,13 @@ export class Access {
     if (name === null) throw new HttpProblem(400, "bad_host", `the Host header is ${JSON.stringify(host)}, not a host`);
     const matches = (pattern: string): boolean =>
       pattern.startsWith("*") ? name.endsWith(pattern.slice(1)) : name === pattern;
-    if (isIP(name) === 0 && !this.#allowedHosts.some(matches) && !this.#memberHosts().includes(name))
+    if (isIP(name) !== 0 || this.#allowedHosts.some(matches)) this.#lastHost = host;
+    else if (!this.#memberHosts().includes(name))
       throw new HttpProblem(
         403,
         "host_not_allowed",
         `the host name ${name} is not allowed, because a foreign web page could use it; add it to allowedHosts (--allowed-hosts of rxraft serve), or use an IP address`,
       );
-    this.#lastHost = host;
   }
 
   #memberHosts(): (string | null)[] {

@@ -2,7 +2,7 @@ import { pipeline } from "node:stream/promises";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
-import { MembershipChangeError, NotLeaderError, TransferError } from "../errors.js";
+import { MembershipChangeError, messageOf, NotLeaderError, TransferError } from "../errors.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, OpsNode, OpsService, Routes } from "./handler.js";
@@ -197,7 +197,7 @@ function parseBody(bytes: Uint8Array): Fields {
   try {
     value = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes));
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error);
+    const reason = messageOf(error);
     throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${reason}`);
   }
   if (!isFields(value)) throw new HttpProblem(400, "bad_request", `the body is ${show(value)}; send a JSON object`);

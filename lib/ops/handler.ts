@@ -1,4 +1,4 @@
-import { ConfigError, unknownOptions } from "../errors.js";
+import { ConfigError, textOf, unknownOptions } from "../errors.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
@@ -272,5 +272,5 @@ function handlerOf(resource: Resource, { path, incoming: { method = "" } }: Exch
 }
 
 function warn(error: unknown): void {
-  process.emitWarning(error instanceof Error ? error : String(error));
+  process.emitWarning(error instanceof Error ? error : textOf(error));
 }

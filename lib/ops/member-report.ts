@@ -1,5 +1,5 @@
 import { type Configuration, isJoint, membersOf, type NodeInfo } from "../core/configuration.js";
-import type { LogId, NodeId } from "../core/entry.js";
+import { type LogId, type NodeId, ofNode } from "../core/entry.js";
 import type { Role } from "../core/events.js";
 import type { PeerMetrics, RaftMetrics } from "../node/metrics.js";
 
@@ -74,7 +74,7 @@ export function configurationReport(
   const members = membersOf(configuration).map((id): MemberReport => {
     const info = nodes[id] ?? { address: "" };
     const role = voters.includes(id) ? "voter" : learners.includes(id) ? "learner" : "leaving";
-    return { id, role, ...info, http: httpOf(info), progress: replication[id] ?? null };
+    return { id, role, ...info, http: httpOf(info), progress: ofNode(replication, id) ?? null };
   });
   return { index, isJoint: isJoint(configuration), members };
 }

@@ -45,6 +45,7 @@ export class Cluster implements Surroundings {
   links: Scene["links"] = new Map();
   readonly #servers = new Map<NodeId, Server>();
   #flights: readonly Flight[] = [];
+  #pendingRemovals = 0;
   #seed: number;
 
   constructor({ size, seed = 0, maxAppendBytes = 64 << 10 }: ClusterOptions) {
@@ -187,9 +188,14 @@ export class Cluster implements Surroundings {
         return `${id} has joined as a learner${action.isLearner ? "" : ", and votes once it has caught up"}.`;
       }
       case "remove":
-        if (this.#servers.size <= MIN_NODES)
+        if (this.#servers.size - this.#pendingRemovals <= MIN_NODES)
           throw new Error(`the playground needs ${MIN_NODES} nodes; add a member first`);
-        await this.#leadingServer().call((node) => node.changeMembership({ remove: [id] }));
+        this.#pendingRemovals += 1;
+        try {
+          await this.#leadingServer().call((node) => node.changeMembership({ remove: [id] }));
+        } finally {
+          this.#pendingRemovals -= 1;
+        }
         this.server(id).kill("it was removed");
         this.setLinks(id, "fast");
         this.#servers.delete(id);

@@ -1,5 +1,6 @@
 import { Subject } from "rxjs";
 import type { Action, Source } from "../dashboard/source.js";
+import { messageOf } from "../errors.js";
 import { Cluster, MAX_NODES, MIN_NODES } from "./cluster.js";
 import { type Step, STORIES, type Story } from "./stories.js";
 
@@ -183,5 +184,5 @@ export class Player implements Source {
 }
 
 function describeFailure(error: unknown): string {
-  return `A client got an error: ${error instanceof Error ? error.message : String(error)}`;
+  return `A client got an error: ${messageOf(error)}`;
 }

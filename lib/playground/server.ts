@@ -1,5 +1,6 @@
 import { firstValueFrom, map, merge, type Observer, Subject, takeUntil } from "rxjs";
 import type { Update } from "../dashboard/source.js";
+import { textOf } from "../errors.js";
 import {
   type Clock,
   createRaftNode,
@@ -145,7 +146,7 @@ export class Server {
       },
     });
     const fail = (error: unknown): void => {
-      if (isAlive()) this.kill(`it failed: ${String(error)}`);
+      if (isAlive()) this.kill(`it failed: ${textOf(error)}`);
     };
     updates.next({ type: "connected", node: id, clockOffsetMs: 0 });
     node.events

@@ -1,3 +1,4 @@
+import { messageOf } from "../errors.js";
 import type { Applied, ReadOptions } from "../node/raft-node.js";
 import {
   choiceParam,
@@ -205,7 +206,7 @@ function requireJson(body: Uint8Array): void {
   try {
     JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(body));
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error);
+    const reason = messageOf(error);
     throw new HttpProblem(400, "invalid_json", `the Content-Type is JSON, but the body is not valid JSON: ${reason}`);
   }
 }

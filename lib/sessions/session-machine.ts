@@ -126,7 +126,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     if (!isSessionCommand(command)) return command;
     if (command.type === "openSession") return { ...command, ...limits };
     if (!("command" in command)) return command;
-    const prepared = { ...command, command: machine.prepare?.(command.command) ?? command.command };
+    const prepared = {
+      ...command,
+      command: machine.prepare === undefined ? command.command : machine.prepare(command.command),
+    };
     return version === versionOf(prepared) ? prepared : { ...prepared, version };
   }
 

@@ -3,14 +3,14 @@ import type { Observable } from "rxjs";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
-import { ConfigError, RaftError, refuseUnknownOptions, StorageError, StorageFullError } from "../errors.js";
+import { ConfigError, messageOf, RaftError, refuseUnknownOptions, StorageError, StorageFullError } from "../errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { DirectoryLock, doAll, makeDirectory } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
 import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
 import { isOutOfSpace } from "./file/shortages.js";
-import { openSnapshot, type PreparedSnapshot, prepareSnapshot, type SnapshotReader } from "./file/snapshots.js";
+import { type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
 
 export interface FileStorageOptions {
   /**
@@ -91,7 +91,7 @@ export class FileStorage implements Storage {
   #publishing: Promise<unknown> = Promise.resolve();
   /** Resolves when all calls of `compact` have ended. */
   #compacting: Promise<unknown> = Promise.resolve();
-  readonly #snapshotReaders = new Set<SnapshotReader>();
+  readonly #snapshotReaders = new SnapshotReaders();
 
   constructor(options: FileStorageOptions) {
     refuseUnknownOptions(options, ["path", "aroundWrite"]);
@@ -181,14 +181,7 @@ export class FileStorage implements Storage {
     offset = 0,
   ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null> {
     this.#store("readSnapshot");
-    const reader = await openSnapshot(this.#directory, this.#disk.thread("background"));
-    if (reader === null) return null;
-    if (this.#state.type !== "open") {
-      await reader.close();
-      throw this.#notOpen("readSnapshot");
-    }
-    this.#snapshotReaders.add(reader);
-    return { meta: reader.meta, chunks: this.#chunksOf(reader, offset) };
+    return await this.#snapshotReaders.open(this.#directory, offset, this.#disk.thread("background"));
   }
 
   close(): Promise<void> {
@@ -234,7 +227,7 @@ export class FileStorage implements Storage {
       () => this.#publishing,
       () => this.#compacting,
       () => store.writer.finish(this.#notOpen("append")),
-      ...[...this.#snapshotReaders].map((reader) => () => reader.close()),
+      () => this.#snapshotReaders.close(),
       () => store.segments.close(),
       () => lock.release(),
     ]);
@@ -270,16 +263,6 @@ export class FileStorage implements Storage {
     return prepared.meta;
   }
 
-  async *#chunksOf(reader: SnapshotReader, offset: number): AsyncGenerator<Uint8Array, void, undefined> {
-    try {
-      yield* reader.chunks(offset);
-    } catch (error) {
-      throw toRaftError("readSnapshot", error);
-    } finally {
-      this.#snapshotReaders.delete(reader);
-    }
-  }
-
   /** @throws {StorageError} when the storage is not open or a write has failed. */
   #store(operation: string): OpenedStore {
     if (this.#state.type !== "open") throw this.#notOpen(operation);
@@ -303,7 +286,7 @@ function diskHangs(directory: string): StorageError {
 
 function toRaftError(operation: string, error: unknown): RaftError {
   if (error instanceof RaftError) return error;
-  const message = error instanceof Error ? error.message : String(error);
+  const message = messageOf(error);
   const advice = operation === "open" ? adviceOnDirectory(error as NodeJS.ErrnoException) : null;
   return new StorageError(operation, advice === null ? message : `${message}; ${advice}`, { cause: error });
 }

@@ -85,6 +85,7 @@ export class MemoryStorage implements Storage {
   }
 
   async close(): Promise<void> {
+    if (this.#state === "new") this.#state = "closed";
     if (this.#state !== "open" || !this.disk.isHeldBy(this)) return;
     this.#state = "closed";
     // Writes become durable in order, so this empty write waits for all earlier writes. If a write has failed, the disk

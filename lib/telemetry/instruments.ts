@@ -101,7 +101,7 @@ export const READINGS: readonly Reading[] = [
 export const HISTOGRAMS: readonly Histogram[] = [
   histogram(
     "proposal.duration",
-    "Time from a proposal to its result. Proposals that end together count with the longest time.",
+    "Time from a proposal to its result. Proposals that finish together are all recorded with the time of the slowest.",
     "ProposalsCommitted",
     (e) => [e.commitMs, e.count],
   ),

@@ -22,7 +22,7 @@ import {
 import { Subscription } from "rxjs";
 import type { EventOf, RaftEvent } from "../core/events.js";
 import { Queue } from "../core/queue.js";
-import { ConfigError, RaftError, refuseUnknownOptions } from "../errors.js";
+import { ConfigError, RaftError, refuseUnknownOptions, textOf } from "../errors.js";
 import type { RaftMetrics } from "../node/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { BUCKET_SECONDS, type MeasuredNode, type Reading, READINGS, recordDurations } from "./instruments.js";
@@ -134,7 +134,7 @@ export function traceProposals<C, R>(node: TracedNode<C, R>, options: TracePropo
       span.setAttributes({ "rxraft.log.index": applied.index, "rxraft.term": applied.term });
       return applied;
     } catch (error) {
-      markFailed(span, error instanceof RaftError ? error.code : "_OTHER", String(error));
+      markFailed(span, error instanceof RaftError ? error.code : "_OTHER", textOf(error));
       throw error;
     } finally {
       span.end();

@@ -1,4 +1,4 @@
-import { refuseUnknownOptions } from "../errors.js";
+import { refuseUnknownOptions, textOf } from "../errors.js";
 import { InvariantViolation } from "./invariants.js";
 import { simulate, SimulationError, type SimulationOptions } from "./simulate.js";
 import { compactSkip, type Decision, tokenOf } from "./simulation/plan.js";
@@ -172,7 +172,7 @@ async function failureOf<C, R, Q, A>(options: SimulationOptions<C, R, Q, A>): Pr
  */
 function propertyOf({ cause }: SimulationError): string {
   if (cause instanceof InvariantViolation) return cause.property;
-  return (cause instanceof Error ? `${cause.name}: ${cause.message}` : String(cause)).replaceAll(
+  return (cause instanceof Error ? `${cause.name}: ${cause.message}` : textOf(cause)).replaceAll(
     /\bn?\d[\d.]*(?:-\d+)?/g,
     "#",
   );

@@ -1,5 +1,5 @@
 import { isJoint, majorityOf } from "../core/configuration.js";
-import { ConfigError, type ConfigProblem, RaftError, unknownOptions } from "../errors.js";
+import { ConfigError, type ConfigProblem, messageOf, RaftError, unknownOptions } from "../errors.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
 import { electWithSlowDisks, expectRunningJob } from "./simulation/leadership.js";
@@ -269,7 +269,7 @@ function failureOf<C, R, Q, A>(
   cause: unknown,
 ): SimulationError {
   const { seed } = options;
-  const problem = cause instanceof Error ? cause.message : String(cause);
+  const problem = messageOf(cause);
   const message = [
     `seed ${seed}, turn ${transcript.turns}, at ${clock.now().toFixed(3)} ms: ${problem}`,
     `replay: ${replayOf(options)}`,

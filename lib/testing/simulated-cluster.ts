@@ -2,7 +2,7 @@ import { msgpackCodec } from "../codec.js";
 import { type Configuration, configurationOf, isMember, membersOf } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
-import { refuseUnknownOptions } from "../errors.js";
+import { refuseUnknownOptions, textOf } from "../errors.js";
 import type { ObservedTurn } from "../node/turn-loop.js";
 import type { PeerMessage } from "../ports.js";
 import { MemoryNetwork } from "../transport/memory.js";
@@ -186,7 +186,7 @@ export class SimulatedCluster {
 
   /** Ends the simulation with this error, unless the simulation has already failed. */
   fail(error: unknown): void {
-    this.#failure ??= error instanceof Error ? error : new Error(String(error));
+    this.#failure ??= error instanceof Error ? error : new Error(textOf(error));
   }
 
   /** Writes a line to the transcript. */

@@ -177,6 +177,8 @@ describe("the commands for a running cluster", () => {
     });
     expect(await run("put", ["k/2", "w"], { ifRevision: 2 }, at)).toMatchObject({ code: 0 });
     expect(await run("put", ["k/2", "w"], { ifRevision: 2, ifAbsent: true }, at)).toMatchObject({ code: 2 });
+    for (const key of [".", ".."])
+      expect(await run("get", [key])).toMatchObject({ code: 2, error: expect.stringContaining("use another key") });
     expect(await run("put", ["", "w"])).toMatchObject({
       code: 2,
       error: "the key is empty; give at least one character",

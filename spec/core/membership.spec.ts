@@ -34,6 +34,13 @@ function refusal(current: Configuration, change: unknown): string | null {
 }
 
 describe("planChange", () => {
+  it.each([
+    [{ voters: ["a", "b"], remove: ["b"] }, "voters can't be combined with remove"],
+    [{ learners: ["e"], nodes: { e: "e:1" } }, "learners is given without voters"],
+  ])("refuses %j instead of ignoring a field", (change, reason) => {
+    expect(refusal(THREE, change)).toContain(reason);
+  });
+
   it.each<[string, MembershipChange, Partial<Configuration>]>([
     ["an added node becomes a learner", { add: { e: "e:1" } }, { voters: ["a", "b", "c"], learners: ["d", "e"] }],
     [

@@ -252,4 +252,12 @@ describe("a node in a thread of its own", () => {
     expect(events).toContainEqual(expect.objectContaining({ type: "SubscriberFailed", error: "ouch", count: 1 }));
     expect(node.metrics.value.counters.subscriberErrors).toBe(1);
   });
+
+  it("closes an unread exported snapshot when it stops", async () => {
+    const { node } = await nodes.leaderAlone();
+    await node.propose("one");
+    const { chunks } = await node.exportSnapshot();
+    await node.stop();
+    await expect(firstValueFrom(from(chunks))).rejects.toThrow(/readSnapshot.*closed/);
+  });
 });

@@ -181,3 +181,7 @@ describe("streams of bytes between the threads", () => {
     await expect(read(arriving)).rejects.toThrow("gone");
   });
 });
+
+it("ErrorCodec encodes a thrown object without a prototype", () => {
+  expect(new ErrorCodec(true).encode(Object.create(null)).message).toContain("an object");
+});

@@ -1,5 +1,5 @@
 import type { Entry } from "../../lib/core/entry.js";
-import { Applier } from "../../lib/node/applier.js";
+import { Applier, restoreMachine } from "../../lib/node/applier.js";
 import type { AppliedRange } from "../../lib/node/proposals.js";
 import { MAX_BUSY_MS } from "../../lib/node/turn-loop.js";
 import { bytesCodec, type Committed, type StateMachine, type Storage } from "../../lib/ports.js";
@@ -232,4 +232,17 @@ describe("a node whose state machine fails", () => {
     expect(late.value?.value).toBe(6);
     await cluster.stop();
   });
+});
+
+test("restoreMachine closes a snapshot that the state machine does not read", async () => {
+  const close = jest.fn();
+  async function* chunks(): AsyncGenerator<Uint8Array, void> {
+    try {
+      yield await Promise.resolve(new Uint8Array(1));
+    } finally {
+      close();
+    }
+  }
+  await restoreMachine({ restore: () => Promise.resolve() }, chunks());
+  expect(close).toHaveBeenCalled();
 });

@@ -211,4 +211,11 @@ describe("node.committed", () => {
     await node.stop();
     expect(words(node).notes).toEqual([expect.stringMatching(/^error: the node is stopped/)]);
   });
+
+  test("refuses to begin before index 1", async () => {
+    const cluster = await MemoryCluster.started({ ids: ["a"] });
+    const { node } = await cluster.leader();
+    await expect(firstValueFrom(node.committed({ from: 0 }))).rejects.toThrow(/from is 0.*at least 1/);
+    await cluster.stop();
+  });
 });

@@ -3,6 +3,7 @@ import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { Counter, Registry } from "prom-client";
+import { configurationOf } from "../../lib/core/configuration.js";
 import type { StreamItem } from "../../lib/index.js";
 import { bearerTokens, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "../../lib/ops/index.js";
 import { defined } from "../support/defined.js";
@@ -40,7 +41,24 @@ it("/readyz tells a node without a cluster to start all peers", async () => {
   expect(await ask(`${url}/readyz`)).toMatch(/^503 .*start all peers/);
 });
 
+it("/members reports no progress for an unknown peer named constructor", async () => {
+  const effective = configurationOf({ constructor: "h:1" });
+  node.set({ membership: { ...node.metrics.value.membership, effective } });
+  ops = opsHandler(node, everybody);
+  expect(await ask(`${url}/members`)).toMatch(/"id":"constructor"[^}]*"progress":null/);
+});
+
 describe("access", () => {
+  it("a member's host name is refused once the member is removed", async () => {
+    const { membership } = node.metrics.value;
+    const headers = { Host: "old.example" };
+    ops = opsHandler(node, everybody);
+    node.set({ membership: { ...membership, effective: configurationOf({ b: "old.example:1" }) } });
+    expect(await ask(`${url}/members`, { headers })).toMatch(/^200 /);
+    node.set({ membership });
+    expect(await ask(`${url}/members`, { headers })).toMatch(/^403 /);
+  });
+
   it("without authorize, only health and metrics answer, and no events are kept", async () => {
     const subscribe = jest.spyOn(node.events, "subscribe");
     ops = opsHandler(node);

@@ -96,4 +96,11 @@ describe("the playground", () => {
     expect(await perform(player, { type: "snapshot", node: "B" })).toContain("B is down");
     expect(describeScene(player.cluster.scene)).toContain("No node reaches 2 of the 3 voters");
   });
+
+  it("keeps 3 nodes if removals overlap", async () => {
+    const player = await open("nodes/4");
+    const first = player.perform({ type: "remove", node: "D" });
+    expect(await perform(player, { type: "remove", node: "C" })).toContain("needs 3 nodes");
+    expect(await first).toBe("D is no longer a member.");
+  });
 });

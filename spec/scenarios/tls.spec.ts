@@ -401,6 +401,7 @@ describe("certificates", () => {
       "ca is not a certificate in PEM",
     ],
     ["with an empty `cert`", () => ({ cert: "" }), "cert is not a certificate in PEM"],
+    ["without a key", () => ({ key: undefined as never }), "key is missing"],
     ["with the key of another node", () => ({ key: authority.node(CLUSTER, "b").key }), "key does not fit cert: "],
     [
       "with the certificate of an authority",

@@ -271,6 +271,17 @@ describe("S56 a transfer to an up-to-date follower is immediate; the leader wait
     expect(cluster.leader).toBe("c");
   });
 
+  it("if the target's disk fills up, the transfer ends with this reason", () => {
+    const cluster = ledByA("abc");
+    cluster.isCut = (_from, to, type) => to === "b" && type === "append";
+    cluster.propose("a", "x");
+    cluster.settle();
+    transfer(cluster, "b", 1000);
+    cluster.step("b", { type: "storageSpace", error: "ENOSPC" });
+    cluster.runFor(HEARTBEAT_MS);
+    expect(outcome(cluster)).toEqual([["aborted", "b", "the disk of b is full"]]);
+  });
+
   it("if the target pauses its elections before TimeoutNow is sent, its next reply ends the transfer, and the leader keeps its lease", () => {
     const cluster = ledByA("abc");
     cluster.isCut = (_from, to, type) => to === "b" && type === "append";

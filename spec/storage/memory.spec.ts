@@ -136,4 +136,10 @@ describe("MemoryStorage", () => {
     await storage.close();
     await expect(new MemoryStorage(disk).open(identity)).rejects.toThrow(CorruptLogError);
   });
+
+  it("can't be opened after close, even if it was never open", async () => {
+    const storage = new MemoryStorage();
+    await storage.close();
+    await expect(storage.open(identity)).rejects.toThrow("closed before");
+  });
 });

@@ -1,6 +1,6 @@
 import { entriesBytes, type Entry, type LogId, type LogIndex } from "../../core/entry.js";
 import type { DurableWrite } from "../../core/turn.js";
-import { RaftError, StorageError } from "../../errors.js";
+import { messageOf, RaftError, StorageError } from "../../errors.js";
 import type { LogReader } from "./log-reader.js";
 import type { LogRecord, LogState } from "./log-record.js";
 import type { Segments } from "./segments.js";
@@ -185,7 +185,7 @@ function firstChanged(change: Change): LogIndex {
 }
 
 function writeError(error: unknown): StorageError {
-  const message = error instanceof Error ? error.message : String(error);
+  const message = messageOf(error);
   return new StorageError(
     "append",
     `the write failed (${message}); nothing more is written: fix the cause and start the node again with all its files`,

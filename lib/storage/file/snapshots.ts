@@ -2,9 +2,10 @@ import { randomUUID } from "node:crypto";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import type { SnapshotMeta } from "../../core/messages.js";
-import { type CorruptLogError, StorageError, StorageFullError } from "../../errors.js";
+import { type CorruptLogError, messageOf, RaftError, StorageError, StorageFullError } from "../../errors.js";
+import type { Storage } from "../../ports.js";
 import { damage } from "./damage.js";
-import { syncDirectory } from "./directory.js";
+import { doAll, syncDirectory } from "./directory.js";
 import { FILE_MODE, type Files, type OpenFile, POOL } from "./disk.js";
 import { isOutOfSpace } from "./shortages.js";
 
@@ -107,6 +108,43 @@ export async function openSnapshot(directory: string, files = POOL): Promise<Sna
   }
 }
 
+/** Opens snapshots for callers who may never read them to the end. `close` closes the files that are still open. */
+export class SnapshotReaders {
+  readonly #readers = new Set<SnapshotReader>();
+  #isClosed = false;
+
+  /** See `Storage.readSnapshot`. */
+  async open(directory: string, offset = 0, files = POOL): ReturnType<Storage["readSnapshot"]> {
+    const reader = await openSnapshot(directory, files).catch(throwReadError);
+    if (reader === null) return null;
+    if (this.#isClosed) {
+      await reader.close();
+      throw new StorageError("readSnapshot", "the storage is closed");
+    }
+    this.#readers.add(reader);
+    return { meta: reader.meta, chunks: this.#chunksOf(reader, offset) };
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true;
+    return doAll([...this.#readers].map((reader) => () => reader.close()));
+  }
+
+  async *#chunksOf(reader: SnapshotReader, offset: number): AsyncGenerator<Uint8Array, void, undefined> {
+    try {
+      yield* reader.chunks(offset);
+    } catch (error) {
+      throwReadError(error);
+    } finally {
+      this.#readers.delete(reader);
+    }
+  }
+}
+
+function throwReadError(cause: unknown): never {
+  throw cause instanceof RaftError ? cause : new StorageError("readSnapshot", messageOf(cause), { cause });
+}
+
 /** Reads an open snapshot, even after a newer snapshot has replaced the file. */
 export class SnapshotReader {
   constructor(
@@ -158,11 +196,7 @@ async function onDisk<T>(io: Promise<T>): Promise<T> {
     return await io;
   } catch (error) {
     if (isOutOfSpace(error)) throw doesNotFit(error);
-    throw new StorageError(
-      "saveSnapshot",
-      `${error instanceof Error ? error.message : String(error)}; the previous snapshot is kept`,
-      { cause: error },
-    );
+    throw new StorageError("saveSnapshot", `${messageOf(error)}; the previous snapshot is kept`, { cause: error });
   }
 }
 

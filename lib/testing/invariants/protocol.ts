@@ -1,5 +1,5 @@
 import type { Configuration } from "../../core/configuration.js";
-import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../../core/entry.js";
+import { type LogId, type LogIndex, type NodeId, ofNode, ORIGIN, type Term } from "../../core/entry.js";
 import type { RaftEventBody } from "../../core/events.js";
 import type { RaftMessage } from "../../core/messages.js";
 import type { CoreStatus } from "../../core/state.js";
@@ -431,7 +431,7 @@ export class Quorums {
     // A voter that has lost its data counts as holding the entry. This is safe: the voter grants no votes, so it can't
     // help to elect a leader that lacks the entry.
     const hasLostData = (id: NodeId): boolean => {
-      const expected = configuration.identity?.incarnations[id];
+      const expected = ofNode(configuration.identity?.incarnations, id);
       return expected !== undefined && this.servers.get(id)?.image.incarnation !== expected;
     };
     const isHolder = (id: NodeId): boolean =>

@@ -3,7 +3,7 @@ import { type NodeId, ORIGIN, type Term } from "../../core/entry.js";
 import type { RaftEvent } from "../../core/events.js";
 import type { NewNode } from "../../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../../core/options.js";
-import { ProposalIndeterminateError } from "../../errors.js";
+import { ProposalIndeterminateError, textOf } from "../../errors.js";
 import { createNode } from "../../node/create-node.js";
 import { whileLeader } from "../../jobs/while-leader.js";
 import type { RaftNode } from "../../node/raft-node.js";
@@ -404,5 +404,5 @@ export class ServerRun {
 
 export function errorName(error: unknown): string {
   if (error instanceof ProposalIndeterminateError) return `${error.name} (${error.reason})`;
-  return error instanceof Error ? error.name : String(error);
+  return error instanceof Error ? error.name : textOf(error);
 }

@@ -2,6 +2,7 @@ import type { Socket } from "node:net";
 import { crc32 } from "node:zlib";
 import { isValidId, type NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
+import { messageOf } from "../../errors.js";
 import type { TransportIdentity } from "../../ports.js";
 
 /**
@@ -134,14 +135,14 @@ interface GreetingOutcome {
    */
   greeted(greeting: Greeting, rest: Buffer): void;
   /**
-   * Called when the wait has ended without a valid greeting. The socket is closed. `isSilent` is true if no byte has
-   * arrived.
+   * Called when the wait has ended without a valid greeting, or when `greeted` has thrown. The socket is closed.
+   * `isSilent` is true if no byte has arrived.
    */
   failed(reason: string, isSilent: boolean): void;
 }
 
 /**
- * Waits for the other side's greeting, for `timeoutMs` at most. Then calls one of the two functions of `outcome`, once.
+ * Waits for the other side's greeting, for `timeoutMs` at most. Then reports the result to `outcome`.
  * If the greeting has another protocol version, tells the other side the version of this node. Returns a function that
  * ends the wait early and closes the socket.
  */
@@ -160,8 +161,10 @@ export function awaitGreeting(socket: Socket, timeoutMs: number, outcome: Greeti
     socket.off("data", onData).off("error", onError).off("close", onClose);
     return true;
   };
-  const fail = (reason: string, answer: Uint8Array | null = null): void => {
-    if (!settle()) return;
+  const fail = (reason: string): void => {
+    if (settle()) close(reason, null);
+  };
+  const close = (reason: string, answer: Uint8Array | null): void => {
     socket.on("error", () => undefined);
     if (answer === null) socket.destroy();
     else socket.end(answer, () => socket.destroy());
@@ -173,10 +176,8 @@ export function awaitGreeting(socket: Socket, timeoutMs: number, outcome: Greeti
       const read = readGreeting(received);
       if (read !== null && settle()) outcome.greeted(read.greeting, read.rest);
     } catch (cause) {
-      fail(
-        cause instanceof Error ? cause.message : String(cause),
-        cause instanceof OtherVersionError ? encodeVersion() : null,
-      );
+      settle();
+      close(messageOf(cause), cause instanceof OtherVersionError ? encodeVersion() : null);
     }
   };
   const onError = (cause: Error): void => {

@@ -1,5 +1,6 @@
 import type { Socket } from "node:net";
 import type { NodeId } from "../../core/entry.js";
+import { messageOf } from "../../errors.js";
 import type { PeerMessage } from "../../ports.js";
 import { decodeMessage } from "../wire.js";
 import type { TransportContext } from "./connections.js";
@@ -153,7 +154,7 @@ export class Link {
         if (reader.type === FRAME_TYPE.message)
           message = decodeMessage(this.context.packer, reader.body, reader.isOwned);
       } catch (error) {
-        return this.#reject(error instanceof Error ? error.message : String(error));
+        return this.#reject(messageOf(error));
       }
       if (message !== null) this.context.messages.next({ from: this.peer, message });
       else if (reader.type === FRAME_TYPE.ping) this.#pong();

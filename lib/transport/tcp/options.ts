@@ -1,4 +1,4 @@
-import { ConfigError, type ConfigProblem, refuseUnknownOptions, unknownOptions } from "../../errors.js";
+import { ConfigError, type ConfigProblem, messageOf, refuseUnknownOptions, unknownOptions } from "../../errors.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */
@@ -122,7 +122,7 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
     if (problems.length === 0) checkTls(tls);
     return problems;
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error);
+    const reason = messageOf(error);
     // Report the reason as `value`, because the real value contains the private key.
     return [{ option: "tls", value: reason, allowed: "ca, cert and key in PEM that belong together" }];
   }

@@ -3,7 +3,7 @@ import { Socket } from "node:net";
 import tls from "node:tls";
 import { createSecureContext, type SecureContextOptions } from "node:tls";
 import type { NodeId } from "../../core/entry.js";
-import { TransportError } from "../../errors.js";
+import { messageOf, TransportError } from "../../errors.js";
 import type { TransportIdentity } from "../../ports.js";
 import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connections.js";
 
@@ -88,7 +88,7 @@ export class TlsSockets implements Sockets {
     try {
       this.#refresh();
     } catch (error) {
-      return new Socket().destroy(error instanceof Error ? error : new Error(String(error)));
+      return new Socket().destroy(error instanceof Error ? error : new Error(messageOf(error)));
     }
     const uri = nodeUri(this.#identity.clusterId, peer);
     const checkServerIdentity = (_host: string, { subjectaltname }: tls.PeerCertificate): Error | undefined => {
@@ -147,10 +147,6 @@ export class TlsSockets implements Sockets {
 
 function remoteEnd({ remoteAddress, remotePort }: Socket): string {
   return `${remoteAddress ?? ""} ${remotePort ?? ""}`;
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }
 
 /** The content of a PEM file, not its path. */
@@ -214,10 +210,13 @@ export function checkTls(options: TlsOptions): X509Certificate {
     throw new Error(
       "cert is the certificate of an authority (CA:TRUE); its key could sign for every node. Give the node a certificate of its own",
     );
+  // `createSecureContext` accepts a missing key, but every handshake would fail.
+  if (((options as Partial<TlsOptions>).key ?? "") === "")
+    throw new Error("key is missing; give the private key of cert");
   try {
     createSecureContext(contextOptions(options));
   } catch (error) {
-    throw new Error(`key does not fit cert: ${error instanceof Error ? error.message : String(error)}`, {
+    throw new Error(`key does not fit cert: ${messageOf(error)}`, {
       cause: error,
     });
   }

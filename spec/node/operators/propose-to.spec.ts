@@ -192,7 +192,13 @@ describe("proposeTo", () => {
 
   test("rejects options that are out of range", () => {
     const proposer = virtualProposer(() => NEVER);
-    for (const options of [{ concurrency: 0 }, { concurrency: 1.5 }, { maxQueued: -1 }, { maxQueued: NaN }])
+    for (const options of [
+      { concurrency: 0 },
+      { concurrency: 1.5 },
+      { maxQueued: -1 },
+      { maxQueued: NaN },
+      { onError: "skip" as never },
+    ])
       expect(() => proposeTo(proposer, options)).toThrow(ConfigError);
   });
 

@@ -126,4 +126,8 @@ describe("waitFor", () => {
     await Promise.resolve();
     expect(outcome).not.toHaveBeenCalled();
   });
+
+  test("refuses a negative timeout even if the predicate holds already", async () => {
+    await expect(waitFor(new FakeNode(), () => true, { timeoutMs: -1 })).rejects.toThrow(ConfigError);
+  });
 });

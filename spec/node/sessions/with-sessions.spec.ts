@@ -338,3 +338,10 @@ describe("the snapshot of a machine with sessions", () => {
     expect(await machine.applyOne(word(1, 1, "a"))).toEqual(applied(2, 1));
   });
 });
+
+test("the application's prepare may turn a command into null", () => {
+  const machine = withSessions(Object.assign(new ListMachine(), { prepare: () => null as never }), {
+    resultCodec: msgpackCodec<number>(),
+  });
+  expect(machine.prepare(word(1, 1, "a"))).toMatchObject({ command: null });
+});

@@ -1,4 +1,5 @@
-import { readdirSync, rmSync } from "node:fs";
+import { readdirSync, rmSync, symlinkSync } from "node:fs";
+import { FileStorage } from "../../../lib/storage/file.js";
 import {
   openSnapshot,
   prepareSnapshot,
@@ -82,5 +83,12 @@ describe("the snapshot file", () => {
     await removeTemporaries(directory, POOL);
     expect(names()).toEqual(["snapshot"]);
     expect((await rest(await opened())).equals(older)).toBe(true);
+  });
+
+  it("gives a StorageError if it can't be opened", async () => {
+    const storage = new FileStorage({ path: directory });
+    await storage.open({ clusterId: "shop", nodeId: "a" });
+    symlinkSync("snapshot", `${directory}/snapshot`); // a link to itself
+    await expect(storage.readSnapshot().finally(() => storage.close())).rejects.toMatchObject({ name: "StorageError" });
   });
 });

@@ -1,8 +1,10 @@
+import { Socket } from "node:net";
 import { once } from "node:events";
 import fc from "fast-check";
 import { ANOTHER_CLUSTER } from "../../../lib/core/identity.js";
 import { TcpTransport } from "../../../lib/transport/tcp.js";
 import {
+  awaitGreeting,
   encodeGreeting,
   encodeVersion,
   OtherVersionError,
@@ -168,4 +170,16 @@ describe("the history id in the greeting", () => {
     a.setPeers(new Map([["b", defined(b.address)]]));
     expect(await change).toMatchObject({ peer: "b", up: true });
   });
+});
+
+it("awaitGreeting closes the socket and reports the error if `greeted` throws", () => {
+  const socket = new Socket();
+  const failed = jest.fn();
+  const greeted = (): void => {
+    throw new Error("ouch");
+  };
+  awaitGreeting(socket, 1000, { greeted, failed });
+  socket.emit("data", Buffer.from(encodeGreeting({ history: 0, clusterId: "shop", from: "a", to: "b", refusal: "" })));
+  expect(failed.mock.calls).toEqual([["ouch", false]]);
+  expect(socket.destroyed).toBe(true);
 });
