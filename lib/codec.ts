@@ -8,15 +8,15 @@ export type { MsgpackRules };
 const COMMAND_RULES: MsgpackRules = { maxDepth: MAX_DEPTH, maxValues: 1_000_000, allowRich: true };
 const STATE_RULES: MsgpackRules = { maxDepth: MAX_DEPTH, maxValues: Infinity, allowRich: true };
 
-/** `encodeInSlices` ends a slice once it has this size. */
+/** `encodeInSlices` starts a new slice once the current one reaches this size. */
 const SLICE_BYTES = 32 << 10;
 
 /**
  * The default codec of commands and results: MessagePack. The same bytes give the same value on every node.
  *
  * It preserves null, `undefined`, booleans, all numbers, all strings, 64-bit `bigint`, `Date`, `Uint8Array`, arrays and
- * plain objects. Only the enumerable string keys of an object count, as in JSON. A `Buffer` arrives as a `Uint8Array`,
- * and an object without a prototype arrives as a plain object.
+ * plain objects. Only the enumerable string keys of an object are encoded, as in JSON. A `Buffer` arrives as a
+ * `Uint8Array`, and an object without a prototype arrives as a plain object.
  *
  * `encode` throws an `EncodingError` for any other value, such as a `Map`, a function or an instance of your own class.
  * It also throws for a `__proto__` key, more than 64 levels of nesting, or more than a million values and keys.
@@ -24,8 +24,8 @@ const SLICE_BYTES = 32 << 10;
  * Decoding untrusted bytes is safe. `decode` returns a value or throws an `Error`, and uses memory in proportion to the
  * number of bytes. The value shares no memory with the bytes.
  *
- * Small encoded values share an 8 KiB `ArrayBuffer`, and any one of them keeps the whole buffer alive. Copy the bytes
- * if you keep only a few of many values.
+ * Small encoded values share an 8 KiB `ArrayBuffer`, and any one of them keeps the whole buffer alive. If you encode
+ * many values but keep only a few, copy the ones that you keep.
  *
  * @example
  * const codec = msgpackCodec<{ add: number }>();
@@ -68,7 +68,7 @@ export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>): Promise<u
  */
 export interface WirePacker {
   /**
-   * The result may be part of a larger buffer. The packer does not change the result later.
+   * The returned bytes may be a view of a larger buffer, but later calls never overwrite them.
    * @param reserveBytes leaves this many bytes free at the beginning of the result, for the caller to fill.
    */
   pack(value: unknown, reserveBytes?: number): Uint8Array;

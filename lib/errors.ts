@@ -3,7 +3,7 @@ import type { LogIndex, NodeId } from "./core/entry.js";
 
 /** The base class of all error classes that `rxraft` exports. */
 export abstract class RaftError extends Error {
-  /** Each class spells out its name, because a minifier renames classes. */
+  /** Each class sets its name as a string literal, because a minifier renames classes. */
   abstract override readonly name: string;
   /** Identifies the class, for example `RAFT_TIMEOUT`. A release may change messages, but never codes. */
   abstract readonly code: string;
@@ -83,8 +83,8 @@ export class SessionExpiredError extends RaftError {
 }
 
 /**
- * The reducer of a replicated store refused an action by throwing an exception, or returned no state. The action is in
- * the log, but did not change the state.
+ * The reducer of a replicated store refused an action: it threw an exception or returned no state. The action is in the
+ * log, but did not change the state.
  */
 export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";
@@ -101,7 +101,7 @@ export class ActionRefusedError extends RaftError {
  * - `skipped`: slots were skipped because they were overdue by more than `catchUpMs`.
  * - `gaveUp`: a slot has used up its `maxAttempts`.
  * - `unrecorded`: the node could not record the end of a slot, so the slot may run again.
- * - `clock`: the last finished slot lies in the future.
+ * - `clock`: the last finished slot is in the future according to this node's clock.
  */
 export class JobError extends RaftError {
   override readonly name = "JobError";
@@ -247,8 +247,8 @@ export class StorageFullError extends RaftError {
 }
 
 /**
- * Data that was acknowledged can't be read back. The storage neither skips nor repairs damaged data. The message says
- * how the node gets its data back from the leader.
+ * Data that was acknowledged can't be read back. The storage neither skips nor repairs damaged data. The error message
+ * explains how to restore the node's data from the leader.
  */
 export class CorruptLogError extends RaftError {
   override readonly name = "CorruptLogError";
@@ -264,15 +264,15 @@ export class CorruptLogError extends RaftError {
 }
 
 /**
- * A transport can't start, for example because its port is in use. If the operating system reported the problem, `cause`
- * is its error.
+ * A transport can't start, for example because its port is in use. `cause` holds the operating system's error, if there
+ * is one.
  */
 export class TransportError extends RaftError {
   override readonly name = "TransportError";
   readonly code = "RAFT_TRANSPORT";
 }
 
-/** A value is not plain data and so can't be encoded, or bytes can't be decoded. The call had no effect. */
+/** Either a value can't be encoded because it is not plain data, or decoding failed. The call had no effect. */
 export class EncodingError extends RaftError {
   override readonly name = "EncodingError";
   readonly code = "RAFT_ENCODING";
@@ -356,9 +356,9 @@ export class FatalError extends RaftError {
 }
 
 /**
- * Returns a problem for each key of `options` that is not in `knownNames`. The problem names the nearest known option.
- * Also returns a problem if `options` is not an object.
- * @param path the name of `options`, if this object is itself an option.
+ * Returns a problem for each key of `options` that is not in `knownNames`. Each problem suggests a similar known name,
+ * if there is one. Also returns a problem if `options` is not an object.
+ * @param path for nested options, the name of the option that contains them.
  */
 export function unknownOptions(options: unknown, knownNames: readonly string[], path?: string): ConfigProblem[] {
   if (typeof options !== "object" || options === null || Array.isArray(options))

@@ -3,8 +3,8 @@
  * as an RxJS event.
  *
  * This entry point exports the node, its operators, the replicated store, client sessions and the in-memory adapters.
- * The storage on files is in `rxraft/storage/file`, and the transport over TCP is in `rxraft/transport/tcp`.
- * `openRaftNode` and `openReplicated` load both when they need them.
+ * File storage is in `rxraft/storage/file`, and the TCP transport is in `rxraft/transport/tcp`. `openRaftNode` and
+ * `openReplicated` load both when they need them.
  *
  * @module rxraft
  */

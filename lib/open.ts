@@ -40,8 +40,8 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   "storage" | "transport" | "peers"
 > {
   /**
-   * The nodes of a new cluster, including this node. Each id has an address (`host:port`), or an object with an address
-   * and settings. Without `peers`, a new node waits until an existing cluster adds it.
+   * The nodes of a new cluster, including this node. Maps each id to an address (`host:port`), or to an object with an
+   * address and settings. Without `peers`, a new node waits until an existing cluster adds it.
    */
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
   /** The address to listen on, `host:port`. Required without `peers`. Default: this node's address in `peers`. */
@@ -66,7 +66,7 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
 
 /**
  * Creates and starts a node that stores its data in files and communicates over TCP.
- * @param onCreated receives the node before it starts. Subscriptions that this callback makes get every event.
+ * @param onCreated receives the node before it starts. Subscribe in this callback to get every event.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of `start()`. After an error, nothing stays open.
  */
 export async function openRaftNode<C, R, Q = never, A = never>(
@@ -79,7 +79,7 @@ export async function openRaftNode<C, R, Q = never, A = never>(
   return started(node, onCreated);
 }
 
-/** Starts a node. After a failure, waits until the node has released its thread, its directory and its port. */
+/** Starts a node. If that fails, throws only after the node has released its thread, its directory and its port. */
 async function started<C, R, Q, A>(
   node: RaftNode<C, R, Q, A>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
@@ -124,8 +124,8 @@ function addressOf(node: NewNode | undefined): string {
 }
 
 /**
- * The options of the node of a replicated store. They have no `stateMachine`, because the store has its own.
- * `commandCodec` encodes actions.
+ * The node options of a replicated store. `stateMachine` is omitted, because the store supplies its own. `commandCodec`
+ * encodes actions.
  */
 type StoreNodeOptions<S, A> =
   | Omit<OpenNodeOptions<A, Reduced, void, S>, "stateMachine">
@@ -151,14 +151,14 @@ export interface OpenReplicatedOptions<S, A> {
    * The limits of the client sessions that `dispatch` uses on this node. Default `DEFAULT_SESSION_LIMITS`.
    */
   readonly sessions?: Partial<SessionLimits>;
-  /** Receives the node before it starts. Subscriptions that this callback makes get every event. */
+  /** Receives the node before it starts. Subscribe in this callback to get every event. */
   readonly onCreated?: (node: ReplicatedNode<S, A>) => void;
 }
 
 /**
  * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
- * it uses the given `storage` and `transport`. Resolves once the node runs. At this time, the store's state may still
- * be old, because the node has not applied the newest entries yet.
+ * it uses the given `storage` and `transport`. Resolves once the node runs. The store's state may be stale at first,
+ * until the node has applied the newest entries.
  * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.

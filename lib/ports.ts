@@ -10,7 +10,7 @@ export interface Clock {
   /** Monotonic milliseconds, with fractions. */
   now(): number;
   /**
-   * Milliseconds since 1970. If this time advances further than `now()` does, the machine may have been suspended. A
+   * Milliseconds since 1970. If `wallTime()` advances further than `now()` does, the machine may have been suspended. A
    * leader then shortens its lease by the difference.
    */
   wallTime(): number;
@@ -51,8 +51,8 @@ export interface Codec<T> {
    */
   encode(value: T): Uint8Array;
   /**
-   * The value should not share memory with `bytes`. If they share memory, the value must not change, because the log
-   * still uses the bytes.
+   * The value should not share memory with `bytes`. If it does, nobody may modify the value, because the log still uses
+   * the bytes.
    * @throws {Error} if the bytes are not a valid encoded value.
    */
   decode(bytes: Uint8Array): T;
@@ -82,7 +82,7 @@ export type MachineNotice = { [K in NoticeKind]: { readonly type: K } & EventBod
 /**
  * The application's part of a node: it applies the log's commands to a state. It must be deterministic: the same
  * commands in the same order must give the same results and the same state on every node. So it must not depend on
- * time, randomness or the machine.
+ * time, randomness or the host that it runs on.
  *
  * `C` is the type of a command, `R` of its result, `Q` of a query, `A` of its answer.
  */
@@ -96,8 +96,8 @@ export interface StateMachine<C, R, Q = never, A = never> {
   apply(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]>;
   /**
    * Adds data to a command before it is encoded. Runs only on the node that proposes the command. If a local setting
-   * affects the state, add the setting to the command here, so that all nodes apply the same value. If the result is
-   * null or undefined, the node uses the original command.
+   * affects the state, add the setting to the command here, so that all nodes apply the same value. If `prepare`
+   * returns null or undefined, the node uses the original command.
    */
   prepare?(command: C): C;
   /** Answers a query from the current state without changing it. */
@@ -134,7 +134,8 @@ export interface TermStart {
 export interface RecoveredState {
   /**
    * Identifies the data of this store: a random whole number from 1 to 2^53 − 1. The store chooses it once, when it
-   * creates the data. If a server returns with another incarnation, the cluster knows that the server lost its data.
+   * creates the data. If a server restarts with a different incarnation, the cluster knows that the server lost its
+   * data.
    */
   readonly incarnation: Incarnation;
   /** Every field of the last written hard state. Term 0 and no vote if the store is new. */
@@ -239,7 +240,7 @@ export interface ForwardRequest extends MessageHeader {
   readonly payload: Uint8Array;
   /** How long the follower waits for the reply. */
   readonly timeoutMs: number;
-  /** The span of a traced proposal, in the format of W3C Trace Context. */
+  /** Identifies the proposal's tracing span, in the format of W3C Trace Context. */
   readonly traceparent?: string;
 }
 
@@ -332,7 +333,7 @@ export interface Transport {
    */
   send(to: NodeId, message: PeerMessage): void;
   /**
-   * Sends the messages that `send` has collected. Without this call, the transport sends them once the current
+   * Sends at once any messages that `send` has buffered. Without this call, the transport sends them once the current
    * synchronous code has ended.
    */
   flush(): void;
@@ -361,9 +362,9 @@ export interface RaftReporter {
 export const nullReporter: RaftReporter = Object.freeze({ report: () => undefined });
 
 /**
- * The part of an `AbortSignal` that a call uses. Every `AbortSignal` is a `CallSignal`. Listening to an `AbortSignal`
- * costs more than the call itself, so an application that makes thousands of calls a second may want to implement a
- * cheaper `CallSignal`.
+ * The part of an `AbortSignal` that is needed to cancel a call. Every `AbortSignal` is a `CallSignal`. Listening to an
+ * `AbortSignal` costs more than the call itself, so an application that makes thousands of calls a second may want to
+ * implement a cheaper `CallSignal`.
  *
  * An implementation must behave like an `AbortSignal`. Once `aborted` is true it stays true, and `reason` does not
  * change; both are set before the first listener runs. Each listener runs at most once, never after its removal, and

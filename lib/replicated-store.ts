@@ -114,7 +114,7 @@ export class ReplicatedStore<S, A> {
    *
    * @throws {ActionRefusedError} if the reducer threw, changed the old state, or returned no valid state.
    * @throws {OutdatedError} if this node has an older `version` than the cluster needs: the action has no effect.
-   * @throws {ProposalIndeterminateError} if the call ends early and the action may take effect.
+   * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.
    * @throws {StorageFullError} if the disk is full on this node or on too many voters: the action has no effect.
@@ -128,8 +128,8 @@ export class ReplicatedStore<S, A> {
   }
 
   /**
-   * Returns a state that contains every action that was acknowledged before the call, on any node. `consistency` can
-   * weaken this guarantee. Waits for a leader, and tries again if the leader fails, until `timeoutMs` has passed.
+   * Returns a state that includes every action acknowledged by any node before this call. `consistency` can weaken this
+   * guarantee. Waits for a leader, and tries again if the leader fails, until `timeoutMs` has passed.
    *
    * @throws {TimeoutError} that says why the cluster did not answer.
    * @throws {OutdatedError | OverloadedError | StoppedError | ConfigError} or the signal's reason.

@@ -1,7 +1,7 @@
 import { type Observer, Subject, throwError } from "rxjs";
 
 /**
- * A `Subject` with a faster `next`. It takes 15 ns for each subscriber. The `next` of RxJS takes 75 ns, because it
+ * A `Subject` with a faster `next`: 15 ns per subscriber instead of 75 ns. RxJS's own version is slower because it
  * creates a closure for each value.
  */
 export class Broadcast<T> extends Subject<T> {

@@ -48,7 +48,7 @@ export function parseEndpoint(text: string): string {
       `${JSON.stringify(text)} is not an address; write host:port, or a URL such as https://host:3000/raft`,
     );
   if (url.href !== url.origin + url.pathname)
-    throw new Error("the URL has a user, a query or a fragment; leave them out, and give a token in RXRAFT_TOKEN");
+    throw new Error("the URL has a user name, a query or a fragment; leave them out, and give a token in RXRAFT_TOKEN");
   const path = url.pathname.replace(/\/+$/, "");
   return url.protocol === "http:" && path === "" ? `${url.hostname}:${url.port || 80}` : url.origin + path;
 }

@@ -8,7 +8,7 @@ import { CliError, EXIT, messageOf, type Style, type Terminal } from "./terminal
 
 /** A command that talks to a running cluster. */
 export interface ClientCommand {
-  /** The words that call the command, such as `put` or `member add`. */
+  /** The words that invoke the command, such as `put` or `member add`. */
   readonly name: string;
   /** The arguments in the notation of the `commander` package, such as `<key> [value]`. */
   readonly arguments: string;
@@ -24,7 +24,7 @@ export interface ClientCommand {
 export interface ProcessContext {
   /** Writes data to standard output without changing it. */
   write(data: string | Uint8Array): void;
-  /** Writes text for people to standard output. */
+  /** Writes human-readable text to standard output. */
   readonly terminal: Terminal;
   /** Writes progress and remarks to standard error, which keeps them out of piped results. */
   readonly notes: Terminal;
@@ -110,7 +110,7 @@ export function credentialsOf(
 ): ClientCredentials {
   const authority = ca === undefined ? {} : { ca: readOption("--ca", ca) };
   if (authority.ca?.includes("CERTIFICATE-----") === false)
-    throw new CliError("the file of --ca has no certificate; give a PEM file", EXIT.usage);
+    throw new CliError("the --ca file has no certificate; give a PEM file", EXIT.usage);
   const secret = (tokenFile === undefined ? (env["RXRAFT_TOKEN"] ?? "") : readOption("--token-file", tokenFile)).trim();
   if (secret === "" && tokenFile === undefined) return authority;
   if (!/^[!-~]+$/.test(secret))
@@ -165,7 +165,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   consistency: {
     flags: "--consistency <level>",
     description:
-      "linearizable (default): sees every acknowledged write; lease: the leader answers without asking the other nodes, and the guarantee is the same if their clocks run at nearly the same speed; stale: what one node has, which may be old",
+      "linearizable (default): sees every acknowledged write; lease: the leader answers without asking the other nodes, which is just as safe if all clocks run at nearly the same speed; stale: what one node has, which may be old",
     choices: ["linearizable", "lease", "stale"],
   },
   maxStalenessMs: {
@@ -226,7 +226,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     description: "the greatest number of keys to list (default: 100)",
     parse: integer(1, 1000),
   },
-  yes: { flags: "--yes", description: "don't ask; for scripts" },
+  yes: { flags: "--yes", description: "don't ask for confirmation (for scripts)" },
   ifAbsent: { flags: "--if-absent", description: "write the key only if it does not exist" },
   ifRevision: {
     flags: "--if-revision <number>",

@@ -120,8 +120,8 @@ export class ClusterClient {
    * Sends a request to one node. A GET must finish before the deadline `until`.
    *
    * A write that times out has an unknown outcome, and can't be retried on another node. To avoid writing to a hung
-   * node, the client first checks that the node answers `/healthz` before `until`. The write itself may run past
-   * `until`.
+   * node, the client first checks that the node answers `/healthz`. The deadline applies only to this check, not to the
+   * write.
    */
   async #attempt(endpoint: string, method: string, path: string, call: HttpCall, until: number): Promise<HttpReply> {
     const timeoutMs = this.#waitMs(until);
@@ -147,7 +147,7 @@ export class ClusterClient {
 
   /**
    * Finds the HTTP address of a node. Asks one endpoint after another, until the answer comes from node `id` itself or
-   * lists its address. Returns null if no answer reveals the address by the time `until`.
+   * lists its address. Returns null if no answer reveals the address before the deadline `until`.
    */
   async #find(id: string, until: number): Promise<string | null> {
     const known = [...this.endpoints];
@@ -255,8 +255,8 @@ function hidesOutcome(reply: HttpReply): boolean {
 }
 
 /**
- * True if the reply is the result of the request; false if the client should retry. 421 (not the leader), 503 and 507
- * (disk full) guarantee that the request had no effect, so even a write can be retried.
+ * True if the reply should go to the caller; false if the client should retry. The statuses 421 (not the leader), 503
+ * and 507 (disk full) guarantee that the request had no effect, so even a write can be retried.
  */
 function isFinal({ status }: HttpReply, isWrite: boolean): boolean {
   return !(isWrite ? [421, 503, 507] : [421, 502, 503, 504, 507]).includes(status);

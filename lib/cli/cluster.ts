@@ -273,7 +273,7 @@ export class NodeProcess {
     return this.#exit;
   }
 
-  /** Resolves when the node serves HTTP. @throws {CliError} with the end of the log if the process ends first. */
+  /** Resolves when the node serves HTTP. @throws {CliError} quoting the log file, if the process ends first. */
   async ready(): Promise<void> {
     const isReady = new Promise<null>((resolve) =>
       this.onMessage((message) => {

@@ -17,7 +17,7 @@ const SURVEY_EVERY_MS = 1000;
 export const eventsCommand: ClientCommand = {
   name: "events",
   arguments: "",
-  summary: "Follow the events of all nodes until Ctrl-C, also when nodes restart, join or leave.",
+  summary: "Follow the events of all nodes until Ctrl-C, even as nodes restart, join or leave.",
   options: ["node", "type", "all", "since", "count"],
   examples: [
     ["rxraft events", "the essential events of all nodes"],
@@ -271,7 +271,7 @@ export class EventTail {
     };
     try {
       this.#request = openRequest(this.url, { agent: false, headers }, this.options.credentials ?? {})
-        .setTimeout(SILENCE_MS, () => lose(`nothing came for ${SILENCE_MS / 1000} s`))
+        .setTimeout(SILENCE_MS, () => lose(`no data arrived for ${SILENCE_MS / 1000} s`))
         .on("error", (error) => lose(error.message))
         .on("response", (incoming) => {
           if (incoming.statusCode === 200) this.#read(incoming, lose);
@@ -350,7 +350,10 @@ export class SseParser {
 
   constructor(public lastEventId = "") {}
 
-  /** Returns the messages that this text completes. @throws {Error} when a message is too large. */
+  /**
+   * Parses the next chunk of the stream, and returns any messages that are now complete.
+   * @throws {Error} when a message is too large.
+   */
   push(text: string): SseMessage[] {
     for (const line of text.match(/[^\n]*\n|[^\n]+/g) ?? []) {
       this.#parser.feed(this.#isAtLineStart && line === "\n" ? "data\n\n" : line);

@@ -22,7 +22,7 @@ export interface HttpReply {
 export interface HttpCall {
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string | Uint8Array;
-  /** Shortens the timeout of the client for this call. */
+  /** A timeout for this call. It applies only if it is shorter than the client's timeout. */
   readonly timeoutMs?: number;
   /**
    * True if the response may be too large for memory. The timeout then limits the wait for each chunk, not the whole
@@ -51,7 +51,7 @@ export class UnsentError extends Error {
   constructor(cause: unknown) {
     const { code } = cause as { code?: string };
     const isUntrusted = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code ?? "");
-    const hint = isUntrusted ? "; give the certificate of the authority with --ca <file>" : "";
+    const hint = isUntrusted ? "; pass the CA certificate with --ca <file>" : "";
     super(`${messageOf(cause)}${hint}`, { cause });
     this.code = isUntrusted ? undefined : code;
   }

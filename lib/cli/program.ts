@@ -140,14 +140,14 @@ function serveCommand(): Command {
     )
     .option(
       "--tls-ca <file>",
-      "PEM file with the certificate of the authority, the same for all nodes; --tls-ca, --tls-cert and --tls-key together turn on TLS between the nodes",
+      "PEM file with the CA certificate, the same for all nodes; --tls-ca, --tls-cert and --tls-key together turn on TLS between the nodes",
     )
     .option(
       "--tls-cert <file>",
       "PEM file with the certificate of this node; its subject alternative names must include the URI rxraft://<cluster id>/<node id>",
     )
     .option("--tls-key <file>", "PEM file with the private key of this node")
-    .option("--http-cert <file>", "PEM file with the certificate for clients; with --http-key, turns on HTTPS")
+    .option("--http-cert <file>", "PEM file with the certificate shown to clients; with --http-key, turns on HTTPS")
     .option("--http-key <file>", "PEM file with the private key of --http-cert")
     .option(
       "--tokens <file>",
@@ -160,7 +160,7 @@ function serveCommand(): Command {
     )
     .option(
       "--http-idle-timeout-ms <ms>",
-      "how long a connection may idle between requests; choose more than your load balancer does (default: 75000)",
+      "how long a connection may idle between requests; set it above your load balancer's idle timeout (default: 75000)",
       integer(1, 86_400_000),
     )
     .option(
@@ -293,8 +293,8 @@ Exit codes: 0 done, 1 failed or refused, 2 wrong usage, 3 no node can answer, or
 
 const SERVE_HELP = `
 GET / on the HTTP address lists the HTTP resources.
-Changed certificates and tokens are used within two seconds, or at once after SIGHUP.
-SIGINT or SIGTERM stops the node after the requests in progress; a second signal ends it at once.
+Changes to the certificate and token files take effect within two seconds, or at once after SIGHUP.
+SIGINT or SIGTERM stops the node once the requests in progress have finished; a second signal ends it at once.
 Exit codes: 0 stopped, 1 the node failed or could not start, 2 wrong usage, 130 ended by a second signal.
 
 Examples:

@@ -76,7 +76,7 @@ export const backupCommand: ClientCommand = {
     );
     notes.line(
       consistency === "stale"
-        ? `A restore of this backup loses every write that ${node} has not applied, also acknowledged writes.`
+        ? `A restore of this backup loses every write that ${node} has not applied, even acknowledged writes.`
         : "The backup has every write that was acknowledged before this command. A restore loses later writes.",
     );
     return EXIT.ok;

@@ -39,7 +39,7 @@ export function createLog(output: Writable, format: LogFormat, wallTime: () => n
     const lines = lostLines;
     lostLines = 0;
     const warning =
-      lines === 0 ? "" : `${lineOf("warn", "the output did not take some lines of this log", { lines })}\n`;
+      lines === 0 ? "" : `${lineOf("warn", "some log lines could not be written and were lost", { lines })}\n`;
     output.write(`${warning}${line}\n`, (error) => {
       if (error) lostLines += lines + 1;
     });

@@ -46,7 +46,7 @@ export interface ServeFlags {
   readonly logFormat?: LogFormat;
 }
 
-/** Tells the parent process over IPC that the node serves HTTP. */
+/** Tells the parent process over IPC that the node is ready for HTTP requests. */
 export interface ReadyMessage {
   readonly type: "ready";
   readonly http: string;
@@ -54,7 +54,7 @@ export interface ReadyMessage {
 
 /**
  * Runs a node until `stopped` resolves or the node fails. Resolves with the exit code.
- * @param stopped requests a shutdown. Its value is logged as the reason.
+ * @param stopped resolves to request a shutdown. Its value is logged as the reason.
  * @param reloads each emission triggers an immediate reload of the certificates and tokens.
  * @param onFailure called when the node has failed, before the shutdown begins.
  * @throws {CliError} when the node can't start.

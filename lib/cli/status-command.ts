@@ -83,7 +83,7 @@ export function statusOf({ answers, errors, configuration }: Survey): readonly N
   for (const [id, info] of Object.entries(configuration.nodes)) {
     if (answers.has(id)) continue;
     const http = httpOf(info);
-    // A member without an HTTP address can't be asked for its role, so rely on the leader that other nodes report.
+    // A member without an HTTP address can't be asked for its role, so check whether other nodes call it their leader.
     const isLeader = http === null && rows.some((row) => row.leader === id && row.term === term);
     const role = isLeader ? "leader" : configuration.learners.includes(id) ? "learner" : "voter";
     const error =

@@ -30,8 +30,8 @@ const NO_BYTES = new Uint8Array(0);
 const MAX_PREALLOCATED = 1024;
 
 /**
- * The header size for each token (an item's first byte) from 0xc0 to 0xdf, including the token. A number's value counts
- * as part of its header.
+ * Header sizes for the tokens 0xc0 to 0xdf. The token is the first byte of an item's header. For a numeric item, the
+ * header also includes the value.
  */
 const HEADER_BYTES = [1, 1, 1, 1, 2, 3, 5, 2, 3, 5, 5, 9, 2, 3, 5, 9, 2, 3, 5, 9, 1, 1, 1, 1, 1, 2, 3, 5, 3, 5, 3, 5];
 

@@ -4,7 +4,7 @@ import { HOLE, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP }
 /** The extension types that rxraft uses. MessagePack itself defines only the timestamp. */
 export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, timestamp: 0xff });
 
-/** Small results share a buffer of this size, because a separate buffer for each makes copying eight times slower. */
+/** Small encoded values are copied into a shared buffer of this size. A new buffer for each is eight times slower. */
 const POOL_BYTES = 8 << 10;
 /** If the working buffer grows beyond this size, it is replaced with a small one after use. */
 const MAX_KEPT_BYTES = 256 << 10;
@@ -90,7 +90,7 @@ export class Encoder {
     if (value === undefined) return this.#writeHeader(0xd4, 2, EXTENSION.undefined << 8);
     switch (kindOf(value)) {
       case "primitive":
-        return this.#writeBigint(value as bigint); // the only primitive that is left
+        return this.#writeBigint(value as bigint); // all other primitives were handled above
       case "array":
         return this.#open(value, null, (value as unknown[]).length);
       case "object": {
@@ -182,7 +182,10 @@ export class Encoder {
     this.#length += 8;
   }
 
-  /** Writes `number` in as few bytes as possible: 1 byte after `token`, 2 after `token + 1`, or 4 after `token + 2`. */
+  /**
+   * Writes a type byte, then `number` in as few bytes as possible: 1, 2 or 4. The type byte is `token`, `token + 1` or
+   * `token + 2`, respectively.
+   */
   #writeShortest(token: number, number: number): void {
     if (number <= 0xff) this.#writeHeader(token, 1, number);
     else if (number <= 0xffff) this.#writeHeader(token + 1, 2, number);

@@ -50,8 +50,9 @@ export function notPlainData(path: readonly (string | number)[], problem: string
 /**
  * Checks that a state is plain data, and freezes all its arrays and objects. A snapshot can then read the state while
  * later actions are applied. JavaScript can't freeze the content of a `Date` or a `Uint8Array`.
- * @param previous an earlier, already checked state. Parts reused from it under the same parent path are skipped.
- * @throws {EncodingError} if a snapshot would not bring the state back unchanged.
+ * @param previous an earlier, already checked state. A part shared with `previous` is not checked again if its parent
+ * has the same path in both states.
+ * @throws {EncodingError} if a snapshot could not restore the state exactly.
  */
 export function freezeState<S>(state: S, previous?: S): S {
   if (state !== previous) freeze(state, previous, { path: ["state"], depths: new Map() });
@@ -71,8 +72,8 @@ function freeze(value: unknown, previous: unknown, walk: Walk): void {
   const { path } = walk;
   const kind = kindOf(value);
   // Decoding turns a `Buffer` into a `Uint8Array`, and a null-prototype object into an ordinary one. That is harmless
-  // in a command, which every node decodes. But only nodes that restore a snapshot decode the state, so their state
-  // would differ from the others'.
+  // in a command, which every node decodes. But the state is decoded only when a node restores a snapshot, so that node
+  // would end up with a different state from the other nodes.
   if (kind === null || (kind === "bytes" && classOf(value as object) === "Buffer"))
     throw notPlainData(path, problemOf(value));
   if (kind !== "array" && kind !== "object") return;

@@ -35,7 +35,7 @@ export interface Configuration {
 export interface ClusterIdentity {
   /** Identifies the cluster. The value is the incarnation of the server that founded it. */
   readonly history: Incarnation;
-  /** The incarnation of every voter. Votes and acknowledgements of other incarnations don't count. */
+  /** The incarnation of every voter. Votes and acknowledgements from other incarnations don't count. */
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;
   /** How many times an operator has given the stopped cluster new addresses (`move.ts`). Default 0. */
   readonly moves?: number;
@@ -47,7 +47,7 @@ export interface Membership {
   readonly configuration: Configuration;
 }
 
-/** A configuration without members. A new server has it until it receives the cluster's configuration. */
+/** A configuration without members. A new server uses this until it receives the cluster's configuration. */
 export const NO_CONFIGURATION: Configuration = Object.freeze({
   voters: Object.freeze([]),
   votersOutgoing: Object.freeze([]),

@@ -69,7 +69,7 @@ export class Durability {
     for (const write of this.#pending) write.through = Math.min(write.through, index);
   }
 
-  /** Keeps a message until term and vote are durable. Returns false if the message can be sent now. */
+  /** Holds a message back until term and vote are durable. Returns false if the message can be sent now. */
   hold(to: NodeId, message: RaftMessage): boolean {
     if (this.isHardStateDurable) return false;
     this.#held.push({ to, message, afterWrite: this.#hardStateStaged ? this.#nextWriteId : this.#hardStateWrite });

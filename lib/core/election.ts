@@ -52,8 +52,8 @@ const PAUSED_TIMEOUTS = 5;
 
 /**
  * True if this server's elections are paused, but it has waited so long for a leader that it campaigns anyway. It may
- * be the only running voter whose log is new enough to win (§5.4.1). If it wins, the result stays true, which makes it
- * hand over leadership as soon as it can.
+ * be the only running voter whose log is new enough to win (§5.4.1). This function still returns true after the
+ * server has won, which makes it hand over leadership as soon as it can (transfer.ts).
  */
 export function isLastResort(raft: RaftState): boolean {
   return raft.pausedTimeouts > PAUSED_TIMEOUTS;
@@ -107,9 +107,9 @@ const FIRST_CANDIDATE_DELAY_SHARE = 1 / 8;
 /**
  * Reschedules the election after the connection to the leader broke. If the leader's process died, all followers notice
  * this at about the same time, so one of them can campaign early: the follower with the highest priority or, at equal
- * priorities, the follower whose id sorts first. It campaigns soon after the shortest election timeout, because voters
- * refuse before that time. The other followers wait for a random timeout in the upper half of the range (§5.2), so that
- * votes don't split. The next message from the leader starts an ordinary timeout again.
+ * priorities, the follower whose id sorts first. It campaigns soon after the shortest election timeout, because the
+ * others would refuse to vote any sooner. The other followers wait for a random timeout in the upper half of the range
+ * (§5.2), so that votes don't split. The next message from the leader starts an ordinary timeout again.
  */
 export function rescheduleElection(raft: RaftState, lost: NodeId): void {
   const isFollowing = raft.role.type === "follower" && raft.leaderId === lost;
@@ -353,8 +353,9 @@ function reportRejection(raft: RaftState, to: NodeId, forTerm: number, preVote: 
 /**
  * True if this server heard from a leader less than the shortest election timeout ago (thesis §4.2.3, §6.4.1). The
  * leader's lease relies on this server refusing all vote requests during that time, even those with a later term. The
- * only exception is an election for a transfer of leadership. A restarted server may have heard a leader just before
- * the restart, so the result is also true until `noVoteBefore`. On a leader, the result is always true.
+ * only exception is an election for a transfer of leadership. After a restart, this function returns true until
+ * `noVoteBefore`, because the server may have heard from a leader just before it went down. On a leader, it always
+ * returns true.
  */
 function hearsALeader(raft: RaftState): boolean {
   if (raft.role.type === "leader" || raft.now < raft.noVoteBefore) return true;

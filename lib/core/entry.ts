@@ -8,8 +8,8 @@ export type Term = number;
 export type LogIndex = number;
 
 /**
- * Identifies the data of one server. Storage chooses a random number, at least 1, when it creates the data. So a server
- * that has lost its data returns with another incarnation. 0 means unknown.
+ * Identifies the data of one server. Storage chooses a random number, at least 1, when it creates the data. A server
+ * that has lost its data therefore comes back with a different incarnation. 0 means unknown.
  */
 export type Incarnation = number;
 
@@ -67,7 +67,7 @@ export function entriesBytes(entries: readonly Entry[]): number {
 }
 
 /**
- * The `checksum` of the event `LatestLog`: the sum of a hash of each entry, modulo 2³⁰. The hash reads at most 4 bytes
+ * The `checksum` of the event `LatestLog`: the sum of the entries' hashes, modulo 2³⁰. The hash reads at most 4 bytes
  * of a payload. Hashing 16 bytes would cost 46 ns per entry on each node. That is too much, since a whole proposal on
  * three nodes takes only 1,000 ns.
  */

@@ -35,8 +35,8 @@ export interface EventBodies {
     readonly configuration: Configuration;
     readonly configurationIndex: LogIndex;
     /**
-     * The newest configuration that is known to be committed. At startup, this is the snapshot's configuration. Without
-     * a snapshot, this configuration has no members.
+     * The newest configuration that is known to be committed. At startup, this is the snapshot's configuration. If
+     * there is no snapshot, it is the empty configuration.
      */
     readonly committedConfiguration: Configuration;
     readonly committedConfigurationIndex: LogIndex;
@@ -73,17 +73,17 @@ export interface EventBodies {
   // — Elections and leadership —
   ElectionTimeoutElapsed: { readonly timeoutMs: number };
   /**
-   * The election timer ran `lateMs` late. The process may have been paused, so this node gives the leader one more
-   * timeout.
+   * The election timer ran `lateMs` late. The process may have been paused, so this node waits for one more election
+   * timeout before it campaigns.
    */
   ElectionTimeoutExtended: { readonly lateMs: number };
   /**
-   * This leader did not run for `sleptMs`, perhaps because its process was paused. Its lease has ended. Its peers get
+   * This leader was stalled for `sleptMs`, perhaps because its process was paused. Its lease has ended. Its peers get
    * one more election timeout to answer.
    */
   QuorumCheckExtended: { readonly sleptMs: number };
   /**
-   * From now on this node lets the other voters campaign instead, and accepts no transfer of leadership. It still votes
+   * From now on this node leaves campaigning to the other voters, and accepts no transfer of leadership. It still votes
    * and follows. If it leads, it remains the leader. It campaigns only after five election timeouts without a leader.
    */
   ElectionsPaused: { readonly role: Role };
@@ -92,8 +92,8 @@ export interface EventBodies {
   PreVoteStarted: { readonly forTerm: Term; readonly lastLog: LogId };
   PreVoteConcluded: { readonly granted: boolean; readonly by: readonly NodeId[]; readonly against: readonly NodeId[] };
   /**
-   * `timeout`: this node heard no leader. `requested`: the application asked for the election. `transfer`: the leader
-   * transfers leadership to this node, or this node was the leader and its transfer has failed.
+   * `timeout`: this node has not heard from a leader. `requested`: the application asked for the election. `transfer`:
+   * the leader transfers leadership to this node, or this node was the leader and its transfer has failed.
    */
   ElectionStarted: {
     /** This node's last durable entry. Voters compare their logs with this entry (§5.4.1). */
@@ -188,10 +188,10 @@ export interface EventBodies {
   /** A learner has caught up, and becomes a voter. */
   LearnerPromoted: { readonly learner: NodeId; readonly index: LogIndex };
   /**
-   * The leader does not promote a learner yet. This event is emitted when the reason changes. `slow`: the learner has
-   * made `rounds` attempts to catch up, and each took longer than the shortest election timeout (thesis §4.2.1).
-   * `quorumOutOfTouch`: too few voters have answered recently to form a quorum after the promotion. The learner is
-   * promoted once neither reason applies.
+   * The leader is postponing a learner's promotion. The event is repeated only if the reason changes. `slow`: the
+   * learner has made `rounds` attempts to catch up, and each took longer than the shortest election timeout (thesis
+   * §4.2.1). `quorumOutOfTouch`: too few voters have answered recently to form a quorum after the promotion. The
+   * learner is promoted once neither reason applies.
    */
   LearnerHeldBack: { readonly learner: NodeId; readonly reason: "slow" | "quorumOutOfTouch"; readonly rounds: number };
   /** A change was refused; nothing was appended. */
@@ -309,7 +309,7 @@ export interface EventBodies {
    */
   SessionOpened: { readonly session: LogIndex };
   /**
-   * The entry at `index` ended a session. `idle`: no client used it for too long. `evicted`: there were too many
+   * The entry at `index` ended a session. `idle`: the session went unused for too long. `evicted`: there were too many
    * sessions.
    */
   SessionExpired: {
@@ -329,7 +329,7 @@ export interface EventBodies {
   StorageFreed: object;
   /**
    * The entry at `index` needs a newer version of the reducer or state machine; `index` is null if a snapshot needs the
-   * newer version. Until its restart, the node applies nothing and refuses calls, but it still votes and stores
+   * newer version. Until it is restarted, the node applies nothing and refuses calls, but it still votes and stores
    * entries.
    */
   ApplyingStopped: { readonly version: number; readonly neededVersion: number; readonly index: LogIndex | null };
@@ -377,8 +377,8 @@ export type LeadershipLossReason =
   "higherTerm" | "quorumLost" | "transferred" | "transferFailed" | "removed" | "requested" | "stopped" | "fatalError";
 
 /**
- * Why a vote was refused: the candidate's term is old (§5.1), this server hears a leader (§6), it gave its vote to
- * another candidate (§5.2), or the candidate's log is behind (§5.4.1).
+ * Why a vote was refused: the candidate's term is old (§5.1), this server has recently heard from a leader (§6), it
+ * gave its vote to another candidate (§5.2), or the candidate's log is behind (§5.4.1).
  */
 export type VoteRejection = "staleTerm" | "leaderAlive" | "alreadyVoted" | "logBehind";
 

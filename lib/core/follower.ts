@@ -108,8 +108,8 @@ function acknowledgeThrough(raft: RaftState, index: LogIndex): void {
 
 /**
  * Skips entries that this log already contains, removes conflicting entries, and appends the rest. Returns the index of
- * the last accepted entry. If no entry was new, returns the last index of this log, so the caller must cap the result
- * at the end of `entries`.
+ * the last accepted entry. If no entry was new, returns the last index of this log, which may lie beyond `entries`; the
+ * caller must cap it.
  */
 function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: readonly Entry[]): LogIndex {
   const start = entries.findIndex(
@@ -187,9 +187,9 @@ export function rejectMessage(raft: RaftState, from: NodeId, reason: string): vo
 }
 
 /**
- * At the end of a follower's turn: sends one reply to all appends and heartbeats since the last reply, if term and vote
- * are durable (figure 2). The reply acknowledges only durable entries, and repeats the number of the leader's newest
- * round of heartbeats.
+ * At the end of a follower's turn: sends a single reply that covers all unanswered appends and heartbeats. Sends
+ * nothing until term and vote are durable (figure 2). The reply acknowledges only durable entries, and repeats the
+ * number of the leader's newest round of heartbeats.
  */
 export function replyToLeader(raft: RaftState): void {
   const { following, leaderId, durability } = raft;

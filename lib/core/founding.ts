@@ -12,21 +12,22 @@ import type { FoundInput } from "./turn.js";
  * whose id sorts first writes the first configuration, and campaigns at once. The others receive the configuration from
  * this founder, so there can be only one first entry. A founder that can't reach the others waits.
  *
- * Empty disks don't prove that the cluster is new. For example, a and b found a cluster, c, d and e join it, and then a
- * and b both lose their data. To avoid founding a second cluster, founders first listen for one election timeout (at
- * most `MAX_LISTEN_MS`). If a request from an existing cluster arrives, they postpone the founding.
+ * Empty disks don't prove that the cluster is new. For example, a cluster may grow from two founders to five members,
+ * and then both founders may lose their data. To avoid founding a second cluster, founders first listen for one
+ * election timeout (at most `MAX_LISTEN_MS`). If a request from an existing cluster arrives, they postpone the
+ * founding.
  */
 export interface Founding {
   readonly configuration: Configuration;
   /** A hash of the ids of all founders. */
   readonly hash: number;
-  /** The last introduction of each other founder. */
+  /** The latest introduction received from each of the other founders. */
   readonly answers: Map<NodeId, FounderAnswer>;
   /** Until this time, this server only listens: it neither asks nor answers the other founders. */
   listenUntil: number;
-  /** When to ask the other founders again. */
+  /** When to next ask the other founders to introduce themselves. */
   askAt: number;
-  /** The next time at which a delay may be reported. */
+  /** The earliest time for the next `FoundingDelayed` event. */
   reportAt: number;
   /** The message of the last report. */
   reported: string;
@@ -34,10 +35,10 @@ export interface Founding {
 
 interface FounderAnswer {
   readonly at: number;
-  /** The cluster of the founder; 0 if it belongs to none. */
+  /** Identifies the founder's cluster; 0 if the founder belongs to none. */
   readonly history: Incarnation;
   readonly incarnation: Incarnation;
-  /** The hash of this founder's list of founders; 0 if it has no list and waits to be added to a cluster. */
+  /** The sender's `Founding.hash`; 0 if the sender has no `peers` and is waiting to be added to a cluster. */
   readonly founders: number;
 }
 
@@ -55,7 +56,7 @@ export function handleFound(raft: RaftState, { configuration }: FoundInput): voi
   if (raft.log.last.index > 0) return reportDifferences(raft, configuration);
   const hash = hashOf(configuration.voters.join());
   const { electionTimeoutMaxMs } = raft.options;
-  // A sole founder skips the listening. If an existing cluster later claims this server, `checkFoundedAlone` stops it.
+  // A sole founder does not wait. If it turns out to be a member of another cluster, `checkFoundedAlone` stops it.
   const listenUntil = raft.now + (configuration.voters.length > 1 ? Math.min(electionTimeoutMaxMs, MAX_LISTEN_MS) : 0);
   const reportAt = listenUntil + electionTimeoutMaxMs;
   raft.founding ??= {
@@ -96,12 +97,12 @@ function reportDifferences(raft: RaftState, peers: Configuration): void {
     sentence("Not in the cluster", added, "to add a member, use `rxraft member add` or changeMembership()") +
     sentence("Not in `peers`", missing, "to remove a member, use `rxraft member remove` or changeMembership()") +
     sentence(
-      "Other addresses",
+      "Different addresses",
       moved,
       "to move one member, use `rxraft member set-address`; if most have moved, run `rxraft recover --addresses` on every node",
     );
   if (differences === "") return;
-  const message = `\`peers\` counts only at the first start, so this node uses its stored members.${differences}`;
+  const message = `\`peers\` applies only at the first start, so this node uses its stored members.${differences}`;
   raft.emit({ type: "PeersIgnored", term: raft.term, message });
 }
 
@@ -110,7 +111,7 @@ function sentence(finding: string, servers: readonly string[], advice: string): 
   return servers.length === 0 ? "" : ` ${finding}: ${servers.join(", ")}; ${advice}.`;
 }
 
-/** At the end of a turn of a server without a cluster: asks the other founders, and founds the cluster if it can. */
+/** Runs at the end of each turn during the founding. Polls the other founders, and founds the cluster if it can. */
 export function continueFounding(raft: RaftState, founding: Founding): void {
   if (raft.log.last.index > 0) {
     raft.founding = null; // another founder was first, or a leader has added this server to its cluster
@@ -157,11 +158,11 @@ function reportDelay(
   const message =
     "this node has no data, and founds a cluster only when all its `peers` answer and have no data either." +
     sentence("No answer", founders.silent, "start them, or check their addresses") +
-    sentence("Other `peers`", founders.disagreeing, "give all founders the same list") +
+    sentence("Different `peers`", founders.disagreeing, "give all founders the same list") +
     sentence(
       "In a cluster already",
       founders.members,
-      "its leader takes this node back if it was a member; otherwise add it with `rxraft member add` or changeMembership()",
+      "if this node was a member, the leader will take it back; otherwise add it with `rxraft member add` or changeMembership()",
     );
   founding.reportAt = raft.now + raft.options.electionTimeoutMaxMs;
   if (message === founding.reported) return;
@@ -183,6 +184,6 @@ function found(raft: RaftState, { configuration, answers }: Founding): void {
   const checksum = entriesChecksum([entry]);
   raft.emit({ type: "LatestLog", term: raft.term, logId, first: 1, count: 1, bytes, checksum, origin: "membership" });
   raft.emit({ type: "ClusterBootstrapped", term: raft.term, configuration: first });
-  raft.termsWithoutLeader = 0; // term 1 began without an election, so there is no result to wait for
+  raft.termsWithoutLeader = 0; // term 1 began without an election, so there are no votes to wait for
   raft.electionDeadline = raft.now;
 }

@@ -47,8 +47,8 @@ function hasFullPeer({ peers }: LeaderState): boolean {
 }
 
 /**
- * True if a quorum has disk space. Counts only peers that have answered recently and have stored the log through
- * `through`.
+ * True if a quorum has disk space. Counts only peers that have answered recently and have stored the log up to the
+ * given index.
  */
 function hasQuorumWithSpace(raft: RaftState, { peers, sinceAt }: LeaderState, through: number): boolean {
   const since = raft.now - raft.options.electionTimeoutMinMs;

@@ -3,11 +3,12 @@
  * server with an old id: it has forgotten its votes and its log, so its votes and acknowledgements must not count any
  * more. And two clusters that reach each other through a wrong address must not mix their logs.
  *
- * Every message therefore names two numbers:
+ * Every message therefore carries two numbers:
  *
- * - `history` identifies the sender's cluster. It is the incarnation (see below) of the cluster's founder.
- * - `incarnation` is a random number that identifies a server's data. A request carries the receiver's incarnation, as
- *   far as the sender knows it. A reply carries the incarnation of the server that replies.
+ * - `history` identifies the sender's cluster. It is the incarnation (see below) of the server that wrote the cluster's
+ *   first entry.
+ * - `incarnation` is a random number that identifies a server's data. A request carries the receiver's incarnation, or
+ *   0 if the sender does not know it. A reply carries the incarnation of the server that replies.
  *
  * If the numbers in a request don't match the receiver's, the receiver answers with an `introduction` that has its own
  * numbers. This is how a leader learns that a follower has lost its data.
@@ -45,7 +46,9 @@ function namesSender(type: string): boolean {
 /** Messages that only leaders send. */
 const FROM_LEADER: ReadonlySet<string> = new Set<RaftMessage["type"]>(["append", "heartbeat", "installSnapshot"]);
 
-/** To avoid repeated reports, `isNews` remembers the last finding about at most this many servers. */
+/**
+ * To avoid repeated reports, `isNews` remembers what was last reported about each server, for up to this many servers.
+ */
 const MAX_REPORTED_SERVERS = 256;
 
 /** The reason why a message or a connection from another cluster is refused. */
@@ -58,7 +61,7 @@ export const NOT_A_MEMBER =
   "the sender is not a member as far as this node knows, so it can't replace a working leader; " +
   "if the sender was removed, stop it";
 
-/** Writes the header of a message. Does not copy the message, because this runs for every message. */
+/** Writes the header of a message. Modifies the message in place, to avoid a copy on every send. */
 export function address<T extends Addressable>(raft: RaftState, to: NodeId, message: T): T {
   const header: { -readonly [K in keyof MessageHeader]: MessageHeader[K] } = message;
   header.history = historyOf(raft);
@@ -157,7 +160,7 @@ function checkFoundedAlone(raft: RaftState, from: NodeId): void {
   );
 }
 
-/** Tells another server this server's history and incarnation, and whether the other server was removed. */
+/** Sends this server's history and incarnation to a peer. Also tells the peer if it is no longer a member. */
 export function introduce(raft: RaftState, to: NodeId, wantsReply: boolean): void {
   const founders = raft.founding?.hash ?? 0;
   const removedAt = isOutsider(raft, to) ? plainLogId(raft.log.idAt(raft.commitIndex)) : ORIGIN;
@@ -187,12 +190,13 @@ export function handleIntroduction(raft: RaftState, from: NodeId, message: Intro
 }
 
 /**
- * Returns the replication progress for a message from `peer`; null if the message must be ignored.
+ * Checks the incarnation in a message from `peer`. Returns the peer's replication progress, or null if the message must
+ * be ignored.
  *
- * If the message carries a different incarnation than before, the peer's data has changed, and replication starts over.
- * The leader accepts the new incarnation at once if the configuration lists it. Otherwise the leader waits until the
- * previous incarnation has been silent for an election timeout, because the message could be a delayed reply, or come
- * from a second server with the same id.
+ * If the message carries a different incarnation than before, the peer's data has been lost or replaced, and
+ * replication starts over. The leader accepts the new incarnation at once if the configuration lists it. Otherwise the
+ * leader waits until the previous incarnation has been silent for an election timeout, because the message could be a
+ * delayed reply, or come from a second server with the same id.
  */
 export function progressOf(
   raft: RaftState,

@@ -28,7 +28,7 @@ export function becomeLeader(raft: RaftState): void {
   appendOwnEntries(raft, leadership, [noop], "noop");
 }
 
-/** Brings the peers in line with the configuration: starts replicating to new members, and stops for removed ones. */
+/** Brings the peers in line with the configuration: starts replicating to new members, and drops removed ones. */
 export function syncPeers(raft: RaftState, leadership: LeaderState): void {
   const members = membersOf(raft.configuration).filter((id) => id !== raft.id);
   for (const id of leadership.peers.keys()) {
@@ -135,7 +135,7 @@ export function finishLeaderTurn(raft: RaftState, leadership: LeaderState): void
   if (leadership.isCommitDue) commitByCounting(raft, leadership);
   advanceMembership(raft, leadership);
   confirmReads(raft, leadership);
-  if (raft.now >= leadership.heartbeatDeadline) beginRound(raft, leadership); // reads may have begun a round just now
+  if (raft.now >= leadership.heartbeatDeadline) beginRound(raft, leadership); // unless `confirmReads` just began one
   replicateToAll(raft, leadership);
   transferFromFullStorage(raft, leadership);
   advanceTransfer(raft, leadership);

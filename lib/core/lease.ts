@@ -5,9 +5,9 @@
  * began. The lease (thesis §6.4.1), check-quorum (thesis §6.2) and linearizable reads (thesis §6.4) depend on this.
  *
  * A reply also contains a promise: the follower will not vote for `promiseMs` after receiving the round. `promiseMs` is
- * the follower's own shortest election timeout. Sending it lets servers use different timeouts safely. The lease is
- * valid as long as a quorum is bound by such promises. A follower stores the length of its promise before it replies,
- * so it keeps the promise even if it restarts with a shorter timeout.
+ * the follower's own shortest election timeout. Because the reply states this value, servers can safely use different
+ * timeouts. The lease is valid as long as a quorum is bound by such promises. A follower writes `promiseMs` to disk
+ * before it replies, so it keeps the promise even if it restarts with a shorter timeout.
  */
 import { isOnlyVoter, quorumReached } from "./configuration.js";
 import type { NodeId } from "./entry.js";
@@ -134,9 +134,9 @@ export function handleSuspended(raft: RaftState, ms: number): void {
 }
 
 /**
- * The rounds of one leadership, numbered from 1. Stores when each round began, from the `quorum` round on. Older rounds
- * are kept for a while too, because a slow peer may still echo one, and its promise is measured from the start of that
- * round.
+ * The rounds of one leadership, numbered from 1. Stores the start times of the newest round that a quorum has echoed
+ * and of all later rounds. Older rounds are kept for a while too, because a slow peer may still echo one, and the
+ * peer's promise is measured from the start of that round.
  */
 export class Rounds {
   /** The newest round. */
@@ -199,8 +199,8 @@ export function checkLeadershipDeadlines(raft: RaftState, leadership: LeaderStat
 
 /**
  * True if this leader has not run for two heartbeat intervals, because its process was paused or its thread was busy.
- * Replies from its peers may be waiting unread, so it gets one more election timeout to hear from a quorum. It gets
- * only one such extension until a quorum answers. The lease is never extended.
+ * Replies from its peers may be waiting unread, so it gets one more election timeout to hear from a quorum. It gets no
+ * second extension unless a quorum has answered in between. The lease is never extended.
  */
 function mayHaveOverslept(raft: RaftState, leadership: LeaderState, sleptMs: number): boolean {
   return (
@@ -223,11 +223,11 @@ export function setLease(raft: RaftState, leadership: LeaderState, valid: boolea
 }
 
 /**
- * Handles a read by the ReadIndex method (thesis §6.4). The read's index is the commit index at its arrival, or the
- * index of the leader's no-op entry if that is higher. The read then waits for a new round, which confirms that this
- * server still leads. A lease read needs no round while the lease is valid (thesis §6.4.1). Both kinds of read wait
- * until an entry of the leader's own term is committed. Before that, the leader's commit index may be lower than the
- * previous leader's.
+ * Handles a read by the ReadIndex method (thesis §6.4). The read index is the commit index when the read arrives, or
+ * the index of the leader's no-op entry if that is higher. The read then waits for a new round, which confirms that
+ * this server still leads. A lease read needs no round while the lease is valid (thesis §6.4.1). Both kinds of read
+ * wait until an entry of the leader's own term is committed. Before that, the leader's commit index may be lower than
+ * the previous leader's.
  */
 export function handleRead(raft: RaftState, { id, lease }: ReadInput): void {
   const { leadership, commitIndex } = raft;
@@ -237,7 +237,7 @@ export function handleRead(raft: RaftState, { id, lease }: ReadInput): void {
     raft.outbox.reads.push({ id, index: commitIndex, refusal: null });
   } else {
     leadership.waitingReads.push({ id, index: commitIndex });
-    // If a follower forwarded this read, it needs the commit index to serve the read. So announce the index at once.
+    // The read may come from a follower, which needs the commit index to serve it. So announce the index at once.
     leadership.urgentCommitIndex = Math.max(leadership.urgentCommitIndex, commitIndex);
   }
 }

@@ -103,7 +103,7 @@ export class RaftLog {
     return from < this.#cache.first ? null : this.#cache.slice(from, Math.min(to, this.last.index), maxBytes);
   }
 
-  /** Like `entriesBytes`, but does not count again if the array was just appended or returned by `slice`. */
+  /** Like `entriesBytes`, but reuses the known size if the array was just appended or returned by `slice`. */
   bytesOf(entries: readonly Entry[]): number {
     return this.#cache.bytesOf(entries);
   }
@@ -127,9 +127,12 @@ export class RaftLog {
   }
 
   /**
-   * Returns the last entry at or before `index` whose term is at most `term`. This speeds up the search for the last
-   * entry shared with another log that has `term` at `index`. Terms never decrease along a log, so entries with a
-   * higher term can't match and are skipped (§5.3). Returns `ORIGIN` if that entry is before `compacted`.
+   * Returns the last entry at or before `index` whose term is at most `term`. Returns `ORIGIN` if that entry is
+   * before `compacted`.
+   *
+   * This method speeds up the search for the last entry that two logs share (§5.3). Suppose that the other log has
+   * `term` at `index`. Terms never decrease along a log, so the other log has no higher term up to `index`. Entries of
+   * this log with a higher term can therefore be skipped.
    */
   findConflictByTerm(index: LogIndex, term: Term): LogId {
     let at = Math.min(index, this.last.index);
@@ -218,7 +221,8 @@ interface OpenSegment extends Segment {
 const EMPTY_SEGMENT: Segment = { first: 0, entries: [], bytes: 0 };
 
 /**
- * An appended array of at least this length becomes a segment as it is. Shorter arrays are copied into an open segment.
+ * An appended array of at least this length becomes a segment without being copied. Shorter arrays are copied into an
+ * open segment.
  */
 const MIN_KEPT_BATCH = 8;
 /** An open segment is full once it has this many entries or bytes. */
@@ -228,7 +232,7 @@ const MAX_OPEN_BYTES = 64 << 10;
 /**
  * A list of consecutive entries. If many entries arrive in one array, the list keeps this array and does not copy it.
  * So if all nodes run in one process, one array serves the leader's log, the messages, the followers' logs and the
- * writes. This reduced the time for an entry from 200 ns to 20 ns.
+ * writes. This reduced the time per entry from 200 ns to 20 ns.
  *
  * Callers must not change an array that they passed in or got from this list.
  */

@@ -24,8 +24,8 @@ interface WholeMembership {
   readonly voters: readonly NodeId[];
   readonly learners?: readonly NodeId[];
   /**
-   * The addresses and settings of new or changed servers. A server's entry replaces all its earlier settings. To change
-   * only an address, use `setAddress`.
+   * The addresses and settings of new or changed servers. The settings given here replace all of that server's earlier
+   * settings. To change only an address, use `setAddress`.
    */
   readonly nodes?: Readonly<Record<NodeId, NewNode>>;
 }
@@ -53,7 +53,8 @@ export function planChange(current: Configuration, change: MembershipChange): Pl
 }
 
 /**
- * Checks the types of a change. The change may come from untyped JSON, and a wrong type must not make the leader fail.
+ * Checks that each field of a change has the right type. The change may come from untyped JSON, and a wrong type must
+ * not make the leader fail.
  */
 function shapeFaultOf(change: unknown): string | null {
   if (!isRecord(change)) return "a membership change must be an object";
@@ -177,9 +178,8 @@ export function onlyMembers(configuration: Configuration): Configuration {
 }
 
 /**
- * The last committed configuration, and every later one in the log. The latest configuration is in force from the
- * moment when its entry is appended. If this entry is truncated, the configuration before it is in force again (thesis
- * §4.1).
+ * The last committed configuration, and every later one in the log. The latest configuration is in force as soon as its
+ * entry is appended. If this entry is truncated, the configuration before it is in force again (thesis §4.1).
  */
 export class MembershipHistory {
   /** In log order. The first is the last committed one, or `NO_CONFIGURATION`. */

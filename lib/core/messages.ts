@@ -30,7 +30,7 @@ export type RaftMessage = MessageHeader &
 /**
  * `history` identifies the sender's cluster. `incarnation` identifies the data of a server: the receiver's in a
  * request, the sender's in a reply. These numbers reveal servers of other clusters, and servers that have lost their
- * data (see `identity.ts`). A number is unknown if it is 0 or missing.
+ * data (see `identity.ts`). In both fields, 0 or a missing value means that the sender does not know the number.
  */
 export interface MessageHeader {
   readonly history?: Incarnation;
@@ -77,8 +77,8 @@ export interface VoteRequest {
   /** The candidate's last durable entry. */
   readonly lastLog: LogId;
   /**
-   * True if the leader gave up its lease for a transfer. Then the other servers may vote for the candidate even if they
-   * have heard the leader recently (thesis §4.2.3).
+   * True if the leader gave up its lease in order to transfer leadership. Then the other servers may vote for the
+   * candidate even if they have heard from the leader recently (thesis §4.2.3).
    */
   readonly transfer: boolean;
 }
@@ -108,8 +108,8 @@ export interface AppendReply {
   readonly round: number;
   readonly matched: LogIndex;
   /**
-   * False if the follower does not accept leadership now: its elections are paused, its disk is full, or it has
-   * recently stepped down on request.
+   * False if the follower is currently unwilling to become leader: its elections are paused, its disk is full, or it
+   * has recently stepped down on request.
    */
   readonly willing: boolean;
   /** The follower promises not to vote for this long after receiving `round`, even if it restarts. */
@@ -151,7 +151,7 @@ export interface HeartbeatReply {
   readonly type: "heartbeatReply";
   readonly term: Term;
   readonly round: number;
-  /** False if the follower does not accept leadership now, as in `AppendReply`. */
+  /** False if the follower is currently unwilling to become leader, as in `AppendReply`. */
   readonly willing: boolean;
   /** How long the follower promises not to vote, as in `AppendReply`. */
   readonly promiseMs: number;
@@ -179,7 +179,7 @@ export interface InstallSnapshot {
   readonly term: Term;
   readonly round: number;
   readonly snapshot: SnapshotMeta;
-  /** Increases with each transfer, and whenever the leader goes back to an earlier offset. */
+  /** Increases whenever the leader starts sending a snapshot, and whenever it goes back to an earlier offset. */
   readonly attempt: number;
   readonly offset: number;
   readonly data: Uint8Array;

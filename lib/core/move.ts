@@ -2,11 +2,11 @@
  * A cluster whose addresses have all changed can't elect a leader, so it can't write the new addresses to its log. An
  * operator therefore gives the addresses to each stopped server (`rxraft recover --addresses`).
  *
- * This is called a move. The command can't simply append a configuration entry on each server: their logs may differ in
- * length, so the entry would land at different indexes and break Log Matching (§5.3). Instead, a server substitutes the
- * new addresses whenever it reads a configuration from before the move. The first leader after the move appends a
- * configuration that has the new addresses and the number of the move. From this entry on, servers use the addresses in
- * the log again.
+ * Such a change of addresses is called a move. `rxraft recover` can't simply append a configuration entry on each
+ * server: their logs may differ in length, so the entry would land at different indexes and break Log Matching (§5.3).
+ * Instead, a server substitutes the new addresses whenever it reads a configuration from before the move. The first
+ * leader after the move appends a configuration that has the new addresses and the number of the move. From this entry
+ * on, servers go back to taking addresses from the log.
  */
 import type { Configuration, NodeInfo } from "./configuration.js";
 import type { NodeId } from "./entry.js";
@@ -15,7 +15,7 @@ import type { NodeId } from "./entry.js";
 export interface Move {
   /** 1 for the first move of the cluster, 2 for the second, and so on. */
   readonly number: number;
-  /** The new address of each member that moved, and the labels that changed with the address. */
+  /** The new address of each member that moved, and any metadata that changed along with the address. */
   readonly nodes: Readonly<Record<NodeId, Pick<NodeInfo, "address" | "metadata">>>;
 }
 

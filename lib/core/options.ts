@@ -10,9 +10,9 @@ export interface CoreOptions {
   /** Seeds the randomised timeouts. Two nodes of a cluster must not have the same seed. */
   readonly seed: number;
   /**
-   * The shortest election timeout (§5.2). After a server has heard from a leader, it refuses to vote until this time
-   * has passed, unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has
-   * answered within this time (thesis §6.2). May differ between servers. Default 500.
+   * The shortest election timeout (§5.2). After a server has heard from a leader, it refuses to vote for this long,
+   * unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has answered
+   * within this time (thesis §6.2). May differ between servers. Default 500.
    */
   readonly electionTimeoutMinMs: number;
   /** The longest election timeout. A wider range of timeouts makes split votes rarer (§9.3). Default 1000. */
@@ -29,8 +29,8 @@ export interface CoreOptions {
    */
   readonly commitNoticeDelayMs: number;
   /**
-   * The lease is shorter than the shortest election timeout by this fraction, because clocks may run at different rates
-   * (thesis §6.4.1). From 0 to 0.9, default 0.1.
+   * The leader's lease lasts `(1 - leaseDriftMargin)` times the shortest election timeout. The margin allows for clocks
+   * that run at different rates (thesis §6.4.1). From 0 to 0.9, default 0.1.
    */
   readonly leaseDriftMargin: number;
   /**
@@ -43,9 +43,9 @@ export interface CoreOptions {
   /** A peer gets no further entries while this many bytes of entries are unacknowledged. Default 16 MiB. */
   readonly maxInflightBytes: number;
   /**
-   * The maximum size of a leader's new entries that are uncommitted or not yet on its own disk. The leader refuses
-   * proposals that would exceed this size. If no entries are pending, it accepts one command even if that command is
-   * larger. Default 64 MiB.
+   * The maximum total size of a leader's pending entries. A new entry is pending until it is both committed and on the
+   * leader's disk. The leader refuses proposals that would exceed this size. If no entries are pending, it accepts one
+   * command even if that command is larger. Default 64 MiB.
    */
   readonly maxUncommittedBytes: number;
   /**

@@ -11,7 +11,7 @@ export class PeerProgress {
   sentSnapshot: LogIndex = 0;
   /** True while storage reads old entries for this peer. */
   isReading = false;
-  /** The commit index last sent to the peer, capped at the entries that the peer will have by then. */
+  /** The commit index last sent to the peer, capped at the last entry that it will have once that message arrives. */
   sentCommit: LogIndex = 0;
   /** The newest round of heartbeats that the peer has answered ("echoed"); 0 for none. */
   ackedRound = 0;
@@ -19,7 +19,7 @@ export class PeerProgress {
   promisedRound = 0;
   /** The leader's lease can rely on the peer not voting before this time, monotonic ms. */
   promisedUntil = -Infinity;
-  /** A peer with a shorter election timeout than the leader's needs heartbeats this often. Otherwise Infinity. */
+  /** How often the peer needs heartbeats if its election timeout is shorter than the leader's; otherwise Infinity. */
   heartbeatIntervalMs = Infinity;
   lastContactAt: number | null = null;
   rttMs: number | null = null;
@@ -66,7 +66,7 @@ export class PeerProgress {
 
   /**
    * Records that the peer echoed a new round. If `match` has not changed since the peer's previous echo, unacknowledged
-   * appends may be lost.
+   * appends may have been lost.
    */
   recordRound(round: number): void {
     this.ackedRound = round;
@@ -109,7 +109,7 @@ export interface Replicating {
   readonly inflight: Inflight;
   /** True if `match` has changed since the peer last echoed a new round. */
   hasMoved: boolean;
-  /** True if appends may be lost. The leader then sends an empty append to find out. */
+  /** True if appends may have been lost. The leader then sends an empty append to find out. */
   mayHaveLostAppends: boolean;
 }
 

@@ -3,8 +3,8 @@ const MIN_COMPACTED = 1024;
 
 /**
  * A first-in-first-out queue. `push` and `shift` take constant time on average. `Array.shift()` may move all remaining
- * elements, which is slow for a long array. This queue remembers the place of its first element, and removes the unused
- * places before this element from time to time.
+ * elements, which is slow for a long array. This queue instead advances an index, and only occasionally trims the
+ * unused front of the array.
  */
 export class Queue<T> {
   #places: (T | undefined)[] = [];

@@ -76,7 +76,7 @@ export class RaftCore {
 
   /**
    * Takes one turn.
-   * @param now monotonic ms; a time before the last turn counts as the time of the last turn.
+   * @param now monotonic ms; if it has gone backwards, the core keeps the time of the previous turn.
    * @param inputs everything that has happened since the last turn, in order; empty if only time has passed.
    * @throws {InvariantError} if an invariant of the core is broken. Don't use the core after that.
    */
@@ -105,7 +105,7 @@ export class RaftCore {
     return this.#raft.id;
   }
 
-  /** Null unless this server tries to found a cluster. */
+  /** Null unless this server is trying to found a cluster. */
   get founding(): Readonly<RaftState["founding"]> {
     return this.#raft.founding;
   }
@@ -151,7 +151,8 @@ export class RaftCore {
   }
 
   /**
-   * Peers that are catching up after a snapshot still need the entries after this index; Infinity if there are none.
+   * Peers that are catching up from a snapshot still need the entries after this index. Infinity if no peer is catching
+   * up.
    */
   get catchUpIndex(): number {
     return catchUpIndex(this.#raft);
@@ -189,8 +190,8 @@ export class RaftCore {
    * The history id that a transport may demand from its peers; 0 if it must accept all peers.
    *
    * A server that has founded a cluster alone accepts all peers. The founding may have been an accident: the server may
-   * really belong to an existing cluster, and have restarted with an empty directory. It can only notice this if that
-   * cluster is allowed to connect.
+   * really belong to an existing cluster, and have restarted with an empty directory. The server can discover the
+   * mistake only if its real cluster is allowed to connect.
    */
   get requiredHistory(): number {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);
@@ -210,7 +211,7 @@ export class RaftCore {
     return isForeign(this.#raft, history);
   }
 
-  /** Adds the header to a message before the node sends the message to `to`. */
+  /** Adds the `MessageHeader` fields to an outgoing message. */
   address<T extends Addressable>(to: NodeId, message: T): T {
     return address(this.#raft, to, message);
   }
@@ -346,7 +347,7 @@ function handlePersisted(raft: RaftState, { writeId, ioMs }: PersistedInput): vo
   waitForSlowDisks(raft, ioMs);
 }
 
-/** Stops the core, because the node stops or has failed. Ends leadership and sends no more messages. */
+/** Stops the core, because the node is stopping or has failed. Ends leadership and sends no more messages. */
 function halt(raft: RaftState, reason: HaltInput["reason"]): void {
   becomeFollower(raft, raft.term, reason);
   setLeader(raft, null);

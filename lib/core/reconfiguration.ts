@@ -40,7 +40,7 @@ export interface WaitingChange extends ChangeMembershipInput {
    * later round.
    */
   readonly round: number;
-  /** The caller gets an answer at this time at the latest, monotonic ms. */
+  /** The time by which the caller must get an answer, in monotonic ms. */
   readonly deadline: number;
   /** The final configuration of the change. Null until the first entry of the change is appended. */
   target: Configuration | null;
@@ -102,8 +102,8 @@ function appendConfiguration(raft: RaftState, leadership: LeaderState, configura
 }
 
 /**
- * Adds each voter's incarnation, the random number that identifies its data. The leader knows a new voter's incarnation
- * from its replies as a learner.
+ * Adds each voter's incarnation, the random number that identifies its data. For a new voter, the leader takes the
+ * number from the replies that the server sent as a learner.
  */
 function withIncarnations(raft: RaftState, leadership: LeaderState, configuration: Configuration): Configuration {
   const { identity } = raft.configuration;
@@ -119,9 +119,10 @@ function withIncarnations(raft: RaftState, leadership: LeaderState, configuratio
 }
 
 /**
- * At the end of a leader's turn: continues the membership change under way, or begins the next one. After a joint
- * configuration, appends the final one, even if an earlier leader began the change. The leader also changes the
- * membership by itself: it demotes a voter that has lost its data, and promotes a learner that has caught up.
+ * At the end of a leader's turn: continues the membership change under way, or begins the next one. Once a joint
+ * configuration is committed, appends the final configuration, even if an earlier leader began the change. The leader
+ * also changes the membership by itself: it demotes a voter that has lost its data, and promotes a learner that has
+ * caught up.
  */
 export function advanceMembership(raft: RaftState, leadership: LeaderState): void {
   const { effective } = raft.membership;
@@ -216,8 +217,8 @@ function planNext({ membership }: RaftState, { change, expected }: WaitingChange
 /**
  * Returns why a change can't begin yet; null if it can. A server is ready if it answers and holds the committed
  * entries. Each added voter must be ready, and so must a majority of the old voters and a majority of the new voters.
- * Otherwise the change could leave the cluster unable to commit. A voter that gets a new address does not count,
- * because the address may be wrong.
+ * Otherwise the change could leave the cluster unable to commit. A voter whose address is being changed counts toward
+ * neither majority, because the new address may be wrong.
  */
 function obstacleOf(
   raft: RaftState,
@@ -364,7 +365,7 @@ export function adoptConfiguration(raft: RaftState, index: LogIndex, configurati
   followConfiguration(raft, role);
 }
 
-/** Puts an older configuration in force again if the truncation of the log removed the newest one. */
+/** Falls back to an earlier configuration if truncating the log has removed the one in force. */
 export function revertConfigurations(raft: RaftState, after: LogIndex): void {
   const role = visibleRole(raft);
   if (!raft.membership.truncateAfter(after)) return;

@@ -15,7 +15,7 @@ import type { ConnectionInput, EntriesReadInput } from "./turn.js";
  * limit, catching up would slow down new proposals.
  */
 const CATCH_UP_BYTES = 64 << 10;
-/** A peer that is behind gets its next entries after this time, or earlier if an input causes a turn. */
+/** A peer that is behind gets its next entries after this delay, or earlier if an input causes a turn. */
 const CATCH_UP_INTERVAL_MS = 1;
 
 /**
@@ -49,16 +49,19 @@ function replicateTo(raft: RaftState, leadership: LeaderState, peer: PeerProgres
   }
 }
 
-/** Sends the next append of the search for the last common entry, unless the leader still waits for the peer. */
+/**
+ * Sends a probe: an append that tests where the peer's log matches the leader's. Does nothing while the leader is still
+ * waiting to hear from the peer.
+ */
 function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress, { waitsFor }: Probing): void {
   if (waitsFor === "contact") return;
   if (isReplaced(raft.configuration, peer.id, peer.incarnation)) return; // a wiped voter is demoted first
-  // If the peer has answered a later heartbeat but not the append, either the append is lost or its disk is slow.
+  // If the peer has answered a later heartbeat but not the append, the append was lost or the peer's disk is slow.
   const isOverdue = waitsFor !== null && peer.ackedRound > waitsFor.round;
   if (waitsFor !== null && !isOverdue) return;
   if (needsSnapshot(raft, peer)) sendSnapshot(raft, peer);
   else if (isOverdue)
-    sendAppend(raft, leadership, peer, []); // an empty append, because the entries may have arrived
+    sendAppend(raft, leadership, peer, []); // empty, because the entries already sent may have arrived
   else sendNext(raft, leadership, peer, CATCH_UP_BYTES); // keep it small, because the peer may reject it
 }
 
@@ -214,7 +217,7 @@ export function handleAppendRejected(raft: RaftState, from: NodeId, reply: Appen
   if (reply.rejected > 0 && reply.hint.index < peer.match && reply.round > peer.matchRound) {
     const message =
       `${from} had acknowledged entry ${peer.match}, but now has only ${reply.hint.index}; it gets the entries again. ` +
-      "Its data directory is an old copy, or its disk ignores fsync. Both can lose acknowledged writes: replace such a disk, and start with an empty directory instead of a copy";
+      "Its data directory is an old copy, or its disk ignores fsync. Either can lose acknowledged writes: replace such a disk, and start with an empty directory instead of a copy";
     raft.emit({ type: "MemberLostData", term: raft.term, member: from, lost: "newestEntries", message });
     startOver(raft, leadership, from, peer.incarnation);
   } else if (reply.rejected <= peer.match) {
@@ -227,7 +230,7 @@ export function handleAppendRejected(raft: RaftState, from: NodeId, reply: Appen
   }
 }
 
-/** Records that a peer still follows this leader, and whether the peer accepts leadership. */
+/** Records that a peer still follows this leader, and whether the peer is willing to become leader. */
 export function handleHeartbeatReply(raft: RaftState, from: NodeId, reply: HeartbeatReply): void {
   const sender = acceptReply(raft, from, reply);
   if (sender === null) return;
@@ -302,7 +305,7 @@ export function handleConnection(raft: RaftState, { peer: id, up, error }: Conne
   if (peer.state.type === "probe") peer.state.waitsFor = up ? null : "contact";
 }
 
-/** Reports once that the connection to a member is lost, and once that it is back. */
+/** Emits one event when the connection to a member is lost, and one when it is restored. */
 function reportConnection(raft: RaftState, id: NodeId, up: boolean, error: string): void {
   if (up) {
     if (raft.unreachable.delete(id)) raft.emit({ type: "PeerRecovered", term: raft.term, peer: id });

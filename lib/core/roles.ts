@@ -20,7 +20,10 @@ export function becomeFollower(raft: RaftState, term: Term, reason: RoleChangeRe
   }
 }
 
-/** Enters a role and reports the change. A leader first ends its reads, its lease and its replication. */
+/**
+ * Enters a role and reports the change. An outgoing leader first refuses its pending reads, gives up its lease and
+ * stops replicating.
+ */
 export function enterRole(raft: RaftState, role: RoleState, reason: RoleChangeReason): void {
   const from = visibleRole(raft);
   if (raft.leadership !== null && role.type !== "leader") endLeadership(raft, raft.leadership, reason);
@@ -37,7 +40,7 @@ export function advanceTerm(raft: RaftState, term: Term, votedFor: NodeId | null
   raft.following = new Following();
   raft.termsWithoutLeader += 1;
   raft.durability.stageHardState(true);
-  storePromise(raft); // shares the term's write; otherwise the first reply to a leader would need another sync
+  storePromise(raft); // written along with the term, so the first reply to a leader needs no extra sync
   raft.emit({ type: "TermAdvanced", term, from, to: term, cause });
 }
 

@@ -31,9 +31,9 @@ export function handleCompact(raft: RaftState, through: LogIndex): void {
 const MAX_SILENT_TIMEOUTS = 4;
 
 /**
- * Returns how far the log can be compacted while peers are catching up after a snapshot; Infinity if no peer is.
- * Compacting further would force the slowest of these peers to fetch another snapshot. Under load, this could repeat
- * forever.
+ * Returns how far the log can be compacted while peers are catching up after a snapshot, or Infinity if there are no
+ * such peers. Compacting further would force the slowest of these peers to fetch another snapshot. Under load, this
+ * could repeat forever.
  */
 export function catchUpIndex({ leadership, log, now, options }: RaftState): LogIndex {
   let index = Infinity;

@@ -61,7 +61,7 @@ export class RaftState {
   /** The latest durable snapshot. */
   snapshot: SnapshotMeta | null = null;
   /**
-   * The last entry of the leader's snapshot while this server restores the snapshot; null at other times. During the
+   * The last entry of the snapshot that this server has received and is restoring; null if there is none. During the
    * restore, this server appends and applies nothing, and does not campaign.
    */
   restoring: LogId | null = null;
@@ -70,11 +70,11 @@ export class RaftState {
   electionDeadline = Infinity;
   /** The length of the timeout that ends at `electionDeadline`. */
   electionTimeoutMs = 0;
-  /** When this server last heard a leader. A new term does not reset this time. */
+  /** When this server last heard from a leader. A new term does not reset this time. */
   lastLeaderContactAt = -Infinity;
   /**
-   * This server refuses to vote before this time, because a leader's lease may still rely on a promise from before this
-   * server's restart.
+   * The earliest time at which this server may vote. Until then, a leader's lease may rely on a promise that this
+   * server made before it restarted.
    */
   noVoteBefore = -Infinity;
   /**
@@ -92,10 +92,10 @@ export class RaftState {
   pausedTimeouts = 0;
   /** How many terms this server has entered since it last knew a leader. */
   termsWithoutLeader = 0;
-  /** This server does not accept leadership before this time, because it stepped down on request. */
+  /** After stepping down on request, this server refuses leadership until this time. */
   noLeadershipBefore = -Infinity;
 
-  /** The transfer of leadership that this server began as leader, until the transfer ends; null for none. */
+  /** The ongoing transfer of leadership, which this server began as leader; null for none. */
   transfer: LeadershipTransfer | null = null;
   /** The next time at which this server, as leader, looks for a voter that should lead instead. */
   nextSuccessorCheckAt = -Infinity;
@@ -222,7 +222,7 @@ export class LeaderState {
   uncommittedBytes = 0;
 
   readonly rounds: Rounds;
-  /** The next round begins at this time, or earlier, for example for a read. */
+  /** When the next heartbeat round is due. A round can also begin earlier, for example to confirm a read. */
   heartbeatDeadline: number;
   /** The lease ends at this time unless the voters renew their promises, monotonic ms. */
   leaseDeadline = -Infinity;
@@ -241,7 +241,7 @@ export class LeaderState {
 
   /** New reads. A round begins for them once `confirmingReads` is empty. */
   waitingReads: ReadIndexRequest[] = [];
-  /** Reads that are answered once a quorum has echoed `readRound`. */
+  /** Reads that will be answered once a quorum has echoed `readRound`. */
   confirmingReads: ReadIndexRequest[] = [];
   readRound = 0;
 
@@ -250,8 +250,8 @@ export class LeaderState {
   /** The size of the entries that were appended in this turn. */
   appendedBytes = 0;
   /**
-   * A peer that is behind gets only a limited number of bytes in one turn. The leader sends such peers their next
-   * entries at this time; Infinity if no peer has reached the limit.
+   * A peer that is behind gets only a limited number of bytes in one turn. This field says when such peers get their
+   * next entries; Infinity if no peer has reached the limit.
    */
   catchUpDueAt = Infinity;
   /**
@@ -288,7 +288,7 @@ export class LeaderState {
   }
 }
 
-/** A read that waits until a round confirms the leader (thesis §6.4). */
+/** A read that waits until a heartbeat round confirms that this server still leads (thesis §6.4). */
 interface ReadIndexRequest {
   readonly id: number;
   /** The commit index when the read arrived. */

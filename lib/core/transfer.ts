@@ -14,7 +14,7 @@ export interface LeadershipTransfer {
   /** The id of the caller's `transfer` input; 0 if no caller asked for the transfer. */
   readonly id: number;
   readonly to: NodeId;
-  /** The transfer is given up at this time, monotonic ms. */
+  /** When the transfer times out, in ms on the monotonic clock. */
   readonly deadline: number;
   /** True once the target was told to campaign. */
   isSent: boolean;
@@ -114,9 +114,8 @@ export function isTransferringTo({ role, transfer }: RaftState, candidate: NodeI
 }
 
 /**
- * Considers the voters that can take over from this leader, and returns the voter with the longest durable log. If
- * several logs have the same length, returns the voter that has answered most recently. Returns null if no voter can
- * take over.
+ * Of the voters that can take over from this leader, returns the one with the longest durable log. If several logs have
+ * the same length, returns the voter that has answered most recently. Returns null if no voter can take over.
  */
 export function bestSuccessor(raft: RaftState, leadership: LeaderState): PeerProgress | null {
   let best: PeerProgress | null = null;
@@ -132,15 +131,16 @@ export function bestSuccessor(raft: RaftState, leadership: LeaderState): PeerPro
   return best;
 }
 
-/** True if the peer is a voter, has answered less than the shortest election timeout ago, and accepts leadership. */
+/** True if the peer is a voter, has answered within the last `electionTimeoutMinMs`, and accepts leadership. */
 function canSucceed(raft: RaftState, { id, acceptsLeadership, lastContactAt }: PeerProgress): boolean {
   const since = raft.now - raft.options.electionTimeoutMinMs;
   return acceptsLeadership && (lastContactAt ?? -Infinity) >= since && raft.configuration.voters.includes(id);
 }
 
 /**
- * Begins a transfer to the voter with the highest priority, if this priority is higher than the leader's own. A leader
- * whose elections are paused, and that was elected only as a last resort, hands over to a voter of any priority.
+ * Begins a transfer to the voter with the highest priority, if this priority is higher than the leader's own. If this
+ * leader was elected even though its elections are paused (see `isLastResort`), it hands over to a voter of any
+ * priority.
  *
  * Every attempt blocks proposals while it lasts, so retries back off: the wait doubles each time, from 10 to 320 times
  * the longest election timeout.

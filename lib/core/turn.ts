@@ -135,7 +135,7 @@ export interface SnapshotInstalledInput {
   readonly snapshot: SnapshotMeta;
 }
 
-/** The node has stopped sending a snapshot to a peer. `superseded`: a newer snapshot replaces it. */
+/** The node has stopped sending a snapshot to a peer. `superseded` means that a newer snapshot is sent instead. */
 export interface SnapshotSendEndedInput {
   readonly type: "snapshotSendEnded";
   readonly peer: NodeId;
@@ -159,13 +159,13 @@ export interface ChangeMembershipInput {
   readonly change: MembershipChange;
   /** The change is refused unless the configuration in force has this index; null accepts any index. */
   readonly expected: LogIndex | null;
-  /** The change is answered within this time, with a refusal if it is not complete. Default: no limit. */
+  /** If the change takes longer than this, the core answers with a refusal. Default: no limit. */
   readonly timeoutMs?: number;
   /** Begins the change even if a majority of the new voters is down or lacks entries. Default false. */
   readonly force?: boolean;
 }
 
-/** Drops the membership change with this id, if the change still waits. */
+/** Drops the membership change with this id, if it is still waiting to begin. */
 export interface WithdrawChangeInput {
   readonly type: "withdrawChange";
   readonly id: number;
@@ -254,14 +254,17 @@ export interface TurnOutput {
   readonly events: readonly RaftEventBody[];
 }
 
-/** Term, vote and `promiseMs`. They must be durable before the node sends a message that depends on them (figure 2). */
+/**
+ * Term, vote and `promiseMs`. They must be durable before the node sends a message that depends on them (Raft paper,
+ * figure 2).
+ */
 export interface HardState {
   readonly term: Term;
   readonly votedFor: NodeId | null;
   /**
-   * How long the server has promised its leader not to vote. The leader's lease relies on this promise, so the server
-   * must wait this long after a restart before it votes. A whole number of ms, at most 60 000. Missing if the server
-   * has promised nothing yet.
+   * The server promises not to vote for this long after hearing from its leader. The leader's lease relies on this
+   * promise, so the server must wait this long after a restart before it votes. A whole number of ms, at most 60 000.
+   * Missing if the server has promised nothing yet.
    */
   readonly promiseMs?: number;
 }

@@ -38,7 +38,7 @@ const ZOOMS = [
   [Infinity, "All history"],
 ] as const;
 
-/** Shows a history at the moment that the visitor has chosen. */
+/** Shows the cluster as it was at the point in time that the visitor has chosen. */
 export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNode {
   const { history, endMs } = shown;
   // While the visitor views the past, the end of the visible span (`toMs`) is frozen. Otherwise the slider's track

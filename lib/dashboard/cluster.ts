@@ -8,7 +8,7 @@ import { count, list, named, plainError } from "./words.js";
 
 /**
  * - `waiting`: the node has no data, and waits to found or join a cluster.
- * - `cutOff`: the node runs, but most peers can't reach it, or it has missed the election of its successor.
+ * - `cutOff`: the node is running, but most peers can't reach it, or it is a deposed leader that thinks it still leads.
  */
 export type Status =
   "leader" | "follower" | "candidate" | "learner" | "waiting" | "removed" | "cutOff" | "down" | "unknown";
@@ -19,7 +19,7 @@ export interface NodeView {
   readonly isWitness: boolean;
   /** True if the page has no connection to the node. */
   readonly isLost: boolean;
-  /** Why the node takes no part in the cluster, such as "unreachable (connection refused)"; null if it does. */
+  /** Why the node is absent from the cluster, such as "unreachable (connection refused)"; null if present. */
   readonly absence: string | null;
 }
 
@@ -38,12 +38,12 @@ export interface Frame extends ClusterView, Moment {
 
 export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: configurationOf({}) };
 
-/** The longest expected delay between a node's peers noticing its death and the page noticing it. */
+/** When a node dies, the page is expected to notice at most this long after the node's peers do. */
 const NOTICE_MS = 10_000;
 
 /**
  * Returns a frame for each element of `history.changes`.
- * @param previous the result of an earlier call. Its frames are reused, up to the first that new events may affect.
+ * @param previous the result of an earlier call. Its frames are reused unless new events may have affected them.
  */
 export function framesOf(history: History, previous: readonly Frame[] = []): Frame[] {
   let reusable = unchangedFrames(history.changes, previous);
@@ -149,8 +149,8 @@ function nextView(
 }
 
 /**
- * Returns the configuration of the most up-to-date report, unless some node has committed a newer configuration. The
- * report may come from a removed node, which may never receive the entry that removed it.
+ * Returns the configuration of the most up-to-date report, unless some node has committed a newer configuration. That
+ * can happen if the report comes from a removed node that never received the entry removing it.
  */
 function newestConfiguration(reports: readonly RaftMetrics[], all: readonly RaftMetrics[]): Configuration | undefined {
   const best = reports.find(({ membership }) => membership.effective.voters.length > 0);
@@ -232,7 +232,7 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
   const spare = spareVoters(configuration, (id) => failureOf(id, cluster, metrics) === null);
   if (spare < 0)
     return spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0
-      ? report("error", "No majority in reach", "These nodes are down, or they go on working behind a broken network.")
+      ? report("error", "No majority in reach", "These nodes are down, or still running but cut off by the network.")
       : report(
           "error",
           "No majority: writes have stopped",

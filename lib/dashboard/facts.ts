@@ -1,4 +1,4 @@
-/** The elements of the history, and their order. */
+/** The facts that make up the dashboard's history of a cluster, and how they are ordered. */
 import {
   describeEvent,
   isEventType,
@@ -83,7 +83,7 @@ export function sentenceOf({ node, item, metrics }: Fact): string {
     case "Disconnected":
       return `the page has no connection to ${named(node)}: ${item.reason}`;
     case "CurrentState":
-      return `the history of ${named(node)} goes on from a snapshot of its metrics`;
+      return `the history of ${named(node)} resumes from a snapshot of its metrics`;
     case "EventsMissed":
       return `the page missed ${count(item.to - item.from + 1, "event")} of ${named(node)}, which the node no longer had`;
   }
@@ -93,7 +93,7 @@ export function sentenceOf({ node, item, metrics }: Fact): string {
 const ID_FIELD =
   /^(nodeId|from|to|peer|member|learner|leaderId|previousLeaderId|votedFor|by|against|silent|members|disagreeing|voters|votersOutgoing|learners)$/;
 
-/** Returns a copy of the event in which the ids are marked. */
+/** Returns a copy of the event with its node ids marked for highlighting (see `named`). */
 function withNamedNodes(event: RaftEvent, metrics: RaftMetrics | undefined): RaftEvent {
   if (event.type === "RoleChanged" || !isEventType(event.type)) return { ...event, nodeId: named(event.nodeId) };
   const ids = Object.keys(metrics?.membership.effective.nodes ?? {});

@@ -16,7 +16,7 @@ import {
 import { hasItemShape, isTime, MAX_NODES } from "./shapes.js";
 import { count, duration, messageOf } from "./words.js";
 
-/** The history of one node, through all of its runs. */
+/** The history of one node, across restarts. See `History` for the terms "fact", "change" and "checkpoint". */
 interface Track {
   /** Sorted, without `Connected` and `Disconnected`. The first fact is a checkpoint: it stores the metrics. */
   facts: Fact[];
@@ -36,8 +36,8 @@ interface Track {
 
 const CHECKPOINT_EVERY = 1000;
 /**
- * For each change, the page computes a frame with the status of every node. Charging the frames to the history's byte
- * limit bounds both their memory and the time to compute them.
+ * For each change, the page computes a frame with the status of every node. These frames count towards the history's
+ * `maxBytes`, which limits both their memory use and the time spent computing them.
  */
 const FRAME_BYTES_PER_NODE = 1000;
 export const MAX_ITEM_CHARACTERS = 256 * 1024;
@@ -55,10 +55,12 @@ const FLOODS: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * The events of all nodes on the page's clock, and each node's metrics at any moment.
+ * Stores the events of all nodes, with their times converted to the page's clock. It can compute each node's metrics at
+ * any moment.
  *
- * A fact is an event or another item, together with its time. A change is a fact that may affect a role or belong to an
- * incident. A checkpoint is a fact that also stores the node's metrics. There is a checkpoint at every change, every
+ * An item is a message from a node's event stream, or a note that the page connected to the node or lost the
+ * connection. A fact is an item together with its time. A change is a fact that may affect a node's role or be part of
+ * an incident. A checkpoint is a fact that also stores the node's metrics. There is a checkpoint at every change, every
  * second and every 1,000 events, so `metricsAt` only has to fold a few events.
  *
  * When the history is full, it first drops old events that are not checkpoints. Past elections and the charts therefore
@@ -67,7 +69,9 @@ const FLOODS: ReadonlySet<string> = new Set([
 export class History {
   /** Warnings about the data, for display. A new warning replaces an older warning with the same key. */
   readonly problems = new Map<string, string>();
-  /** The page or a node has dropped routine events before this time; null if nothing was dropped. */
+  /**
+   * Routine events older than this may be missing, because the page or a node dropped them. Null if none were dropped.
+   */
   thinnedUntilMs: number | null = null;
   /** The number of broken items. */
   skipped = 0;
@@ -99,9 +103,9 @@ export class History {
   }
 
   /**
-   * Adds the next item of a node. Ignores a repeated item. Skips a broken item, and names it in `problems`.
+   * Adds the next item of a node. Ignores a repeated item. Skips a malformed item, and reports it in `problems`.
    * @param nowMs the page's time; null if the item comes from a file.
-   * @param saved the time and the checkpoint that a recording has for the item.
+   * @param saved if the item comes from a recording, the time and metrics that were saved with it.
    */
   add(node: NodeId, item: Item, nowMs: number | null, saved?: Pick<Fact, "timeMs" | "metrics">): void {
     try {
@@ -154,7 +158,7 @@ export class History {
     );
   }
 
-  /** The last known metrics of each node that has a history at this moment. */
+  /** Returns each node's metrics as of `moment`. Omits nodes whose history begins later. */
   metricsAt(moment: Moment): Map<NodeId, RaftMetrics> {
     const result = new Map<NodeId, RaftMetrics>();
     for (const [node, { facts, metrics: latest }] of this.#tracks) {
@@ -224,7 +228,7 @@ export class History {
   #setClock(node: NodeId, track: Track, offsetMs: number): void {
     const sizeMs = Math.abs(offsetMs);
     track.clockOffsetMs = sizeMs < MIN_OFFSET_MS ? 0 : offsetMs;
-    const text = `The clock of ${node} is ${duration(sizeMs)} ${offsetMs > 0 ? "ahead of" : "behind"} the page's clock. The page corrects its times.`;
+    const text = `The clock of ${node} is ${duration(sizeMs)} ${offsetMs > 0 ? "ahead of" : "behind"} the page's clock. The page corrects the times of this node's events.`;
     if (sizeMs > CLOCK_PROBLEM_MS) this.problems.set(`clock ${node}`, text);
     else this.problems.delete(`clock ${node}`);
   }
@@ -248,7 +252,7 @@ export class History {
         for (const fact of facts) this.#move(fact, fact.timeMs + jumpMs);
       }
     }
-    // `CurrentState` and `EventsMissed` have no time. They belong just before the next event.
+    // `CurrentState` and `EventsMissed` have no timestamp. They belong just before the next event.
     const index = facts.findLastIndex(({ item }) => isEvent(item));
     timeMs = Math.max(timeMs, facts[index]?.timeMs ?? 0);
     for (const fact of facts.slice(index + 1)) if (fact.timeMs > timeMs || nowMs === null) this.#move(fact, timeMs);
@@ -373,7 +377,10 @@ export class History {
   }
 }
 
-/** Replaces the first `length` facts with fewer facts. Works in place, because copies of long arrays cause pauses. */
+/**
+ * Replaces the first `length` facts with `start`, which must not be longer than `length`. Works in place, because
+ * copying a long array would make the page stutter.
+ */
 function replaceStart(facts: Fact[], length: number, start: readonly Fact[]): void {
   facts.splice(0, length - start.length);
   for (const [i, fact] of start.entries()) facts[i] = fact;

@@ -1,4 +1,7 @@
-/** Tells what has happened to a cluster, and why. Every cause comes from an event; nothing is guessed. */
+/**
+ * Describes what has happened to a cluster, and why. Every cause comes from an event; nothing is guessed. The input is
+ * a list of frames, each of which holds the state of the cluster from one change until the next.
+ */
 import type { EventOf, EventType, MembershipMetrics, NodeId } from "../index.js";
 import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment, sentenceOf } from "./facts.js";
@@ -18,19 +21,19 @@ export interface Reign {
   end?: Frame;
 }
 
-/** The frames that are already reported as the cause of a leader's loss. Each maps to the time of that loss. */
+/** The frames already reported as the reason why a reign ended. Each maps to the time when that reign ended. */
 type Told = Map<Frame, number>;
 
 /** Events count as evidence of the same cause if they are at most this far apart. */
 const NEAR_MS = 2000;
 /** A warning that recurs within this time belongs to the same incident. */
 const REPEAT_MS = 30_000;
-/** A shorter stall of the event loop is reported only if it costs a node its leadership. */
+/** An event loop stall shorter than this is reported only if it costs a node its leadership. */
 const MIN_STALL_MS = 1000;
 /** The search for a cause examines at most this many frames in each direction. */
 const MAX_EVIDENCE = 300;
 
-/** The end of a reign, and the frames of its cause. These frames need no incident of their own. */
+/** The incident for the end of a reign. The frames in `causes` show why it ended, and are not reported separately. */
 interface Succession {
   readonly incident: Incident;
   readonly causes: readonly Frame[];
@@ -86,7 +89,7 @@ export function reignsOf(frames: readonly Frame[]): Reign[] {
     const last = reigns.at(-1);
     if (last !== undefined && last.end === undefined) {
       if (last.leader === leader && last.start.term === term) continue;
-      // If the page sees no member, the leader may well go on leading.
+      // Don't end the reign just because the page has lost contact with all members.
       if (!hasWitness(frame) && frame.nodes.get(last.leader)?.absence === null) continue;
       last.end = frame;
     }
@@ -147,7 +150,8 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   const fate = later.find(
     ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
   );
-  // Unless the leader announced its end, the outage began before the other nodes noticed it.
+  // Unless the leader itself reported a fatal error or a deliberate step-down, the outage began before the other nodes
+  // noticed it.
   const isAnnounced = fatal !== undefined || cause === intent;
   const silentMs = isAnnounced ? 0 : silenceBefore(reign, near, stall);
   let gap = outage(gapMs + (silentMs ?? 0));
@@ -166,7 +170,7 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   };
 }
 
-/** The time for which the leader had been silent when its reign ended, in ms; null if no event tells. */
+/** How long the leader had been silent when its reign ended, in ms; null if the events don't show this. */
 function silenceBefore(
   { start, end }: Required<Reign>,
   near: readonly Frame[],
@@ -199,7 +203,7 @@ function victory({ leader, start }: Reign): string {
   return `${named(leader)} won the election for term ${start.term}`;
 }
 
-/** Tells when members go away and come back. */
+/** Yields an incident when a member goes away or comes back. */
 function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
   const away = new Map<NodeId, { sinceMs: number | null; hasRestarted: boolean }>();
   for (const frame of frames) {

@@ -15,7 +15,7 @@ interface LanesProps {
   readonly onSeek: (timeMs: number | null) => void;
 }
 
-/** The share of the span by which each key moves the slider. */
+/** How far each arrow key moves the slider, as a fraction of the slider's length. */
 const KEY_STEPS: Readonly<Record<string, number>> = {
   ArrowLeft: -0.01,
   ArrowDown: -0.01,
@@ -23,7 +23,7 @@ const KEY_STEPS: Readonly<Record<string, number>> = {
   ArrowUp: 0.01,
 };
 
-/** The slider over time. Its track shows the role of each node. */
+/** The timeline slider. Its track shows the role of each node. */
 export function Lanes({ frames, span: { fromMs, toMs }, timeMs, onSeek }: LanesProps): VNode {
   const lengthMs = Math.max(1, Math.ceil(toMs - fromMs));
   const percent = (ms: number): number => Math.min(100, Math.max(0, (100 * (ms - fromMs)) / lengthMs));
@@ -93,7 +93,7 @@ function lanesOf(frames: readonly Frame[]): [NodeId, Stretch[]][] {
     const toMs = frames[i + 1]?.timeMs ?? Infinity;
     if (toMs === timeMs) continue;
     for (const [id, { status }] of nodes) {
-      if (!lanes.has(id) && lanes.size >= 2 * MAX_NODES) continue; // a file may name any number of members
+      if (!lanes.has(id) && lanes.size >= 2 * MAX_NODES) continue; // a loaded recording may have too many nodes
       const lane = lanes.get(id) ?? [];
       const last = lane.at(-1);
       if (last?.status === status && last.toMs === timeMs) last.toMs = toMs;

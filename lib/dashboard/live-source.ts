@@ -27,11 +27,11 @@ export interface LiveSourceOptions {
   readonly allowedOrigins: readonly string[] | null;
   /** Reloads the page, so that its content security policy lists the current members. */
   readonly reload: () => void;
-  /** Keeps the token over a reload. */
+  /** Stores the access token, so that it survives a reload. */
   readonly storage: Pick<Storage, "getItem" | "setItem"> | null;
 }
 
-/** The pause between two requests for a node's clock and members, and before a new attempt to connect. */
+/** The pause between polls of a node's `/discovery.json`. Also the pause before reconnecting. */
 const POLL_MS = 1000;
 
 /** The connection to one node. */
@@ -149,7 +149,7 @@ export class LiveSource implements Source {
   async #ask(node: NodeId, path: string, body: object): Promise<void> {
     const link = this.#links.get(node);
     if (link === undefined || !isAnswer(link.state))
-      throw new Error(`this page is not connected to ${node}; if the node runs, open its own dashboard`);
+      throw new Error(`this page is not connected to ${node}; if the node is running, open its own dashboard`);
     try {
       await firstValueFrom(this.#client(link.url).post(path, body));
     } catch (cause) {
@@ -173,7 +173,7 @@ export class LiveSource implements Source {
       });
   }
 
-  /** Makes the links, the problems and the visitor's rights agree with the latest answers of the nodes. */
+  /** Uses the nodes' latest answers to update the links, the displayed problems and the visitor's access rights. */
   #reconcile(): void {
     const answers = this.#answers();
     this.#members = answers[0]?.members ?? this.#members;
@@ -212,20 +212,23 @@ export class LiveSource implements Source {
     return home?.members[this.#added] !== undefined && this.#problems.has(`policy ${this.#added}`);
   }
 
-  /** The last answers of the connected nodes. The answer with the newest members comes first. */
+  /** The last answers of the connected nodes. The answer with the most recent membership comes first. */
   #answers(): Discovery[] {
     const answers = [...this.#links.values()].map(({ state }) => state).filter(isAnswer);
     return answers.sort((a, b) => b.term - a.term || b.membershipIndex - a.membershipIndex);
   }
 
-  /** Says why the page can't follow a member; null if it can. Members with a common cause get the same key. */
+  /**
+   * Says why the page can't follow a member; null if it can. A problem that affects several members has a single key,
+   * so that it is shown only once.
+   */
   #obstacleTo(node: NodeId, url: string | null): [key: string, text: string] | null {
     const members = Object.entries(this.#members);
     if (url === null) {
       const names = members.flatMap(([id, each]) => (each === null ? id : [])).join(", ");
       return [
         "no address",
-        `The page can't follow all members, because no HTTP address is known for ${names}. In a new cluster, give each peer metadata: { http: "http://host:port/path" }. In this cluster, run for each: rxraft member set-address <id> <Raft address> --http <URL>`,
+        `The page can't follow all members, because no HTTP address is known for ${names}. In a new cluster, give each peer metadata: { http: "http://host:port/path" }. In this cluster, run this for each of them: rxraft member set-address <id> <Raft address> --http <URL>`,
       ];
     }
     const own = new URL(this.options.url);
@@ -234,7 +237,7 @@ export class LiveSource implements Source {
     if (!members.some(([, each]) => each !== null && isSameServer(new URL(each).origin, own.origin)))
       return [
         "origin",
-        `The other members don't answer this page, because ${own.origin} is no member's HTTP address. This happens behind a port-forward or a proxy, and after a member is removed. To see all members, open ${url}/`,
+        `The other members don't answer this page, because ${own.origin} is not the HTTP address of any member. This happens behind a port-forward or a proxy, and after a member is removed. To see all members, open ${url}/`,
       ];
     if (isOwnMachine(origin) && !isOwnMachine(own.origin))
       return [
@@ -321,8 +324,8 @@ export class LiveSource implements Source {
   #noteAnswer(link: Link, answer: Discovery, sentAtMs: number): void {
     requireNode(link, answer.node);
     // The node read its clock at some point between the request and the response, so the true offset lies in a range.
-    // Keep the current estimate if it is in that range: a slow response then only widens the range. The extra 1 ms
-    // allows for rounding.
+    // Keep the current estimate if it is in that range, so that a slow response can't spoil a good estimate. The extra
+    // 1 ms allows for rounding.
     const leastMs = answer.wallTime - this.now() - 1;
     const mostMs = answer.wallTime - sentAtMs + 1;
     const isOffsetWrong = link.clockOffsetMs < leastMs || link.clockOffsetMs > mostMs;

@@ -13,6 +13,6 @@ function tabStorage(): Storage | null {
   try {
     return sessionStorage;
   } catch {
-    return null; // the browser blocks storage, so the visitor signs in again after a reload
+    return null; // the browser blocks storage, so the visitor must sign in again after a reload
   }
 }

@@ -21,7 +21,7 @@ export function NodeCard({ id, node, cluster, metrics, children }: NodeCardProps
   // A new leader reports `matched` as 0 until the peer answers. Use the peer's own commit index meanwhile.
   const matched = peer?.matched === 0 ? own?.committed.index : peer?.matched;
   const rttMs = node.absence === null ? (peer?.rttMs ?? null) : null;
-  const notes = [...notesOf(id, node, cluster, own), ...(peer?.state === "snapshot" ? ["Receives a snapshot."] : [])];
+  const notes = [...notesOf(id, node, cluster, own), ...(peer?.state === "snapshot" ? ["Receiving a snapshot."] : [])];
   const endIndex = Math.max(...[...metrics.values()].map(({ lastLog }) => lastLog.index));
   return (
     <article class="panel node" data-node={id} data-status={node.status} aria-label={`Node ${id}`}>
@@ -73,12 +73,12 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
   if (node.absence !== null) yield `${named(id)} is ${node.absence}.`;
   else if (node.isLost) yield "The page can't reach this node.";
   if (own === undefined || !node.isWitness) {
-    yield own === undefined ? "The page has none of its events for this time." : "These are its last known numbers.";
+    yield own === undefined ? "No events from this node for the time shown." : "These are its last known numbers.";
     return;
   }
   if (node.status === "waiting") yield "Has no data. Waits for the other founders, or for a leader.";
   else if (node.status === "removed") yield "Is no longer a member.";
-  else if (node.status === "unknown") yield "Its events don't tell its role.";
+  else if (node.status === "unknown") yield "Its events don't reveal its role.";
   else if (own.role === "leader") yield cluster.leader === id ? "Orders all writes." : "Still believes that it leads.";
   else if (own.role === "candidate" || own.role === "preCandidate") yield "Hears no leader, and asks for votes.";
   else yield own.leaderId === null ? "Knows no leader." : `Follows ${named(own.leaderId)}.`;
@@ -101,7 +101,10 @@ function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | 
 const CELLS = 24;
 export const CELL_KINDS = ["in a snapshot", "applied", "committed", "not committed", "on the way"] as const;
 
-/** Draws one cell per log entry. Every card shows the cluster's newest indexes, so that the logs can be compared. */
+/**
+ * Draws one cell per log entry. All cards show the same range, which includes the cluster's newest entry, so that the
+ * logs can be compared.
+ */
 function LogPicture({ own, endIndex, sentIndex }: { own: RaftMetrics; endIndex: number; sentIndex: number }): VNode {
   const first = Math.max(1, endIndex - CELLS + 1);
   const ends = [own.compacted.index, own.applied.index, own.committed.index, own.lastLog.index, sentIndex];

@@ -16,7 +16,7 @@ export interface Discovery {
   readonly members: Readonly<Record<NodeId, string | null>>;
 }
 
-/** An error response that explains itself, unlike a lost connection or an internal error of the server. */
+/** The server has rejected the request. Lost connections and internal server errors are plain `Error`s instead. */
 export class Refusal extends Error {
   constructor(
     message: string,
@@ -33,7 +33,7 @@ export const SILENCE_MS = 5000;
 const COMMAND_TIMEOUT_MS = 60_000;
 const MAX_EVENT_CHARACTERS = 4 * 1024 * 1024;
 
-/** The requests of the page to the `opsHandler` of one node. Unsubscribing aborts a request. */
+/** Sends the page's requests to the `opsHandler` of one node. Unsubscribing aborts a request. */
 export class NodeClient {
   constructor(
     readonly url: string,
@@ -45,7 +45,7 @@ export class NodeClient {
       map((body) => {
         if (typeof body?.node === "string" && typeof body.wallTime === "number" && body.members)
           return body as Discovery;
-        throw new Error(`the server at ${this.url} is no rxraft node`);
+        throw new Error(`the server at ${this.url} is not an rxraft node`);
       }),
     );
   }
@@ -57,7 +57,7 @@ export class NodeClient {
 
   /**
    * Emits the items after `lastEventId` in batches. Each batch has an id from which a later call can resume. Batches
-   * may be empty. Errors when the stream ends. Uses `fetch`, because `EventSource` can't send a token.
+   * may be empty. The observable fails when the stream ends. Uses `fetch`, because `EventSource` can't send a token.
    */
   events(lastEventId: string): Observable<{ readonly items: StreamItem[]; readonly id: string }> {
     const headers = lastEventId === "" ? {} : { "Last-Event-ID": lastEventId };

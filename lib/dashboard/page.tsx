@@ -15,7 +15,7 @@ export type { StageProps };
 
 export interface PageOptions {
   readonly title?: string;
-  /** A panel above the slider. The page hides it while a recording is open. */
+  /** A panel above the time slider. The page hides it while a recording is open. */
   readonly Stage?: ComponentType<StageProps>;
 }
 
@@ -91,7 +91,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
       setNotice({ tone: "good", text: await source.perform(action) });
       setDialog(null);
     } catch (error) {
-      // The form shows the refusal, unless the visitor has closed its dialog meanwhile.
+      // Normally the form shows the error. If the user has already closed the dialog, show a notice instead.
       if (!isLocked && document.querySelector("dialog") === null) setNotice({ tone: "error", text: messageOf(error) });
       throw error;
     }
@@ -192,7 +192,9 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
 
 type OpenFile = Recording & { readonly name: string };
 
-/** Holds the open recording. Also opens a file that is dropped on the page. A newer file cancels an older one. */
+/**
+ * Holds the open recording. Also opens a file that is dropped on the page. Opening a file cancels any load in progress.
+ */
 function useFile(notify: (notice: Notice | null) => void): {
   file: OpenFile | null;
   open: (file: File | undefined) => void;

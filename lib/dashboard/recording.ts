@@ -16,7 +16,7 @@ export interface Span {
 export interface Recording {
   readonly history: History;
   readonly endMs: number;
-  /** The moment that the sender was looking at; null for the end. */
+  /** The moment that was on screen when the recording was saved; null means the end of the recording. */
   readonly cursor: Moment | null;
 }
 
@@ -68,9 +68,10 @@ function linesOf(values: readonly object[]): Blob {
 }
 
 /**
- * Reads a recording, or the output of `rxraft events --json`. Skips broken lines, and names them in the history.
- * @param onProgress gets the share of the file that is read, from 0 to 1. It can throw to end the reading.
- * @throws {Error} if the file is too large, of another version, or no recording.
+ * Reads a recording, or the output of `rxraft events --json`. Skips broken lines, and records them as problems in the
+ * history.
+ * @param onProgress receives the fraction of the file read so far, from 0 to 1. It can throw to cancel reading.
+ * @throws {Error} if the file is too large, comes from another version of rxraft, or is not a recording.
  */
 export async function openRecording(file: Blob, onProgress?: (share: number) => void): Promise<Recording> {
   if (file.size > MAX_FILE_BYTES)
@@ -120,8 +121,8 @@ export async function openRecording(file: Blob, onProgress?: (share: number) => 
 }
 
 /**
- * Warns if the nodes' clocks differ. The output of `rxraft events` has no clock offsets, but an effect that is dated
- * before its cause proves a difference: for example, a vote that is received before it is granted.
+ * Warns if the nodes' clocks differ. The output of `rxraft events` does not say how far apart the clocks are, so this
+ * looks for an effect that is dated before its cause, such as a vote received before it was granted.
  */
 function nameSkew(history: History): void {
   const effects = new Map<string, Fact>();
@@ -170,7 +171,7 @@ function parse(line: string): Readonly<Record<string, unknown>> {
 /** Adds a line to the history. The item in the line is validated by `History.add`. */
 function addLine(history: History, line: Readonly<Record<string, unknown>>): void {
   const { nodeId, node, item, timeMs, metrics } = line;
-  // `rxraft events` prints this notice without its node. The next event of that node shows the gap.
+  // `rxraft events` prints `EventsMissed` without a node id. Skip it: the node's next event reveals the gap in `seq`.
   if (line["type"] === "EventsMissed") return;
   if (isName(nodeId)) history.add(nodeId, line as unknown as Item, null);
   else if (isName(node) && isTime(timeMs) && (metrics === undefined || isMetrics(metrics)))

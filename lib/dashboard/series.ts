@@ -3,14 +3,19 @@ import { endOf } from "./facts.js";
 import type { History } from "./history.js";
 import type { Span } from "./recording.js";
 
-/** The values of the charts. Each value covers the step that ends at its time; null if nothing was measured. */
+/**
+ * The values of the charts. Value `i` covers the interval ending at `timesMs[i]`, and is null if nothing was measured.
+ */
 export interface Series extends Readonly<Record<"writes" | "reads" | "commitMs" | "diskMs", (number | null)[]>> {
   readonly timesMs: number[];
 }
 
 const MAX_POINTS = 150;
 
-/** Samples at whole seconds, where the history has cached metrics. Writes and reads are rates per second. */
+/**
+ * Takes samples at whole seconds, because the history caches the metrics for those times. Writes and reads are rates
+ * per second.
+ */
 export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
   const seconds = Math.max(1, Math.ceil((toMs - fromMs) / MAX_POINTS / 1000));
   const stepMs = seconds * 1000;
@@ -19,7 +24,7 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
   let before = history.metricsAt(endOf(startMs));
   for (let timeMs = startMs + stepMs; timeMs <= toMs; timeMs += stepMs) {
     const after = history.metricsAt(endOf(timeMs));
-    // Compare two samples of a node only if it has new events and has not restarted, which resets its counters.
+    // Compare two samples of a node only if it has new events and has not restarted. A restart resets its counters.
     const pairs = [...after].flatMap(([id, now]) => {
       const then = before.get(id);
       return then?.runId === now.runId && now.seq > then.seq ? [{ then, now }] : [];

@@ -3,7 +3,7 @@ import { initialMetrics, type RaftMetrics } from "../index.js";
 
 export const MAX_NODES = 32;
 
-/** Validates `value`. As a shortcut, skips any part that is identical in `checked`, an earlier valid value. */
+/** Validates `value`. `checked` is a value that passed earlier; parts that the two share are not checked again. */
 type Check = (value: unknown, checked?: unknown) => boolean;
 
 export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
@@ -19,7 +19,10 @@ export function isTime(value: unknown): value is number {
   return typeof value === "number" && value >= 0 && value < 1e14;
 }
 
-/** Checks the fields that all events share. `History` checks the other fields by describing and folding the event. */
+/**
+ * Checks the fields that all events share. `History` checks the other fields by trying to describe the event and to
+ * fold it into the metrics.
+ */
 export function hasItemShape(value: unknown): boolean {
   if (!isObject(value)) return false;
   const { type } = value;
@@ -85,7 +88,7 @@ const metrics = like(initialMetrics(), {
 
 const envelope = fields({ seq: number, runId: isName, nodeId: isName, at: number, wallTime: isTime, term: number });
 
-/** Checks for the event fields that the page uses to explain incidents. */
+/** Validators for the event fields that the page uses to explain incidents. */
 const EVIDENCE: ReadonlyMap<string, Check> = new Map([
   ["EventLoopStalled", fields({ stalledMs: number })],
   ["ElectionTimeoutElapsed", fields({ timeoutMs: number })],

@@ -4,14 +4,14 @@ import type { NodeId, StreamItem } from "../index.js";
 /** A cluster that the page shows: real nodes over HTTP, or the nodes of the playground. */
 export interface Source {
   readonly updates: Observable<Update>;
-  /** The page's time, in ms since 1970. The playground's time can be slow or stand still. */
+  /** The page's time, in ms since 1970. In the playground, time can run slowly or stand still. */
   now(): number;
   /**
-   * The live page trails `now()` by this time, so that the events of all nodes have arrived. Otherwise a follower could
-   * seem to have committed more than its leader. Default 0.
+   * The live view runs this many ms behind `now()`, to give the events of all nodes time to arrive. Otherwise a
+   * follower could seem to have committed more than its leader. Default 0.
    */
   readonly delayMs?: number;
-  /** Resolves with a sentence about the result. Rejects with an error whose message explains the refusal. */
+  /** Resolves with a status message for the visitor. If the action is refused, rejects with an error that says why. */
   perform(action: Action): Promise<string>;
 }
 

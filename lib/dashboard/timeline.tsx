@@ -7,7 +7,7 @@ import type { History } from "./history.js";
 import type { Span } from "./recording.js";
 import { count, exactClock } from "./words.js";
 
-/** An empty `node` or `kind` means all. */
+/** An empty `node` matches every node, and an empty `kind` matches every kind. */
 export interface Filter {
   readonly severity: Severity;
   readonly node: NodeId;
@@ -20,7 +20,7 @@ const KINDS = [...EVENT_TYPES].sort().map((type) => <option>{type}</option>);
 const REACH = 2000;
 const DRAWN_ROWS = 20;
 
-/** Returns up to `limit` facts that pass the filter, from the index `start` in the given direction. */
+/** Scans `facts` from index `start` in the given direction, and returns up to `limit` that pass the filter. */
 export function search(
   facts: readonly Fact[],
   { severity, node, kind }: Filter,

@@ -1,4 +1,4 @@
-/** How the page writes times, numbers and the words of Raft. */
+/** Formats times and numbers for the page, and explains Raft's vocabulary. */
 
 /** The local time as "12:03:07". */
 export function clock(timeMs: number): string {
@@ -35,19 +35,19 @@ export function named(id: string): string {
   return `\u2068${id}\u2069`;
 }
 
-/** Splits a sentence at its marks. The parts with odd indexes are ids. */
+/** Splits a sentence at the characters that `named` inserted. The parts with odd indexes are ids. */
 export function partsOf(sentence: string): string[] {
   return sentence.split(/\u2068([^\u2068\u2069]*)\u2069/);
 }
 
 /**
- * Matches a word that is followed by punctuation, the end of the text, or a word such as "is" or "and". This tells the
- * node "a" ("a is down") from the article ("a learner").
+ * Matches a word that is followed by punctuation, the end of the text, or a word such as "is" or "and". This
+ * distinguishes the node "a" ("a is down") from the article ("a learner").
  */
 const POSSIBLE_ID =
   /(?<=^| )[a-z][\w-]*(?=[,.;:]?$|[,.;:] | (?:is|are|was|has|had|may|can't|says|leads|leaves|rejoins|answers|jumped|and|at|an)\b)/gi;
 
-/** Marks the ids in a finished text, such as an error message. Leaves a word unmarked if in doubt. */
+/** Applies `named` to the node ids in existing text, such as an error message. Skips a word if in doubt. */
 export function withNames(text: string, ids: readonly string[]): string {
   return text.replace(POSSIBLE_ID, (word) => (ids.includes(word) ? named(word) : word));
 }
@@ -81,6 +81,6 @@ export const GLOSSARY = {
   "On the way": "Entries that the leader has sent and the node has not confirmed yet.",
   Lag: "Entries of the leader's log that the node has not confirmed yet.",
   Disk: "The duration of the node's latest write to its disk.",
-  Network: "The time of the latest heartbeat from the leader to the node and back.",
+  Network: "How long the latest heartbeat took from the leader to the node and back.",
   Snapshot: "A saved copy of the state. It lets a node delete old entries.",
 };

@@ -15,8 +15,8 @@ import { type CallSignal, type Codec, type Committed, isPromise, type StateMachi
 import type { ApplyRun, ByteStreams, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
 
 /**
- * The kind of a call. If the node's thread ends without an answer, the kind determines the error of the call
- * (`unansweredError`).
+ * The kind of a call. If the node's thread ends without an answer, the kind determines which error the call rejects
+ * with (`unansweredError`).
  */
 export type CallKind = "propose" | "read" | "changeMembership" | "transferLeadership" | "takeSnapshot";
 
@@ -119,8 +119,8 @@ export class WorkerCalls {
 type Answer = Extract<ToApplication, { type: "readable" | "answered" | "refused" }>;
 
 /**
- * Settles the application's calls with the answers of the node. The exception is a successful proposal, which
- * `MachineHost` resolves.
+ * Settles the application's calls with the answers of the node. Successful proposals don't pass through here:
+ * `MachineHost` resolves them.
  */
 export class Answers<C, R, Q, A> {
   /** The last time at which the state machine was known to be up to date, in monotonic milliseconds. */
@@ -234,7 +234,7 @@ export class MachineHost<C, R, Q, A> {
       entries.push({ index: index + i, term, command: calls.commandOf(run.id + i) as C });
   }
 
-  /** Resolves the `propose` calls that were made on this node with the results of their commands. */
+  /** Resolves each local `propose` call with the result of its command. */
   private answer(runs: readonly ApplyRun[], results: readonly R[]): void {
     let at = 0;
     for (const run of runs) {
@@ -317,8 +317,8 @@ export class RemoteLog implements AppliedLog {
     if (asked?.call.isDone === false)
       asked.call.reject(new StorageError("readEntries", `storage did not return entry ${asked.from}`));
     this.requests = this.requests.filter(({ call }) => !call.isDone);
-    // On every other read, move the request with the highest index to the front. Otherwise subscribers that replay old
-    // entries could starve a subscriber that follows the end of the log.
+    // After every second read, move the request with the highest index to the front. Otherwise subscribers that replay
+    // old entries could starve a subscriber that follows the end of the log.
     if (++this.answers % 2 === 0 && this.requests.length > 1) {
       const furthest = this.requests.reduce((a, b) => (b.from > a.from ? b : a));
       this.requests = [furthest, ...this.requests.filter((request) => request !== furthest)];

@@ -25,8 +25,8 @@ const FRAME_BYTES = 64 << 10;
  */
 const LAZY_MS = 2;
 /**
- * The length of a frame's header. The header is an acknowledgement: the number of bytes that the sending thread has
- * received since it last sent a frame.
+ * The length of a frame's header. The header is an acknowledgement: each thread reports how many bytes it has received
+ * since it sent its previous frame.
  */
 const HEAD_BYTES = 8;
 
@@ -60,7 +60,7 @@ export class Channel<In extends Message, Out extends Message> {
     });
   }
 
-  /** The number of bytes that were posted and are not acknowledged. Acknowledgements come at least every 64 KiB. */
+  /** The number of bytes posted but not yet acknowledged. Acknowledgements come at least every 64 KiB. */
   get backlogBytes(): number {
     return this.#sentBytes - this.#acknowledgedBytes + this.#writer.bytes - HEAD_BYTES;
   }
@@ -184,7 +184,7 @@ export class BatchWriter {
   }
 }
 
-/** Reads a frame of a `BatchWriter`. */
+/** Reads a frame written by a `BatchWriter`. */
 export class BatchReader {
   readonly #buffer: Buffer;
   readonly #view: DataView;

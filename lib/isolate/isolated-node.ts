@@ -70,8 +70,8 @@ import { workerCode } from "./worker-code.js";
 type State = "initial" | "starting" | "running" | "stopped" | "failed";
 
 /**
- * A node in a thread of its own. The state machine stays in the application's thread. A busy application delays calls,
- * events and the state machine. But the node still votes and sends heartbeats in time.
+ * A node in a thread of its own. The state machine stays in the application's thread. When that thread is busy, calls,
+ * events and the state machine are delayed, but the node still votes and sends heartbeats on time.
  *
  * ```
  * application's thread: IsolatedNode             node's thread: WorkerNode
@@ -227,7 +227,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   }
 
   /**
-   * Reads the snapshot file directly from the application's thread. This is safe, because the node replaces snapshot
+   * The application's thread reads the snapshot file itself. This is safe, because the node replaces snapshot
    * files and never modifies them in place.
    */
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
@@ -464,7 +464,7 @@ export function checkOptions<C, R, Q, A>(
   };
 }
 
-/** Returns the options for the node's thread, with all defaults. */
+/** Returns the options for the node's thread, with the defaults filled in. */
 function plainOptions<C, R, Q, A>(
   { peers }: IsolatedNodeOptions<C, R, Q, A>,
   { core, limits, snapshotPolicy, clusterId, runId }: ResolvedOptions,

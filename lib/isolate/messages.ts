@@ -84,7 +84,7 @@ export type ToApplication =
       readonly events: readonly RaftEventBody[];
     }
   /**
-   * A read may query the state machine now. The state machine was up to date at `freshAt`, in monotonic milliseconds.
+   * The read with this `id` may now proceed. The state machine was up to date at `freshAt`, in monotonic milliseconds.
    */
   | { readonly type: "readable"; readonly id: number; readonly freshAt: number }
   | { readonly type: "answered"; readonly id: number; readonly value: unknown }
@@ -123,7 +123,7 @@ type PlainNodeOptions = Omit<
 /** Limits for the backlog: the messages from the node's thread that a busy application has not handled yet. */
 export interface BacklogBounds {
   /**
-   * While at least this many bytes wait, the node drops entries from the leader and refuses forwarded commands.
+   * While the backlog is at least this large, the node drops entries from the leader and refuses forwarded commands.
    */
   readonly holdBytes: number;
   /** At this size, the node stops with a fatal error. Otherwise it would run out of memory or lose events. */
@@ -152,8 +152,8 @@ interface EncodedError {
   readonly fields: Readonly<Record<string, unknown>>;
   readonly cause: EncodedError | null;
   /**
-   * For an error thrown in the application's thread, the id by which that thread can look up the original object. For
-   * an error thrown in the node's thread, null, except that `ABORTED` has the id −1.
+   * The id under which the application's thread keeps the original object. Null if the error originated in the node's
+   * thread. `ABORTED` has the special id −1.
    */
   readonly originalId: number | null;
 }
@@ -265,7 +265,7 @@ function isCloneable(value: unknown): boolean {
 
 /** The sender of a stream pauses while this many bytes wait for the reader. */
 const WINDOW_BYTES = 1 << 20;
-/** Longer chunks are sent in pieces of this size, so that other messages don't wait for long. */
+/** Longer chunks are sent in pieces of this size, so that they don't hold up other messages. */
 const PIECE_BYTES = 256 << 10;
 
 interface Outgoing {

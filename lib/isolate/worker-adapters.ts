@@ -70,7 +70,7 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined, number,
     return this.#ask("reset", () => undefined);
   }
 
-  /** Handles a message of the state machine. `machineDone` with request 0 means that `apply` has failed. */
+  /** Handles a message from the state machine. `machineDone` with request 0 means that `apply` has failed. */
   handle(message: Extract<ToWorker, { type: "applied" | "machineDone" | "notice" }>): void {
     if (message.type === "notice") return this.#noticed.next(message.notice);
     if (message.type === "applied") {

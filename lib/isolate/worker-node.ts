@@ -53,7 +53,7 @@ export class WorkerNode {
   });
   /** The callbacks of the unanswered pings, oldest first. Each `pong` calls the oldest. */
   readonly #pings = new Queue<() => void>();
-  /** The number of the application's unanswered proposals and reads. */
+  /** How many of the application's proposals and reads are unanswered. */
   #callers = 0;
   #isBatchLazy = false;
   /** The current certificates, or an error message if the application could not provide them. */
@@ -394,9 +394,9 @@ export class OwnProposal extends Proposal {
   }
 
   /**
-   * Normally the application already has the result. But a follower learns the index of a forwarded command from the
-   * leader's reply, and after a reconnect that reply may arrive late. If the command was applied in the meantime, it
-   * was not recognised as this proposal, and its result is lost.
+   * Normally the application's thread has answered the caller by now. But a follower learns the index of a forwarded
+   * command from the leader's reply, and after a reconnect that reply may arrive late. If the command was applied in
+   * the meantime, it was not recognised as this proposal, and its result is lost.
    */
   override resolve(): void {
     this.#end(this.isHandedOver ? null : new ProposalIndeterminateError("resultLost"));

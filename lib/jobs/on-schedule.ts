@@ -61,8 +61,8 @@ export interface ScheduleOptions extends JobOptions {
   /** A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5. */
   readonly maxAttempts?: number;
   /**
-   * A slot that is overdue by more than this many ms is skipped if a newer slot is due. May be Infinity.
-   * Default 60 000.
+   * How late a slot may start, in ms. Past this limit, the slot is skipped, provided that a newer slot is due. May be
+   * Infinity. Default 60 000.
    */
   readonly catchUpMs?: number;
   /** How long a new leader waits for the former leader to finish a slot before rerunning it, in ms. Default 5 000. */
@@ -72,16 +72,16 @@ export interface ScheduleOptions extends JobOptions {
 const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs", "handoverMs"] as const;
 
 /**
- * Runs a job at the times of a cron expression, once in the whole cluster. Call it on every node. Each of these times
- * is a slot. The leader records the start of a slot in the replicated state, runs the job, and records that the slot is
- * finished. Slots run in order, one at a time. A finished slot never runs again.
+ * Runs a job on a cron schedule. Call this function on every node; only the leader runs the job. Each scheduled time is
+ * called a slot. The leader records the start of a slot in the replicated state, runs the job, and records that the
+ * slot is finished. Slots run in order, one at a time. A finished slot never runs again.
  *
- * A slot runs again if its job throws, or if its leader fails before it has recorded the end. If the job returns
+ * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. If the job returns
  * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, throw, for
  * example with `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError` when slots are
  * skipped or given up.
  *
- * @param expression five fields from minute to weekday, or six fields that begin with the second.
+ * @param expression five fields from minute to weekday, optionally preceded by a field for seconds.
  * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.
  * @example
  * onSchedule(store, '0 3 * * *', ({ slot, signal }) => sendReport(slot, signal), { name: 'report' });
@@ -132,15 +132,15 @@ function noSessionsError(node: ScheduleNode): ConfigError {
 
 type Settings = JobSettings & Required<Pick<ScheduleOptions, "name" | "maxAttempts" | "catchUpMs" | "handoverMs">>;
 
-/** A waiting schedule reads the wall clock this often, because the clock can be set while a timer runs. */
+/** A waiting schedule reads the wall clock this often, because the clock may be adjusted during the wait. */
 const CLOCK_CHECK_MS = 10_000;
 /** If the last finished slot is more than this far in the future, the schedule reports that a clock is wrong. */
 const MAX_CLOCK_DIFFERENCE_MS = 60_000;
 /** The pause before a command is proposed again. */
 const REPEAT_MS = 100;
-/** A node that no longer leads tries for this long to record the end of its slot. */
+/** How long a node keeps trying to record a slot as finished if it is no longer the leader. */
 const FINISH_MS = 5_000;
-/** After these errors, a later proposal or the next leader can succeed. */
+/** Errors after which a retry may succeed, on this node or on the next leader. */
 const TEMPORARY_ERRORS = [
   NotLeaderError,
   OverloadedError,
@@ -265,7 +265,7 @@ class Schedule {
       if (progress !== null) return progress;
       await this.pause(REPEAT_MS);
     } while (!signal.aborted || (clock.now() < deadline && this.node.metrics.value.runningState === "running"));
-    const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or reaches no leader`;
+    const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
     throw new JobError("unrecorded", message);
   }
 

@@ -27,8 +27,8 @@ export interface JobContext extends ActiveLeadership {
 
 export interface JobOptions {
   /**
-   * Receives every error that an async job throws, even after its signal has aborted, except the abort error itself. If
-   * the job has no subscriber, also receives the node's fatal error. Default: `console.error`.
+   * Receives the errors that an async job throws, even after its signal has aborted. The abort error itself is left
+   * out. If the job has no subscriber, also receives the node's fatal error. Default: `console.error`.
    */
   readonly onError?: (error: unknown) => unknown;
   /** The pause after an error, ms. It doubles with each further error. Default 1 000. */
@@ -49,10 +49,10 @@ export interface Job {
 }
 
 /**
- * Runs a job on the leader only. The job starts when this node's leadership is established, its lease is valid, and its
- * state machine has applied all commands of earlier leaders. The job is told to end (`x` in the picture) as soon as the
- * leadership or the lease ends. At that time, no other leader can be established yet, unless this process was paused or
- * its clock is too slow (see `fencingToken`).
+ * Runs a job on the leader only. The job starts when this node, as leader, has committed an entry of its own term,
+ * its lease is valid, and its state machine has applied all commands of earlier leaders. The job is told to
+ * end (`x` in the picture) as soon as the leadership or the lease ends. This happens before another leader can be
+ * established, unless this process was paused or its clock is too slow (see `fencingToken`).
  *
  *     leadership  ──┤ term 3 ├────────┤ term 7 ├──
  *     job           ├─a──b──x         ├─a──b──x
@@ -61,11 +61,13 @@ export interface Job {
  *
  * - **A job that returns a promise** needs no subscriber. Its `signal` tells it to end. The next run on this node waits
  *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause.
- * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. Its error ends the stream.
- *   Without a subscriber, the function `job` may be called once, but its Observable is not subscribed.
+ * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. If it errors, so does the
+ *   stream that `whileLeader` returns. Without a subscriber, `job` may still be called once, to see whether it is
+ *   async, but nothing subscribes to its Observable.
  *
- * @returns the values of the job. Each subscriber runs its own Observable job. An async job is shared, and ends when
- * its last subscriber leaves. The stream completes when the node or the job is stopped, and errors if the node fails.
+ * @returns the values of the job. An Observable job runs separately for each subscriber. An async job is shared, and
+ * ends when its last subscriber leaves. The stream completes when the node or the job is stopped, and errors if the
+ * node fails.
  * @throws {ConfigError} if an argument is wrong.
  * @example
  * whileLeader(node, async ({ signal, fencingToken }) => {
@@ -101,7 +103,7 @@ export class JobRunner<T> implements Job {
   private readonly stopped = new ReplaySubject<void>(1);
   /** True once `values` has had a subscriber. */
   private wasSubscribed = false;
-  /** Runs the job while nobody has subscribed. Ends with the first subscriber, or if the job returns an Observable. */
+  /** Runs the job while nobody has subscribed. Ends when someone subscribes or the job returns an Observable. */
   private readonly ownSubscription = new Subscription();
   /** The runs that all subscribers share. Null until the job has returned a promise. */
   private readonly asyncRuns = new BehaviorSubject<Observable<T> | null>(null);
@@ -150,7 +152,7 @@ export class JobRunner<T> implements Job {
     );
   }
 
-  /** Runs the job once the previous run has ended. `subscriber` closes when the leadership ends. */
+  /** Runs the job as soon as the previous run has ended. `subscriber` closes when the leadership ends. */
   private start(owner: Owner<T>, leadership: ActiveLeadership, subscriber: Subscriber<T>): void {
     if (this.running === null) return this.run(owner, leadership, subscriber, 0);
     const warning = this.after(STUCK_MS, subscriber, () => {

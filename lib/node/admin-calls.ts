@@ -43,8 +43,8 @@ type TransferAnswer = Omit<TransferOutcome, "id">;
 type AdminAnswer = ChangeAnswer | TransferAnswer;
 
 /**
- * The leader's core answers within the time limit of a call. The caller waits this much longer than the limit, so that
- * the answer has time to arrive.
+ * Extra time that the caller waits beyond a call's timeout. The leader may use the whole timeout before it answers, and
+ * the answer still has to travel back.
  */
 const ANSWER_DELAY_MS = 1000;
 /** The greatest size of a forwarded request. */
@@ -73,7 +73,7 @@ export class AdminCalls {
   ): Promise<CommittedMembership> {
     if (typeof force !== "boolean")
       throw new ConfigError([{ option: "force", value: force, allowed: "true or false" }]);
-    // Refuse NaN here. Forwarding the request as JSON would turn NaN into null, and the leader would skip the check.
+    // Refuse NaN here. Forwarding the request as JSON would turn NaN into null, and the leader would ignore `expected`.
     if (!Number.isFinite(expected ?? 0)) {
       const reason = `\`expected\` is ${String(expected)}; give the index of a configuration`;
       throw new MembershipChangeError(reason, this.node.core.configuration, "refused");
@@ -190,7 +190,7 @@ function encodeRequest(request: AdminRequest): Uint8Array {
 function decodeRequest(payload: Uint8Array): AdminRequest {
   if (payload.length > MAX_REQUEST_BYTES)
     throw new Error(
-      `the request has ${payload.length} bytes, and a follower may forward ${MAX_REQUEST_BYTES}; call the leader`,
+      `the request has ${payload.length} bytes, but the limit for forwarding is ${MAX_REQUEST_BYTES}; call the leader`,
     );
   const { type, timeoutMs, to, change, expected, force } = fromJson(payload);
   if (typeof timeoutMs === "number" && timeoutMs > 0) {

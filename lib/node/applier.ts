@@ -29,7 +29,10 @@ export class Applier {
     private readonly onApplied: (range: AppliedRange, applyMs: number) => void,
   ) {}
 
-  /** True between batches. False inside `apply`, so a snapshot requested from there waits for `apply` to finish. */
+  /**
+   * True between batches. False during the state machine's `apply`, so that if `apply` requests a snapshot, the
+   * snapshot waits until `apply` has finished.
+   */
   get isIdle(): boolean {
     return this.busy === null && !this.isInside;
   }
@@ -127,18 +130,18 @@ export interface RemoteMachine {
   readonly [BLOCKED_MS]?: number;
 }
 
-/** One slice should block the state machine's thread for at most this time. */
+/** One slice should block the state machine's thread for at most this long. */
 const SLICE_MS = 4;
-/** The number of commands in the first slice of a burst. It is small because their cost is not known yet. */
+/** The length of the first slice of a burst of commands. It is small because the cost per command is not known yet. */
 const FIRST_SLICE_LENGTH = 16;
 
-/** Chooses the number of commands in the next slice from the time that the latest slice took. */
+/** Chooses the number of commands in the next slice based on how long the previous slice took. */
 class SliceLength {
   length = FIRST_SLICE_LENGTH;
   /**
-   * The estimated overhead of one `apply` call, such as a synchronous database commit. Every slice pays this overhead,
-   * however short it is, so a slice is allowed `2 * fixedMs` even if that exceeds `SLICE_MS`. The estimate comes from
-   * timing a one-command slice. It decays with each longer slice, in case that measurement was an outlier.
+   * The estimated overhead of one `apply` call, such as a synchronous database commit. Even the shortest slice pays
+   * this overhead, so a slice may take `2 * fixedMs` even if that exceeds `SLICE_MS`. The estimate comes from timing a
+   * one-command slice. It decays with each longer slice, in case that measurement was an outlier.
    */
   private fixedMs = 0;
 

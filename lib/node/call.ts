@@ -69,7 +69,7 @@ export class PendingCall<T> {
   }
 }
 
-/** The callbacks that share one listener of a signal. */
+/** For each signal: its callbacks, and the single `abort` listener (`notify`) that calls them all. */
 const SHARED_LISTENERS = new WeakMap<
   CallSignal,
   { readonly callbacks: Set<() => void>; readonly notify: () => void }
@@ -98,7 +98,7 @@ export function listen(signal: CallSignal | undefined, onAbort: () => void): () 
 /** The reason why a call ended before it had a result. */
 export type InterruptReason = "timeout" | "aborted" | "stopped" | "fatalError";
 
-/** A call that can be forwarded to the leader. The caller is on this node or on another node. */
+/** A call that this node handles itself or forwards to the leader. The caller may be local or on another node. */
 export abstract class ClientCall<T> extends PendingCall<T> {
   abstract readonly operation: "propose" | "read" | "admin";
   /** True if another node forwarded this call here. Such a call is answered or refused, never forwarded again. */
@@ -172,8 +172,8 @@ export class Deadlines {
 }
 
 /**
- * An `AbortController` and its signal in one object. Use it where every call needs a new signal, because adding a
- * listener to a real `AbortSignal` costs more than the rest of a call.
+ * An `AbortController` and its signal in one object. Use it where every call needs a new signal: adding a listener to a
+ * real `AbortSignal` would cost more than all the other work of the call.
  */
 export class Interruption implements CallSignal {
   aborted = false;
@@ -195,7 +195,7 @@ export class Interruption implements CallSignal {
 
   /**
    * Calls each listener once. A second `abort` does nothing. If a listener throws, the other listeners are still
-   * called, and the exception becomes an uncaught exception, as with an `AbortSignal`.
+   * called, and the error is rethrown as an uncaught exception, as with an `AbortSignal`.
    */
   abort(reason: unknown): void {
     if (this.aborted) return;

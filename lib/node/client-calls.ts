@@ -170,7 +170,7 @@ export class ClientCalls {
 
   /**
    * Answers the calls that waited for the entries in `range`. Called after the core has learned that these entries are
-   * applied, or when the node ends.
+   * applied, or when the node stops or fails.
    */
   applied(range: AppliedRange, now: number): void {
     this.proposals.applied(range, now);
@@ -183,15 +183,15 @@ export class ClientCalls {
   }
 
   /**
-   * Sets whether a slow snapshot installation is in progress. Meanwhile, calls that would have to wait for the snapshot
-   * are refused, so that their callers can try another node.
+   * Sets whether a slow snapshot installation is in progress. While it is, calls that would have to wait for the
+   * snapshot are refused, so that their callers can try another node.
    */
   setInstalling(isInstalling: boolean): void {
     this.isInstalling = isInstalling;
     if (isInstalling) this.reads.rejectConfirmed(() => this.installingError());
   }
 
-  /** Rejects reads that are waiting for new entries. This follower's disk is full, so it can't store them. */
+  /** Called while this follower's disk is full. Rejects the reads that are waiting for entries it can't store. */
   refuseBlockedReads(): void {
     const { appliedIndex, commitIndex } = this.node.core;
     if (appliedIndex < commitIndex) return;
@@ -228,13 +228,16 @@ export class ClientCalls {
     this.isStopping = true;
   }
 
-  /** Rejects pending and future reads, and future proposals, because the state machine applies nothing more. */
+  /**
+   * Rejects pending and future reads, and future proposals, because the state machine is an outdated version and has
+   * stopped applying entries.
+   */
   refuseOutdated(error: OutdatedError): void {
     this.outdated = error;
     for (const call of [...this.values()]) if (call instanceof PendingRead && !call.isRemote) call.reject(error);
   }
 
-  /** Rejects all pending calls, because the node ends. */
+  /** Rejects all pending calls, because the node is stopping or has failed. */
   end(reason: "stopped" | "fatalError", cause: unknown): void {
     this.deadlines.close();
     this.interrupt(this.values(), reason, cause);
@@ -324,7 +327,7 @@ export class ClientCalls {
     if (!isMember(core.configuration, from)) return refuse(new NotLeaderError(null, null));
     try {
       if (request.operation === "propose") {
-        // Throws if the command can't be decoded. In the log, such a command would stop every node.
+        // Throws if the command can't be decoded. If such a command got into the log, it would stop every node.
         commandCodec.decode(request.payload);
         this.propose(new RemoteProposal(request.payload, arrivedAt, timeoutMs, reply));
       } else if (request.operation === "admin") {

@@ -73,8 +73,8 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
   /**
-   * The names that `onSchedule` has reserved on this node. Null if the state machine has no sessions, which schedules
-   * need. A state machine with sessions is recognized by its `notices` stream.
+   * The names that `onSchedule` has reserved on this node. Schedules need client sessions, so this is null if the state
+   * machine does not support them. A state machine with sessions is recognized by its `notices` stream.
    */
   readonly scheduleNames: Set<string> | null;
 
@@ -338,7 +338,10 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     else this.nodeEvents.publish(lastEvents, this.clock.now());
   }
 
-  /** A method, because TypeScript narrows `state` in `finish` and misses that it can change during an `await`. */
+  /**
+   * `state` can change during an `await` in `finish`. Reading it through a method stops TypeScript from narrowing its
+   * type.
+   */
   private hasFailed(): boolean {
     return this.state === "failed";
   }

@@ -31,7 +31,7 @@ export function diagnose(view: ClusterView): string {
     if (outage === null && founding.reported !== "") return `no leader, because ${founding.reported}`;
     const silent = others.filter((id) => !founding.answers.has(id));
     const wait = silent.length === 0 ? "retry shortly" : `no answer yet from ${listed(silent)}; start every peer`;
-    return `no leader, because a new cluster is founded only when all its peers run; ${outage ?? wait}`;
+    return `no leader, because a new cluster is founded only when all its peers are running; ${outage ?? wait}`;
   }
   if (!isMember(configuration, nodeId))
     return "no leader, because this node is in no cluster; start all nodes of the option `peers` to found one, or add this node with changeMembership() on a member";

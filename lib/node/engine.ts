@@ -37,7 +37,7 @@ const PATIENCE_MS = 100;
 
 interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "transport"> {
   readonly transport: Transport;
-  /** The members of the cluster to found if this node has no data. Null if the node waits to be added to a cluster. */
+  /** A new cluster's initial members, used only if this node has no data. Null if the node waits to be added. */
   readonly founders: Configuration | null;
   readonly events: NodeEvents;
   readonly turnObserver?: TurnObserver | undefined;
@@ -125,7 +125,7 @@ export class Engine {
   /**
    * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
-   * @param outdated the error if the stored snapshot needs a newer version of the state machine; otherwise null.
+   * @param outdated null unless the stored snapshot needs a newer version of the state machine.
    */
   begin(outdated: OutdatedError | null): void {
     const { core, founders, storage, transport, stateMachine } = this.options;
@@ -289,7 +289,7 @@ export class Engine {
   }
 
   /**
-   * Settles the calls that waited for applied entries. A turn calls this after the core has processed the `applied`
+   * Settles the calls whose entries have now been applied. A turn calls this after the core has processed the `applied`
    * input. That way, when a caller in this thread resumes, the metrics and `committed()` already include its entry.
    */
   private answerApplied(now: number): void {
@@ -429,8 +429,8 @@ export class WriteWatch {
   }
 
   /**
-   * Returns how long the oldest incomplete write has been running, ms. Returns 0 if this time is less than `stallMs`,
-   * or if this stall was already reported.
+   * Returns how long the oldest incomplete write has been running, in ms. Returns 0 if that is less than `stallMs`, or
+   * if this stall was already reported.
    */
   check(now: number): number {
     const started = this.starts.first;

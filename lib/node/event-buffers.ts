@@ -57,8 +57,8 @@ export interface BufferEventsOptions {
  *     events      ─1─2─3─4─5─6────────
  *     consume     ─[1]────[2 3 4]──[5 6]
  *
- * If the source completes or errors, the queued events are consumed before the stream ends. An error of `consume` ends
- * the stream at once.
+ * If the source completes or errors, the queued events are consumed before the stream ends. An error from `consume`
+ * ends the stream at once.
  *
  * @example
  * node.events
@@ -118,10 +118,10 @@ export function bufferEvents<E extends StreamItem, R>(
 }
 
 /**
- * Keeps the last `capacity` events for late subscribers. A subscriber first receives a `CurrentState` with the metrics
- * before the oldest kept event. Then it receives the kept events, then each new event, without gaps or duplicates. The
- * stream completes when the node stops, and errors if the node fails. Even after the node has ended, new subscribers
- * receive the kept events.
+ * Keeps the last `capacity` events for late subscribers. A subscriber first receives a `CurrentState` that holds the
+ * metrics as they were just before the oldest kept event. Then it receives the kept events, then each new event,
+ * without gaps or duplicates. The stream completes when the node stops, and errors if the node fails. Even after the
+ * node has ended, new subscribers receive the kept events.
  *
  * Recording begins at once, and stops when the last subscriber leaves. A later subscriber starts it again, from the
  * node's current metrics. To record while clients come and go, keep a subscription of your own.
@@ -144,7 +144,10 @@ export interface RecentOptions {
    * limit.
    */
   readonly maxBytes?: number;
-  /** The greatest estimated size of the summary of dropped events; see `summarizedSince`. Default: no summary. */
+  /**
+   * If set, important events move to a summary instead of being dropped (see `summarizedSince`). The value limits the
+   * summary's estimated size. Default: no summary.
+   */
   readonly maxSummaryBytes?: number;
 }
 
@@ -155,9 +158,9 @@ export class RecentEvents extends Observable<StreamItem> {
   }
 
   /**
-   * Emits every event after the event with the number `seq`. If some of these events are no longer kept, an
-   * `EventsMissed` and a `CurrentState` take their place. If `runId` names another run of the node, or if this run has
-   * not published the event `seq` yet, the stream begins with a `CurrentState`, as without `since`.
+   * Emits every event numbered above `seq`. If some of these events are no longer kept, an `EventsMissed` and a
+   * `CurrentState` take their place. If `runId` names another run of the node, or if this run has not published the
+   * event `seq` yet, the stream begins with a `CurrentState`, just like a plain subscription.
    */
   since(seq: number, runId?: string): Observable<StreamItem> {
     return new Observable((subscriber) =>
@@ -240,9 +243,8 @@ class EventHistory {
   }
 
   /**
-   * Emits every event after the event with the number `position`. If `position` is null, emits a `CurrentState`, then
-   * all kept events, then each new event. Events that are published during the replay are
-   * included.
+   * Emits every event numbered above `position`. If `position` is null, emits a `CurrentState`, then all kept events,
+   * then each new event. Events that are published during the replay are included.
    */
   private replay(
     subscriber: Subscriber<StreamItem>,
@@ -319,7 +321,7 @@ class EventHistory {
   }
 }
 
-/** The kinds of event that come with every heartbeat or with the calls of clients. */
+/** The kinds of event that heartbeats and client calls produce all the time. */
 const ROUTINE_EVENTS: ReadonlySet<EventType> = new Set([
   "LatestLog",
   "EntriesPersisted",
@@ -396,7 +398,7 @@ class Summary {
   }
 }
 
-/** Estimates the memory of plain data. */
+/** Estimates how much memory a plain value occupies. */
 function estimatedBytes(value: unknown): number {
   if (typeof value === "string") return 16 + value.length;
   let bytes = 16;

@@ -57,8 +57,8 @@ export class NodeEvents {
     this.metrics.emitTurn();
     this.sink?.publish(events, atMs);
     this.publisher.publish(events, atMs, this.publisher.isObserved ? this.clock.wallTime() : 0);
-    // Reading `metrics.value` creates frozen metrics. That is too slow for every turn, so it happens only after a
-    // failure.
+    // Reading `metrics.value` creates frozen metrics. That is too slow for every turn, so read it only if a listener
+    // has thrown.
     return this.publisher.hasFailure ? this.publisher.takeFailure(this.metrics.value.term) : null;
   }
 
@@ -198,8 +198,8 @@ export class EventPublisher {
 
 /**
  * Builds the published event from the common fields and `body`. Building these objects is the main cost of observing a
- * busy node, so the most frequent kinds list their fields explicitly: an object literal takes 27 ns, and a spread
- * 74 ns. The compiler catches any field that is left out.
+ * busy node, so the most frequent kinds list their fields explicitly: that takes 27 ns, compared with 74 ns for
+ * `...body`. The compiler catches any field that is left out.
  */
 export function stamped(
   body: RaftEventBody,

@@ -4,7 +4,7 @@ import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 /**
  * How much an event matters. Each severity is also the name of a method of `console` and of `pino`.
  *
- * - `debug`: a routine step. Its frequency grows with the load.
+ * - `debug`: a routine step. Such events become more frequent under load.
  * - `info`: a change in a healthy cluster, such as a new leader.
  * - `warn`: something is wrong, but the node carries on.
  * - `error`: an operator must act.
@@ -12,7 +12,7 @@ import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 export type Severity = "debug" | "info" | "warn" | "error";
 
 /**
- * Returns the severity of an event. An unknown kind, from a newer version of rxraft, is `debug`.
+ * Returns the severity of an event. Returns `debug` for an unknown kind of event, such as one from a newer rxraft.
  *
  * @example
  * const reporter = { report: (event: RaftEvent) => logger[severityOf(event)](event, describeEvent(event)) };
@@ -317,7 +317,7 @@ const REASONS = {
   rejected: "too many nodes refused their vote",
   removed: "it was removed from the cluster",
   requested: "it was asked to",
-  resent: "a newer transfer replaced this transfer",
+  resent: "a newer transfer replaced this one",
   slow: "it catches up too slowly",
   staleTerm: "the sender has missed a newer election",
   stopped: "it is stopping",

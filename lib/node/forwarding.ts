@@ -40,11 +40,14 @@ interface ForwardedCall {
   sentAt: number | null;
 }
 
-/** The limit on forwarded bytes in flight. Further commands wait here, because a full transport would drop them. */
+/**
+ * The limit on forwarded bytes in flight. Further commands wait in the `Forwarder`, because a full transport would drop
+ * them.
+ */
 const WINDOW_BYTES = 8 << 20;
 /**
- * The overhead that each request counts towards `WINDOW_BYTES`. It limits the number of requests in flight, so that a
- * burst of tiny commands can't tie up the leader.
+ * Each request uses this much of `WINDOW_BYTES` in addition to its payload. This overhead limits the number of requests
+ * in flight, so that a burst of tiny commands can't tie up the leader.
  */
 const REQUEST_BYTES = 2 << 10;
 
@@ -79,7 +82,7 @@ export class RemoteProposal extends Proposal {
   }
 }
 
-/** A membership change or a transfer on its way to the leader. Resolves with the encoded outcome. */
+/** A membership change or a leadership transfer on its way to the leader. Resolves with the encoded outcome. */
 export class ForwardedAdminCall extends ClientCall<Uint8Array> {
   readonly operation = "admin";
 
@@ -111,8 +114,8 @@ export class Forwarder {
   private readonly unsent = new Queue<number>();
   private sentBytes = 0;
   /**
-   * A request's id is `firstId` plus the request's slot in `pending`. `firstId` differs between runs of the node, so
-   * that a late reply to an earlier run matches no request.
+   * A request's id is `firstId` plus the request's slot in `pending`. `firstId` changes when the node restarts, so that
+   * a late reply to a request from before the restart is ignored.
    */
   private readonly firstId: number;
   private knownLeader: NodeId | null = null;
@@ -130,8 +133,8 @@ export class Forwarder {
   }
 
   /**
-   * Forwards a call to the leader. Rejects the call if this node knows no reachable leader, if another node has
-   * forwarded the call, or if too many forwarded calls are pending.
+   * Forwards a call to the leader. Rejects the call if this node knows no reachable leader, if the call itself came
+   * from another node, or if too many forwarded calls are pending.
    */
   forward(call: Proposal | PendingRead | ForwardedAdminCall, onReply: OnReply): void {
     const { core, limits } = this.node;
@@ -330,7 +333,8 @@ const REMEMBERED = 4096;
 /**
  * Detects forwarded requests that a transport delivers twice. Without this check, a command could be in the log twice.
  * The core could also refuse one copy and commit the other, and the caller would be told that a committed command had
- * failed. Each peer has two sets of ids. When `recent` is full, it replaces `older`, so the memory is bounded.
+ * failed. To bound memory use, each peer's request ids are kept in two sets: when `recent` is full, it replaces
+ * `older`.
  */
 export class SeenRequests {
   private readonly peers = new Map<NodeId, { recent: Set<number>; older: Set<number> }>();

@@ -116,8 +116,8 @@ export function addLatency(summary: Mutable<LatencySummary>, ms: number): void {
 
 /**
  * Returns the draft as deeply frozen metrics. Reuses the unchanged parts of `previous`, so that subscribers can compare
- * the parts by reference. Objects are written out field by field, because V8 freezes an object literal in 40 ns, and a
- * spread copy in 300–600 ns.
+ * the parts by reference. Objects are written out field by field, because V8 takes 40 ns to freeze an object literal,
+ * but 300–600 ns to freeze a copy made with `...`.
  */
 function seal(draft: MetricsDraft, previous: RaftMetrics): RaftMetrics {
   const { counters } = draft;

@@ -8,8 +8,8 @@ import type { Leadership, MembershipMetrics } from "./metrics.js";
 export type BodyOf<K extends EventType> = { [T in K]: { readonly type: T; readonly term: Term } & EventBodies[T] }[K];
 
 /**
- * Updates the metrics with an event of one kind. `at` is the monotonic time of the event, in ms. Rules allocate no
- * memory for frequent events (marked ⊞ in `core/events.ts`).
+ * Updates the metrics with an event of one kind. `at` is the monotonic time of the event, in ms. The rules for frequent
+ * events (marked ⊞ in `core/events.ts`) allocate no memory.
  */
 type FoldRule<K extends EventType> = (draft: MetricsDraft, event: BodyOf<K>, at: number) => void;
 
@@ -22,7 +22,7 @@ function changesNothing(): void {
 const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   // — The node, its storage and the members of the cluster —
 
-  /** Sets all metrics that are restored from storage. The whole log is on disk at this time. */
+  /** Sets all metrics that are restored from storage. At startup, the whole log is on disk. */
   NodeStarted(draft, event) {
     draft.runningState = "running";
     draft.role = event.role;

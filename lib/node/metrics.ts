@@ -153,7 +153,7 @@ export interface RaftLatencies {
   readonly commit: LatencySummary;
   /** The time that the state machine takes to apply each batch. */
   readonly apply: LatencySummary;
-  /** The time for which each forwarded proposal waited for the leader's answer. `commit` includes this time. */
+  /** How long each forwarded proposal waited for the leader's answer. `commit` includes this time. */
   readonly forward: LatencySummary;
 }
 
@@ -274,8 +274,8 @@ export class MetricsStream {
     this.metrics = new CurrentValue(
       () => this.value,
       (subscriber) => {
-        // After the end, a new subscriber must still receive the last metrics. They are emitted here, because a
-        // BehaviorSubject that has ended emits no value.
+        // After the stream has ended, a new subscriber must still receive the last metrics. They are emitted here,
+        // because a BehaviorSubject that has ended emits no value.
         if (this.hasEnded) subscriber.next(this.value);
         else if (!this.subject.observed) this.subject.next(this.value);
         return this.subject.subscribe(subscriber);

@@ -172,9 +172,9 @@ function timedOut(node: Pick<ObservedNode, "metrics">, timeoutMs: number | undef
 export interface ActiveLeadership {
   readonly term: Term;
   /**
-   * A number that grows with each new leader of the cluster. Send the token with every write of the job. The receiver
-   * must remember the greatest token that it has seen, and refuse writes with a smaller one. This stops the writes of a
-   * former leader that was paused and does not know yet that it was replaced.
+   * A number that grows with each new leader of the cluster. Send the token with every write that the job makes to an
+   * external system. That system must remember the greatest token that it has seen, and refuse writes with a smaller
+   * one. This stops the writes of a former leader that was paused and does not know yet that it was replaced.
    */
   readonly fencingToken: number;
   readonly noopIndex: LogIndex;
@@ -191,7 +191,7 @@ export function activeLeadership(node: ObservedNode): Observable<ActiveLeadershi
     const { seq, leadership } = node.metrics.value;
     // `of(null)` makes `scan` emit the initial leadership, which may start a job. It is merged last, so that no event
     // caused by that job is missed. Events up to `seq` are skipped, because the initial leadership already reflects
-    // them. They can still arrive if this subscription was made inside an event handler.
+    // them. Such events can still arrive if this subscription was made inside an event handler.
     return merge(node.events, of(null)).pipe(
       scan<RaftEvent | null, Leadership | null>(
         (now, event) => (event === null || event.seq <= seq ? now : reduceLeadership(now, event, event.at)),
@@ -212,8 +212,8 @@ export function activeLeadership(node: ObservedNode): Observable<ActiveLeadershi
 }
 
 /**
- * True if the state machine has applied every command from earlier terms and is still applying. A job that started
- * sooner would see old state, and could repeat finished work.
+ * True if the state machine has applied every command from earlier terms and is not outdated (see `OutdatedError`).
+ * Otherwise a job would see stale state, and could repeat finished work.
  */
 function isCurrent({ applied, isOutdated }: RaftMetrics, { noopIndex }: Leadership): boolean {
   return !isOutdated && applied.index >= noopIndex - 1;

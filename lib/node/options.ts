@@ -25,10 +25,10 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   /** Turns commands into bytes and back. */
   readonly commandCodec: Codec<C>;
   /**
-   * The members of a new cluster, this node included. Each id has an address, or an object with an address, labels and
-   * a priority. Every node of the new cluster must have the same `peers`. The node uses the option only if the storage
-   * is empty. Later the node uses the configuration in its log. A node with empty storage and without `peers` waits
-   * until it is added to a cluster.
+   * The members of a new cluster, this node included. Maps each id to an address, or to an object with an address,
+   * labels and a priority. Every node of the new cluster must have the same `peers`. The option applies only while the
+   * storage is empty; after that, the configuration in the log takes over. A node with empty storage and without
+   * `peers` waits until it is added to a cluster.
    */
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
   /**
@@ -67,7 +67,7 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
    */
   readonly maxMemoryBytes?: number;
   /**
-   * The greatest total size of the commands of pending proposals. A further proposal rejects with OverloadedError. A
+   * The maximum total size of pending commands, in bytes. Beyond this limit, `propose` rejects with OverloadedError. A
    * single command may exceed the limit if nothing else is pending. Default 64 MiB.
    */
   readonly maxPendingBytes?: number;
@@ -76,15 +76,15 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   /** The greatest number of pending reads. A further read rejects with OverloadedError. Default 100 000. */
   readonly maxPendingReads?: number;
   /**
-   * The greatest number of received messages in the queue. A further message is dropped and counted, and Raft sends it
-   * again. Default 20 000.
+   * The maximum number of received messages waiting to be processed. Any more are dropped and counted; Raft recovers by
+   * resending. Default 20 000.
    */
   readonly maxQueuedMessages?: number;
   /**
    * The longest time that `stop()` waits for pending proposals and for the transfer of leadership, ms. Default 2 000.
    */
   readonly drainTimeoutMs?: number;
-  /** If a timer runs this many ms too late, the node reports `EventLoopStalled`. Default: `heartbeatIntervalMs`. */
+  /** If a timer runs this many ms late, the node reports `EventLoopStalled`. Default: `heartbeatIntervalMs`. */
   readonly stallThresholdMs?: number;
   /** If a write to storage takes this many ms, the node reports `StorageStalled`. Default 1 000. */
   readonly storageStallMs?: number;
@@ -271,14 +271,14 @@ function checkTimes(numbers: Numbers, problems: ConfigProblem[]): void {
     problems.push({
       option: "electionTimeoutMaxMs",
       value: electionTimeoutMaxMs,
-      allowed: `more than electionTimeoutMinMs (${electionTimeoutMinMs}), best twice as much, so that elections don't collide`,
+      allowed: `more than electionTimeoutMinMs (${electionTimeoutMinMs}), ideally twice as much, so that elections don't collide`,
     });
   }
   if (heartbeatIntervalMs * 2 > electionTimeoutMinMs) {
     problems.push({
       option: "heartbeatIntervalMs",
       value: heartbeatIntervalMs,
-      allowed: `at most half of electionTimeoutMinMs (${electionTimeoutMinMs}), so that one lost heartbeat starts no election`,
+      allowed: `at most half of electionTimeoutMinMs (${electionTimeoutMinMs}), so that one lost heartbeat doesn't start an election`,
     });
   } else if (heartbeatIntervalMs * 1.5 > leaseMs) {
     // The next heartbeat must start within two thirds of the lease, which leaves one third for its round trip.
@@ -351,7 +351,8 @@ function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: C
 }
 
 /**
- * Checks one member of `peers`. Its settings go into the first log entry, which invalid values would make unreadable.
+ * Checks one member of `peers`. Its settings go into the first log entry, and an invalid value would make that entry
+ * unreadable.
  */
 function memberProblems(member: NodeInfo, path: string): ConfigProblem[] {
   const problems = unknownOptions(member, MEMBER_OPTIONS, path);
@@ -360,7 +361,7 @@ function memberProblems(member: NodeInfo, path: string): ConfigProblem[] {
   if (typeof autoPromote !== "boolean")
     problems.push({ option: `${path}.autoPromote`, value: autoPromote, allowed: "true or false" });
   if (!isObject(metadata) || Object.values(metadata).some((value) => typeof value !== "string"))
-    problems.push({ option: `${path}.metadata`, value: metadata, allowed: "an object whose values are texts" });
+    problems.push({ option: `${path}.metadata`, value: metadata, allowed: "an object whose values are strings" });
   return problems;
 }
 
@@ -379,11 +380,15 @@ function isObject(value: unknown): boolean {
 export interface SnapshotPolicy {
   /** Take a snapshot after this many applied entries. Default 100 000. */
   readonly entries: number;
-  /** Take a snapshot after this many bytes of applied entries, even if there are fewer `entries`. Default 64 MiB. */
+  /**
+   * Take a snapshot after this many bytes of applied entries, even if the `entries` limit is not reached yet.
+   * Default 64 MiB.
+   */
   readonly bytes: number;
   /**
-   * The log keeps this many of the entries that a snapshot covers, so that a peer that lags a little needs no snapshot.
-   * For example, with 100 and a snapshot at index 500, the log begins at index 401. Default 10 000.
+   * How many entries to keep when the log is compacted after a snapshot, so that a slightly lagging peer can still
+   * catch up from the log. For example, with 100 and a snapshot at index 500, the log begins at index 401.
+   * Default 10 000.
    */
   readonly keepEntries: number;
   /**

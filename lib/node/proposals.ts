@@ -90,7 +90,7 @@ export class ProposalTable {
     },
   ) {}
 
-  /** True if no proposal is pending. Runs in amortized constant time, because `stop()` checks after every result. */
+  /** True if no proposal is pending. Must be cheap, because `stop()` calls it after every result. */
   isDrained(): boolean {
     while (this.appended.first?.proposals.every(isDone) === true) this.release(this.appended.shift()?.proposals ?? []);
     return this.count === 0;
@@ -160,8 +160,8 @@ export class ProposalTable {
 
   /**
    * Settles proposals after the state machine has applied `range`. A proposal appended at index i in term t has
-   * succeeded if the applied entry i has term t, and has failed otherwise. It fails sooner if an applied entry before i
-   * has a term above t: terms in a log never decrease, so entry i can no longer have term t.
+   * succeeded if the applied entry i has term t, and has failed otherwise. The failure is known sooner if an applied
+   * entry before i has a term above t: terms in a log never decrease, so entry i can no longer have term t.
    *
    * A proposal does not fail just because a new leader removes its entry from this node's log. Another node may still
    * have the entry and commit it (paper, figure 8).

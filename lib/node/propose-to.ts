@@ -10,8 +10,8 @@ export interface ProposeToOptions {
   /** The maximum number of commands in flight. A command counts until its result is emitted. Default 64. */
   readonly concurrency?: number;
   /**
-   * The greatest number of commands that wait in the queue because `concurrency` is reached. A further command ends the
-   * stream with an OverloadedError. Use `Infinity` for a source with a limited number of commands. Default 100 000.
+   * How many commands may queue up while `concurrency` commands are in flight. Exceeding this limit ends the
+   * stream with an OverloadedError. Use `Infinity` for a finite source. Default 100 000.
    */
   readonly maxQueued?: number;
   /**

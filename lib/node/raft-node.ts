@@ -21,7 +21,7 @@ export interface CallOptions {
    * rejects with ProposalIndeterminateError instead.
    */
   readonly signal?: CallSignal;
-  /** The time limit, in ms and above 0. Default: the node's `requestTimeoutMs`. */
+  /** The time limit in ms; must be positive. Default: the node's `requestTimeoutMs`. */
   readonly timeoutMs?: number;
   /**
    * The proposal's W3C trace context, set by `traceProposals`. Null keeps the proposal out of every trace.
@@ -35,13 +35,14 @@ export interface ReadOptions extends CallOptions {
    * - `linearizable` (default): the answer contains every write that was acknowledged before the read began (ReadIndex,
    *   thesis §6.4).
    * - `lease`: gives the same guarantee without a round trip, if clocks drift no more than `leaseDriftMargin` (thesis
-   *   §6.4.1). If the leader has no valid lease, or if this node is a follower, the read is `linearizable`.
+   *   §6.4.1). If the leader has no valid lease, or this node is a follower, the read falls back to `linearizable`.
    * - `stale`: the answer comes from the state that this node has applied, which may be old. `stalenessMs` tells its
    *   greatest possible age.
    */
   readonly consistency?: "linearizable" | "lease" | "stale";
   /**
-   * The greatest age of a `stale` answer, ms. If the state may be older, the read is `linearizable`. Default: any age.
+   * The maximum age of a `stale` answer, ms. If the node's state might be older, the read falls back to `linearizable`.
+   * Default: no limit.
    */
   readonly maxStalenessMs?: number;
 }
@@ -130,11 +131,11 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Replicates a command (paper §5.3). Resolves once the command is committed and this node has applied it. A follower
-   * forwards the command to the leader, but the result comes from the follower's own state machine. On the leader, calls
-   * take effect in the order in which they are made.
+   * forwards the command to the leader, but the result comes from the follower's own state machine. On the leader,
+   * calls take effect in the order in which they are made.
    * @throws {ProposalIndeterminateError} the command may or may not take effect. Retry it only if it is idempotent, or
    * use a session.
-   * @throws {StorageFullError} this node, or too many voters, have a full disk. The call has no effect.
+   * @throws {StorageFullError} the disk is full on this node or on too many voters. The call has no effect.
    * @throws {ProposalRejectedError | NotLeaderError | OverloadedError | TimeoutError | StoppedError} the command has no
    * effect.
    * @throws the error of `commandCodec`, or the signal's reason if the signal aborts while the command is still queued.
@@ -145,8 +146,9 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Answers a query from this node's state machine (thesis §6.4). Unless the read is `stale`, a follower asks the
-   * leader for the read index, and waits until its own state machine has applied the log up to this index. Once a
-   * follower has spent 100 ms installing a snapshot, it refuses these reads and all proposals until it is done.
+   * leader for the read index, and waits until its own state machine has applied the log up to this index. If a
+   * follower takes more than 100 ms to install a snapshot, it refuses proposals and all but `stale` reads until the
+   * snapshot is installed.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */
@@ -199,8 +201,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Starts an election now, without waiting for the election timeout. The election begins with a pre-vote (thesis
    * §9.6). Does nothing on the leader, on a learner, or while a snapshot is being restored.
    *
-   * While this node hears from a leader, it refuses to start an election and publishes `VoteRejected`, because the
-   * leader's lease may be valid (thesis §6.4.1). To replace a healthy leader, call `transferLeadership`.
+   * As long as this node is in contact with a leader, it refuses to start an election and publishes `VoteRejected`,
+   * because the leader's lease may be valid (thesis §6.4.1). To replace a healthy leader, call `transferLeadership`.
    * @throws {StoppedError} if the node is not running.
    */
   campaign(): void;
@@ -219,11 +221,11 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Takes a snapshot of the applied state (paper §7). Resolves when the snapshot is durable. If a snapshot is already
-   * being taken, returns its result. Afterwards the log is compacted as `snapshotPolicy` says. If that option is null,
-   * the log stays as it is; see `compactLog`.
+   * being taken, resolves with that one. Afterwards the log is compacted as `snapshotPolicy` says. If that option is
+   * null, the log stays as it is; see `compactLog`.
    * @throws the error of state machine or storage, or a StorageError if no entry is applied yet. The previous snapshot
    * stays in force.
-   * @throws {StoppedError} if the node is not running, or ends first.
+   * @throws {StoppedError} if the node is not running, or stops before the snapshot is saved.
    */
   takeSnapshot(): Promise<SnapshotMeta>;
   /**

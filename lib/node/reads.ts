@@ -16,7 +16,7 @@ export function missingQueryError(): ConfigError {
   return new ConfigError([{ option: "stateMachine.query", value: undefined, allowed }]);
 }
 
-/** Like `timeoutOf`, for the options of a read. */
+/** Checks the options of a read. Returns its `timeoutMs`, or `defaultMs` if that option is missing. */
 export function readTimeoutOf(options: ReadOptions, defaultMs: number): number {
   const timeoutMs = timeoutOf(options, defaultMs, READ_OPTIONS);
   const { consistency = "linearizable", maxStalenessMs = 0 } = options;
@@ -50,8 +50,8 @@ export class PendingRead extends ClientCall<unknown> {
  */
 export class ReadTable {
   /**
-   * The latest start time of any answered linearizable or lease read, in monotonic ms. The applied state includes every
-   * write that was acknowledged before this time. -Infinity before the first such read.
+   * When the newest answered read began, in monotonic ms. Only linearizable and lease reads count. The applied state
+   * includes every write that was acknowledged before `freshAt`. -Infinity before the first such read.
    */
   freshAt = -Infinity;
   private readonly pending = new SlotMap<PendingRead>();
@@ -107,7 +107,7 @@ export class ReadTable {
     for (const { read } of this.confirmed.splice(0)) read.reject(errorOf());
   }
 
-  /** Answers every read whose read index is applied. Answers none while a snapshot is being restored. */
+  /** Answers each read whose index has been applied. Answers none while a snapshot is being restored. */
   serveConfirmed(): void {
     const { restoring, appliedIndex } = this.node.core;
     if (this.confirmed.length === 0 || restoring !== null) return;

@@ -1,10 +1,10 @@
 import type { Clock, Storage } from "../ports.js";
 import type { NodeContext } from "./engine.js";
 
-/** How many bytes `paced` passes on between pauses, when the bytes are only being copied. */
+/** How many bytes `paced` yields between pauses, when the bytes are only being copied. */
 export const PACE_BYTES = 256 << 10;
 
-/** Like `PACE_BYTES`, when a state machine encodes or decodes the bytes: 64 KiB of small objects can take 2 ms. */
+/** Replaces `PACE_BYTES` when a state machine encodes or decodes the bytes: 64 KiB of small objects can take 2 ms. */
 export const MACHINE_PACE_BYTES = 64 << 10;
 
 /** `paced` counts each piece as at least this many bytes, because many tiny pieces also block the thread. */
@@ -12,7 +12,7 @@ const MIN_PIECE_COST_BYTES = 1 << 10;
 
 /**
  * Splits the chunks of a stream into pieces of at most `paceBytes`, and lets timers and I/O run after that many bytes.
- * Without these pauses, a stream from memory would block the thread until its end.
+ * Without these pauses, a stream from memory would block the thread until the whole stream was consumed.
  */
 export async function* paced(
   chunks: AsyncIterable<Uint8Array>,

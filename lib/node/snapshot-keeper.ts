@@ -80,7 +80,7 @@ export class SnapshotKeeper {
     this.bytes = 0;
   }
 
-  /** Called when the node ends. Rejects the current snapshot and begins no other. */
+  /** Called when the node ends. Rejects the promise of any snapshot in progress. */
   close(): void {
     this.isClosed = true;
     this.wake();
@@ -190,7 +190,7 @@ export class SnapshotKeeper {
   }
 }
 
-/** Takes a snapshot that contains everything that a read with these options would see. */
+/** Takes a snapshot that is at least as fresh as a read with these options. */
 export async function takeFreshSnapshot<C, R, Q, A>(node: RaftNode<C, R, Q, A>, options: ReadOptions): Promise<void> {
   await node.read(NO_QUERY as Q, options);
   // If a snapshot began before the read and is still being taken, the first call returns that old snapshot. The second

@@ -32,8 +32,8 @@ interface Reception {
   /** The number of bytes that were acknowledged to the sender. Less than `received` while the disk is too slow. */
   acknowledged: number;
   /**
-   * The sender's latest attempt: its term and its number. A new attempt begins with each transfer, and each time the
-   * sender goes back to send missing chunks again.
+   * `term` and `attempt` identify the sender's latest attempt. A new attempt begins with each transfer, and each time
+   * the sender goes back to send missing chunks again.
    */
   term: Term;
   attempt: number;
@@ -58,7 +58,8 @@ interface ReceiverContext extends Pick<NodeContext, "clock" | "fail" | "loop"> {
  * 3. Storage replaces the log with the snapshot, and the state machine is restored. Then the input `snapshotInstalled`
  *    tells the core to continue.
  *
- * If a chunk of another snapshot or from another server arrives, an incomplete snapshot is dropped.
+ * A partly received snapshot is dropped if a chunk arrives that belongs to another snapshot or comes from another
+ * server.
  */
 export class SnapshotReceiver {
   private current: Reception | null = null;

@@ -90,7 +90,7 @@ export class SnapshotSender {
   }
 
   /**
-   * Reads the snapshot from the first byte that the peer needs, and sends it. Begins again at another byte if the peer
+   * Reads the snapshot from the first byte that the peer needs, and sends it. Moves to a different offset if the peer
    * reports a missing chunk or already has more bytes than were sent.
    */
   private async run(transfer: SnapshotTransfer): Promise<Ending> {
@@ -111,8 +111,8 @@ export class SnapshotSender {
         source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
         transfer.meta ??= snapshot.meta;
         if (snapshot.meta.last.index !== transfer.meta.last.index && !transfer.isOver) return "superseded";
-        // Only faulty storage returns a snapshot older than the compaction point. Fail, or this loop would reopen it
-        // forever.
+        // Only faulty storage returns a snapshot older than the compaction point. Without this check, the loop would
+        // reopen that snapshot forever.
         if (snapshot.meta.last.index < compactedIndex) return "failed";
       }
       return "acknowledged";
@@ -122,8 +122,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Sends chunks until the transfer is over or must continue from another byte. Returns false if the peer no longer
-   * replies.
+   * Sends chunks until the transfer is over or must continue from a different offset. Returns false if the peer no
+   * longer replies.
    */
   private async sendChunks(transfer: SnapshotTransfer, source: SnapshotSource): Promise<boolean> {
     const { attempt } = transfer;
@@ -219,7 +219,7 @@ export class SnapshotSender {
 
 /**
  * An open snapshot that buffers its unacknowledged chunks for resending. Reopening the snapshot after a lost chunk
- * would not work, because storage opens only the latest snapshot. On a busy leader that is often a newer one, so a long
+ * would not work, because storage opens only the latest snapshot. A busy leader takes new snapshots often, so a long
  * transfer would keep starting over.
  */
 class SnapshotSource {
@@ -262,7 +262,7 @@ class SnapshotSource {
   }
 }
 
-/** The greatest number of unacknowledged bytes that are sent to one peer. */
+/** The maximum number of unacknowledged bytes per peer. */
 export const WINDOW_BYTES = 1 << 20;
 
 /**
@@ -324,8 +324,8 @@ export class SnapshotTransfer {
   }
 
   /**
-   * Processes a reply. Returns false if the reply belongs to another snapshot or another term, or if it counts more
-   * bytes than the snapshot has.
+   * Processes a reply. Returns false if the reply belongs to another snapshot or another term, or if it acknowledges
+   * more bytes than the snapshot has.
    */
   handleReply(reply: InstallSnapshotReply): boolean {
     const { meta } = this;

@@ -33,7 +33,7 @@ interface TurnLoopOptions {
   readonly clock: Clock;
   readonly events: NodeEvents;
   readonly observer: TurnObserver | undefined;
-  /** If a timer runs this many ms too late, the loop reports `EventLoopStalled`. */
+  /** If a timer is late by at least this many ms, the loop reports `EventLoopStalled`. */
   readonly stallThresholdMs: number;
   /** Carries out the core's output: starts writes, sends messages and settles calls. */
   readonly carryOut: (output: TurnOutput, now: number) => void;
@@ -49,7 +49,7 @@ export const MAX_BUSY_MS = 2;
 
 /**
  * The smallest jump of the wall clock that counts as a suspension of the machine. Smaller jumps are noise: the wall
- * clock counts whole ms, and the two clocks are not read at the same instant.
+ * clock counts whole ms, and is not read at the same instant as the monotonic clock.
  */
 const MIN_SUSPENSION_MS = 5;
 
@@ -220,14 +220,15 @@ export class TurnLoop {
     return !this.isClosed() && (this.isTurnDue || this.reports.length > 0);
   }
 
-  /** A method, because TypeScript narrows `phase` in `run` and misses that a turn can change it. */
+  /** An inline check in `run` would not compile: TypeScript narrows `phase`, unaware that a turn can change it. */
   private isClosed(): boolean {
     return this.phase === "closed";
   }
 
   /**
-   * Makes sure that a turn runs at `core.wakeAt` or earlier. Sets a new timer only if the current one is too late. A
-   * timer that is too early costs only one empty turn, which is cheaper than setting a new timer in every turn.
+   * Makes sure that a turn runs at `core.wakeAt` or earlier. Sets a new timer only if the current one would fire too
+   * late. A timer that fires too early costs only one empty turn, which is cheaper than setting a new timer in every
+   * turn.
    */
   private armTimer(): void {
     const { core, clock } = this.options;

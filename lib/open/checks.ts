@@ -46,7 +46,7 @@ const CALLBACKS = ["onCreated", "onUnhandledError", "turnObserver"];
 /** Checks the options of `createRaftNode`. */
 export function checkCreateOptions(options: unknown): void {
   const advice =
-    "it is for a node with files and TCP; use openRaftNode or openReplicated without `storage` and `transport`";
+    "it applies only with files and TCP; use openRaftNode or openReplicated without `storage` and `transport`";
   const problems = misplaced(options, DURABLE_OPTIONS, advice);
   problems.push(...unknownOptions(options, NODE_OPTIONS));
   if (isRecord(options)) problems.push(...typeProblems(options), ...valueProblems(options));
@@ -56,7 +56,7 @@ export function checkCreateOptions(options: unknown): void {
 /** Checks the options of `openRaftNode`. */
 export async function checkOpenOptions(options: unknown): Promise<void> {
   const problems = [
-    ...misplaced(options, ADAPTER_OPTIONS, "a node with `dataDir` uses files and TCP; remove one of the two options"),
+    ...misplaced(options, ADAPTER_OPTIONS, "a node with `dataDir` uses files and TCP; drop this option or `dataDir`"),
     ...misplaced(options, ["onCreated"], "pass the function as the second argument"),
     ...unknownOptions(options, [...DURABLE_OPTIONS, ...NODE_OPTIONS.filter((name) => !ADAPTER_OPTIONS.includes(name))]),
   ];

@@ -97,7 +97,7 @@ export class Access {
     const role = (await this.authorize(exchange.request)) ?? false;
     if (role === false) throw unauthorized(exchange);
     if (!ROLES.includes(role)) {
-      const allowed = `a function that returns "read", "write", "admin" or null; it returned a ${typeof role} that is no role`;
+      const allowed = `a function that returns "read", "write", "admin" or null; it returned a ${typeof role} that is not a role`;
       throw new ConfigError([{ option: "authorize", value: this.authorize, allowed }]);
     }
     if (ROLES.indexOf(role) < ROLES.indexOf(needed))
@@ -139,7 +139,7 @@ export class Access {
     const members = this.memberOrigins(exchange);
     if (!members.some((member) => isSameServer(member, origin))) return false;
     // An origin such as http://localhost:8101 refers to the browser's machine, where any program may be serving that
-    // port. Trust it as a member's origin only if the browser runs on the same machine as this node.
+    // port. Trust such an origin only if the browser runs on the same machine as this node.
     return !isOwnMachine(origin) || isLocalVisit(exchange, members);
   }
 
@@ -200,8 +200,9 @@ function normalized(hostName: string): string {
 
 /**
  * Prevents cross-site request forgery. The check prefers `Sec-Fetch-Site`, which works even if a proxy rewrites the
- * Host header. Browsers send it only to HTTPS sites and localhost, so the fallback compares `Origin` with `Host`. A
- * request that lacks both `Sec-Fetch-Site` and `Origin` comes from a client such as curl, and is allowed.
+ * Host header. But browsers send `Sec-Fetch-Site` only to HTTPS sites and localhost, so the fallback compares `Origin`
+ * with `Host`. A request that lacks both `Sec-Fetch-Site` and `Origin` comes from a client such as curl, and is
+ * allowed.
  */
 function refuseForeignPage(exchange: Exchange): void {
   const site = exchange.header("sec-fetch-site");

@@ -15,7 +15,7 @@ import { configurationReport, httpOf, leaderReport, membersReport } from "./memb
  */
 export const ADMIN_ROUTES: Routes = {
   "/members": {
-    help: 'GET: the members of the cluster; POST: changes the members, with add, promote, demote, remove and setAddress, such as {"add":{"d":{"address":"host:port"}}}, or with all voters and learners; with "expected", the change is refused unless the configuration has this index; with "force": true, it begins even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
+    help: 'GET: the members of the cluster; POST: changes the members, with add, promote, demote, remove and setAddress, such as {"add":{"d":{"address":"host:port"}}}, or with complete lists of voters and learners; with "expected", the change is refused unless the configuration has this index; with "force": true, it begins even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
     GET: (exchange, { node }) => {
       paramsOf(exchange.query, []);
       exchange.json(membersReport(node.metrics.value));
@@ -24,7 +24,7 @@ export const ADMIN_ROUTES: Routes = {
       const { expected, force = false, ...change } = membershipChangeOf(body);
       referToLeader(node);
       // If too few of the new voters are up, the leader waits for them until the timeout, and then refuses the change.
-      // Half of the usual timeout lets this refusal reach the client before the client gives up.
+      // Use half the usual timeout, so that the refusal arrives before the client gives up.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone, force };
       const committed = await node.changeMembership(
         change,
@@ -140,7 +140,7 @@ function referToLeader(node: OpsNode): string {
 }
 
 /**
- * Rejects a request before it reaches the Raft node. A follower would silently ignore `stepDown()`, for example.
+ * Guards calls that only a leader can carry out. Without this check, a follower would silently ignore `stepDown()`.
  * @throws {HttpProblem} when this node is not the leader.
  */
 function requireLeader(node: OpsNode): void {

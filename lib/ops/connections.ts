@@ -7,7 +7,7 @@ import { discardRest } from "./exchange.js";
 
 /** The estimated memory overhead of a request and its response, excluding headers and body. */
 const REQUEST_BYTES = 8 * 1024;
-/** Node.js stops reading from a connection once about this much of a body waits to be read. */
+/** Node.js stops reading from a connection once it has buffered about this many unread bytes of a body. */
 const UNREAD_BODY_BYTES = 128 * 1024;
 /**
  * A pipelined request is "abandoned" if its connection closes while it is still queued behind earlier requests. Parsing
@@ -19,7 +19,7 @@ const MAX_ABANDONED_PER_SECOND = 1024;
 interface Connection {
   /** Aborts when the connection closes. */
   readonly gone: Interruption;
-  /** The responses that are not sent completely, event streams included. */
+  /** The responses that have not been fully sent, including event streams. */
   readonly responses: Set<ServerResponse>;
   /** The number of pipelined requests that have not started. */
   waiting: number;
@@ -29,7 +29,7 @@ interface Connection {
 
 /**
  * Tracks the open connections and their requests, and protects the server from two kinds of abuse:
- * - Clients that never read their responses use up memory. When the total exceeds `maxUnreadBytes`, the connection
+ * - Clients that never read their responses use up memory. When this memory exceeds `maxUnreadBytes`, the connection
  *   with the oldest unread response is closed.
  * - Clients that pipeline many requests and then disconnect waste parsing time. See `MAX_ABANDONED_PER_SECOND`.
  */
@@ -54,7 +54,7 @@ export class Connections {
     return this.#unreadBytes;
   }
 
-  /** The number of responses that are not sent completely. */
+  /** The number of responses that have not been fully sent. */
   get unanswered(): number {
     let count = 0;
     for (const { responses } of this.#open.values()) count += responses.size;
@@ -186,8 +186,8 @@ export class Connections {
 }
 
 /**
- * Stops the HTTP parser of a socket, for which Node.js has no public API. Even after `destroy()`, Node.js parses all
- * the data it has already read, which can contain 2,500 requests. Without this function, 200 such connections block the
+ * Stops the HTTP parser of a socket. Node.js has no public API for this. Even after `destroy()`, Node.js parses all the
+ * data it has already read, which can contain 2,500 requests. Without this function, 200 such connections block the
  * process for 17 s and use 1 GiB.
  */
 function stopParsing({ parser }: Socket & { readonly parser?: { onIncoming: () => number } | null }): void {

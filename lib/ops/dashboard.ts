@@ -3,7 +3,7 @@ import { gzipSync } from "node:zlib";
 import { dashboardHtml } from "../dashboard/html.js";
 import type { Exchange } from "./exchange.js";
 
-export const DASHBOARD_IS_OFF = `The dashboard of this node is off, because nobody may read its events.
+export const DASHBOARD_IS_OFF = `The dashboard of this node is off, because nobody is authorized to read its events.
 To turn it on, give opsHandler the option \`authorize\`:
 
     import { bearerTokens, opsHandler } from "rxraft/ops";

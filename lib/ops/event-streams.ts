@@ -42,12 +42,12 @@ const DRAINS_PER_TURN = 4;
  * range. A client that stops reading is disconnected.
  *
  * With `?metrics=true`, a client can track the node's metrics. It gets a `CurrentState` with the full metrics at the
- * start and after each gap, and updates them from the events that follow. It also gets a summary of the events that the
- * history has dropped.
+ * start and after each gap, and updates them from the events that follow. It also gets a selection of older events,
+ * which are set aside when the history drops them.
  */
 export class EventStreams {
   readonly #history: RecentEvents;
-  /** Keeps the history recording while no client is connected. Closed once the events have ended. */
+  /** Makes the history record events even when no client is connected. Closes when the history's stream ends. */
   readonly #recording: Subscription;
   readonly #open = new Set<ServerResponse>();
   readonly #nodeId: string;
@@ -71,7 +71,7 @@ export class EventStreams {
     return this.#open.size;
   }
 
-  /** Keeps the streams open while their server closes, so that clients see the node stop. */
+  /** Keeps the streams open while the HTTP server shuts down, so that clients see the node stop. */
   outliveServer(): void {
     this.#endsWithServer = false;
   }

@@ -22,8 +22,8 @@ export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   /**
    * The host names that clients may use to reach this node, such as `raft.example.com`, `*.svc.cluster.local`, or `*`
    * for any name. IP addresses, `localhost` and the members' host names are always allowed. The list prevents DNS
-   * rebinding, in which attackers point their own domain at your node. It does not apply to health checks and
-   * `/metrics`.
+   * rebinding, in which attackers point their own domain at your node. Health checks and `/metrics` accept any host
+   * name.
    */
   readonly allowedHosts?: readonly string[];
   /**
@@ -56,8 +56,9 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
 
 /**
  * Creates an HTTP/1.1 handler for the health checks, metrics, events and administration of a node. The handler works
- * with `node:http`, Express, Fastify and Nest, and the `rxraft` command works against it. It neither starts nor stops
- * the node. It starts recording events for `/events` when it is created. Browsers get the cluster's dashboard at `/`.
+ * with `node:http`, Express, Fastify and Nest, and serves the API that the `rxraft` command uses. The handler neither
+ * starts nor stops the node. It records events for `/events` from the moment it is created. Browsers get the cluster's
+ * dashboard at `/`.
  *
  * @throws {ConfigError} if an option is wrong or unknown.
  * @example
@@ -205,7 +206,8 @@ export class OpsService {
 
   /**
    * Creates the default source of `/metrics`. Its histograms subscribe to the node's events, which has a cost. If the
-   * service already records events for `/events`, they subscribe at once. Otherwise they wait for the first scrape.
+   * service already records events for `/events`, the histograms subscribe at once. Otherwise they wait for the first
+   * scrape.
    */
   #ownRegistry(keepsEvents: boolean): MetricsRegistry {
     const start = (): (() => string) => metricsText(this.node, this.#closed.signal);

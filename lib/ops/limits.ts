@@ -18,7 +18,8 @@ export interface OpsLimits {
   /** The memory limit for the buffered past events, based on their estimated size. Default 16 MiB. */
   readonly maxBufferedEventBytes: number;
   /**
-   * Events that leave the buffer are summarized for the dashboard. Limits the summary's estimated size. Default 4 MiB.
+   * Events that leave the buffer are summarized for the dashboard. This is the limit on the summary's estimated size.
+   * Default 4 MiB.
    */
   readonly maxEventSummaryBytes: number;
   /**
@@ -30,11 +31,11 @@ export interface OpsLimits {
   readonly readyTimeoutMs: number;
   /** How long the body may take to arrive, counted from the end of the headers. Default 10 s. */
   readonly bodyTimeoutMs: number;
-  /** How long the node may take for one command, read or change of the members. Default 10 s. */
+  /** How long the node may take for a command, a read, or a membership change. Default 10 s. */
   readonly callTimeoutMs: number;
   /** How often each event stream sends a heartbeat. Default 15 s. */
   readonly heartbeatMs: number;
-  /** An event stream is closed if its client takes no data for `heartbeatMs` plus this time. Default 30 s. */
+  /** An event stream is closed if its client reads nothing for `heartbeatMs + streamStallMs`. Default 30 s. */
   readonly streamStallMs: number;
 }
 
@@ -55,7 +56,7 @@ export const DEFAULT_OPS_LIMITS: OpsLimits = Object.freeze({
   streamStallMs: 30_000,
 });
 
-/** The longest delay of Node.js timers. No limit may be higher. */
+/** The default upper bound for every limit: the longest delay that Node.js timers support. */
 const MAX_LIMIT = 2 ** 31 - 1;
 
 /**

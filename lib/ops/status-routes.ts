@@ -18,7 +18,7 @@ export const STATUS_ROUTES: Routes = {
     GET: async (exchange, { registry }) => exchange.text(registry.contentType, await registry.metrics()),
   },
   "/healthz": {
-    help: "GET: 200 while the node works; 503 once it has failed or stopped; /metrics.json has the reason of a failure",
+    help: "GET: 200 while the node works; 503 once it has failed or stopped; /metrics.json says why it failed",
     isPublic: true,
     GET: (exchange, { node }) => {
       const { runningState } = node.metrics.value;

@@ -17,7 +17,7 @@ import { Server, type Surroundings } from "./server.js";
 export const MIN_NODES = 3;
 export const MAX_NODES = 7;
 
-/** A message to a neighbour in the ring takes `NEAR_MS`. A message across the ring takes `FAR_MS`. */
+/** The nodes are drawn in a ring. A message to a neighbour takes `NEAR_MS`; any other takes `FAR_MS`. */
 const NEAR_MS = 25;
 const FAR_MS = 35;
 const SLOW_LINK_MS = 120;
@@ -32,7 +32,10 @@ export interface ClusterOptions {
   readonly maxAppendBytes?: number;
 }
 
-/** Real nodes with memory adapters on a virtual clock. The same calls at the same virtual times give the same run. */
+/**
+ * Real nodes with in-memory adapters and a virtual clock. Runs are deterministic: they depend only on the options and
+ * on which calls are made at which virtual times.
+ */
 export class Cluster implements Surroundings {
   readonly clock = new VirtualClock({ wallTimeAtStart: Date.now() });
   readonly network = new MemoryNetwork({ clock: this.clock });

@@ -65,7 +65,7 @@ export function Logs({ nodes, controlsOf }: LogsProps): JSX.Element {
           </li>
         ))}
         <li>t2: term 2</li>
-        <li>empty: begins a term</li>
+        <li>empty: a term's first entry</li>
         <li>conf: the members</li>
       </ul>
     </div>

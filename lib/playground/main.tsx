@@ -14,12 +14,18 @@ import { mountPage } from "../dashboard/page.js";
 import { Player } from "./player.js";
 import { Stage } from "./stage.js";
 
-/** Caps the time per frame. A hidden tab gets no frames, so the cluster would otherwise jump ahead on return. */
+/**
+ * Caps the elapsed time per animation frame. A hidden tab gets no frames, so without the cap the cluster's clock would
+ * jump ahead when the tab is shown again.
+ */
 const MAX_FRAME_MS = 100;
 
 runPlayground(document.getElementById("root") ?? document.body);
 
-/** Starts the playground at the `place` in the URL fragment, such as `#figure-8/3` or `#nodes/5`. */
+/**
+ * Starts the playground at the place that the URL fragment names: a story and its step (`#figure-8/3`), or free play
+ * and the cluster size (`#nodes/5`).
+ */
 function runPlayground(root: HTMLElement): void {
   let current: { readonly player: Player; readonly playing: Subscription } | undefined;
   const open = (place: string): void => {

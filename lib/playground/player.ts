@@ -9,7 +9,7 @@ const MAX_STEP_MS = 10_000;
 /** A story runs this much faster while the nodes are just waiting for an election timeout. */
 const SILENCE_SPEED_UP = 3;
 const WRITE_INTERVAL_MS = 300;
-/** Free play begins after this virtual time, so that logs and charts have something to show. */
+/** Without a story, the cluster first runs for this many virtual ms, so that logs and charts have something to show. */
 const WARM_UP_MS = 890;
 
 /** The progress of one story step. */
@@ -102,7 +102,7 @@ export class Player implements Source {
     this.#requests.push(() => this.#beginNextStep());
   }
 
-  /** Stops the clock, and moves it to the next moment at which a node does something. */
+  /** Pauses playback, then advances the clock to the next moment at which a node does something. */
   stepClock(): void {
     this.set({ isStopped: true });
     this.#requests.push(async () => {
@@ -156,7 +156,10 @@ export class Player implements Source {
     this.cluster.record();
   }
 
-  /** Runs the cluster, but not beyond the end of the story's step. Returns true if it stopped early. */
+  /**
+   * Runs the cluster, but not beyond the end of the story's step. Returns true if the step ended or `until` held within
+   * `ms`.
+   */
   #run(ms: number, until = (): boolean => false): Promise<boolean> {
     const { cluster } = this;
     const progress = this.story && this.progress.at(-1);

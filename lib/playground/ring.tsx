@@ -86,7 +86,10 @@ export function roleName({ role, log, compacted }: NodeView): string {
   return role === "preCandidate" ? "pre-vote" : role;
 }
 
-/** The vote to display for a node. Null once the election is over: an entry of this term or later has committed. */
+/**
+ * The vote to display for a node. Null once the election is over, that is, once an entry of the node's term or a later
+ * term is committed.
+ */
 function openVoteOf({ role, term, votedFor }: NodeView, { nodes }: Scene): NodeId | null {
   const isSettled = nodes.some(({ log, committed }) =>
     log.some((entry) => entry.term >= term && entry.index <= committed),

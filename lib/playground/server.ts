@@ -111,7 +111,7 @@ export class Server {
       term,
       votedFor: persistedTerm === term ? votedFor : null,
       configuration: membership.effective,
-      timeoutAtMs: hasTimer ? this.#wakeAtMs : null, // with `hasTimer`, the next wake-up is the election timeout
+      timeoutAtMs: hasTimer ? this.#wakeAtMs : null, // the node's next wake-up is its election timeout
       log: this.#readLog(),
       compacted: this.#disk.image.compacted.index,
       committed: committed.index,

@@ -10,9 +10,9 @@ import "./stage.css";
 
 interface Props {
   readonly player: Player;
-  /** The past time selected with the dashboard's slider; null while the page is live. */
+  /** The moment in the past that is selected on the dashboard's slider; null while the page is live. */
   readonly pastMs: number | null;
-  /** Restarts the playground at `place`, such as `figure-8/3`. Keyboard focus is restored by element `id`. */
+  /** Restarts the playground at `place`, such as `figure-8/3`. The focused element keeps focus if it has an `id`. */
   readonly open: (place: string) => void;
 }
 

@@ -40,7 +40,7 @@ const hasOnDisk =
   (cluster) =>
     cluster.view(id).log[index - 1]?.isDurable === true;
 
-/** About half a network delay. As `thenMs`, it ends a step with the latest messages halfway to their targets. */
+/** About half a network delay. A step with this `thenMs` ends while the latest messages are in mid-flight. */
 const MID_FLIGHT_MS = 14;
 
 const ELECTION: Story = {
@@ -49,7 +49,7 @@ const ELECTION: Story = {
   size: 5,
   steps: [
     {
-      text: "Node A leads. The arc around each follower is its election timer, and every heartbeat from A winds the timer up again.",
+      text: "Node A leads. The arc around each follower is its election timer, and every heartbeat from A resets the timer.",
       thenMs: 100,
     },
     {
@@ -156,11 +156,11 @@ const FIGURE_8: Story = {
       until: hasOnDisk("A", 4),
     },
     {
-      text: "Entry 4 gets lost, but x=1 reaches C. Now a majority has x=1: A, B and C. Yet A does not commit it, because the entry is from an older term. The next steps show why.",
+      text: "Entry 4 reaches nobody, but x=1 reaches C. Now a majority has x=1: A, B and C. Yet A does not commit it, because the entry is from an older term. The next steps show why.",
       until: (cluster) => cluster.server("A").node.metrics.value.replication["C"]?.matched === 3,
     },
     {
-      text: "Node A crashes again, and E restarts. E's log ends in term 3, which beats term 2. So B, C and D vote for E, and E leads term 5.",
+      text: "Node A crashes again, and E restarts. E's log ends in term 3, while the logs of B, C and D end in term 2. So they vote for E, and E leads term 5.",
       act: (cluster) => {
         cluster.loses = (from, _to, message) => isRivalOf("E", from, message);
         cluster.server("A").kill();
@@ -187,14 +187,14 @@ const CUT_OFF: Story = {
   size: 5,
   steps: [
     {
-      text: "The network splits: the leader A and B are on one side, and C, D and E are on the other. Node A still leads.",
+      text: "The network splits: A and B are on one side, and C, D and E are on the other. Node A still leads.",
       act: (cluster) => {
         for (const id of ["A", "B"]) cluster.setLinks(id, "cut", ["C", "D", "E"]);
       },
       thenMs: 39,
     },
     {
-      text: "A client sends x=1 to A. Only A and B get the entry. Two of five are no majority, so the entry is not committed, and the client waits.",
+      text: "A client sends x=1 to A. Only A and B get the entry. Two of five is not a majority, so the entry is not committed, and the client waits.",
       act: (cluster) => cluster.write("x", "1"),
       thenMs: 70,
     },
@@ -230,7 +230,7 @@ const MEMBERSHIP: Story = {
       until: isAtRest,
     },
     {
-      text: "D and E start with empty disks. The leader adds them as learners with entry 4. Learners receive the whole log, but don't count for a majority.",
+      text: "D and E start with empty disks. The leader adds them as learners with entry 4. Learners receive the whole log, but don't count towards a majority.",
       act: async (cluster) => {
         for (const id of ["D", "E"]) cluster.addServer(id);
         const add = { D: { address: "memory:D", autoPromote: false }, E: { address: "memory:E", autoPromote: false } };
@@ -240,7 +240,7 @@ const MEMBERSHIP: Story = {
       until: isAtRest,
     },
     {
-      text: "A direct switch could allow two leaders: one elected by A and B, one by C, D and E. So entry 5 is a joint configuration. Decisions now need two of the old three voters, and three of the new five.",
+      text: "Making D and E voters in one step could allow two leaders: one elected by A and B, one by C, D and E. So entry 5 is a joint configuration. Decisions now need two of the old three voters, and three of the new five.",
       act: async (cluster) => {
         await cluster.server("A").call((node) => node.changeMembership({ promote: ["D", "E"] }));
         return "D and E are voters.";
@@ -253,7 +253,7 @@ const MEMBERSHIP: Story = {
       until: hasCommitted("A", 5),
       thenMs: MID_FLIGHT_MS,
     },
-    { text: "Entry 6 is committed, and the change is complete. Node A has led all the time.", until: isAtRest },
+    { text: "Entry 6 is committed, and the change is complete. Node A was the leader throughout.", until: isAtRest },
     {
       text: "B and C crash, which would have stopped the old cluster. But A, D and E are three of five, and commit x=2.",
       act: (cluster) => {

@@ -58,8 +58,8 @@ export async function recoverAddresses(
       ]);
     const moves = stored.identity?.moves ?? 0;
     // The new addresses are saved outside the log, as a numbered "move" that overrides the addresses in the log. The
-    // move lists only addresses that have changed. This node's log may be behind, so an address that looks unchanged
-    // may be outdated, and must not override the newer address when the node catches up.
+    // move lists only addresses that have changed. If this node's log is behind, an entry that it receives later may
+    // update one of the other addresses. Listing that address in the move would undo the update.
     const all = { ...(before === stored ? {} : state.move?.nodes), ...given };
     const moved = withMove(stored, { number: moves + 1, nodes: all });
     const nodes = Object.fromEntries(
@@ -115,7 +115,7 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
       `Its log ends with entry ${state.lastLog.index} of term ${state.lastLog.term}.`,
       `MAY BE LOST: every acknowledged write that has not reached ${id}. Unacknowledged writes in its log take effect.`,
       `If a majority of ${old.voters.join(", ")} can start with their data, start them instead: that loses nothing.`,
-      "Otherwise stop all nodes, and recover only one: the node whose log ends with the highest term, then entry.",
+      "Otherwise stop all nodes, and recover only the node whose last entry has the highest term. If several tie, choose the one with the highest entry number.",
       ...howOthersJoin(configuration),
       `The old data of ${id} is kept in ${oldDataFolder(dataDir, term)}.`,
     ];
@@ -181,7 +181,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   const nodes = checkedNodes("peers", peers);
   const [first = "", ...others] = Object.keys(nodes).sort();
   if (id !== first) {
-    const allowed = `"${first}", the id of peers that sorts first. Restore the backup only there, and start the other nodes with empty directories`;
+    const allowed = `"${first}", the id that sorts first among the peers. Restore the backup only there, and start the other nodes with empty directories`;
     throw new ConfigError([{ option: "id", value: id, allowed }]);
   }
   if (!isValidId(clusterId))
@@ -234,10 +234,10 @@ function howOthersJoin({ learners }: Pick<Configuration, "learners">): string[] 
 }
 
 /**
- * Chooses the first term of the recovered cluster. Terms serve as fencing tokens, so it must exceed every earlier term.
- * `known` may not be the highest: the old cluster may have held more elections, or the same backup may have been
- * restored before. The function therefore uses the number of seconds since 2020, assuming that a cluster averages less
- * than one election per second. The minimum of `known` + 1000 guards against a clock that is behind.
+ * Chooses the first term of the recovered cluster. Terms serve as fencing tokens, so the new term must exceed every
+ * earlier one. `known` may not be the highest: the old cluster may have held more elections, or the same backup may
+ * have been restored before. The function therefore uses the number of seconds since 2020, assuming that a cluster
+ * averages less than one election per second. The result is at least `known` + 1000, in case the clock is behind.
  */
 function termAfter(known: Term): Term {
   return Math.max(known + 1000, Math.floor((Date.now() - Date.UTC(2020, 0)) / 1000));

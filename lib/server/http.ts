@@ -33,7 +33,10 @@ export interface HttpLimits extends OpsLimits {
   readonly maxBodyBytes: number;
   /** The maximum number of concurrent `/state.json` requests, each of which hashes the whole store. Default 4. */
   readonly maxChecksums: number;
-  /** The maximum number of connections. At the limit, a new connection evicts the longest idle one. Default 2048. */
+  /**
+   * The maximum number of connections. At the limit, a new connection evicts the one that has been idle longest.
+   * Default 2048.
+   */
   readonly maxConnections: number;
   /** How long the headers of a request may take to arrive. Default 10 s. */
   readonly headersTimeoutMs: number;
@@ -57,8 +60,8 @@ const BACKLOG = 4096;
  * The HTTP server of `rxraft serve`. It serves the routes of `opsHandler` and the key-value routes. Create the service
  * before the node starts, so that it records every event. The service neither starts nor stops the node.
  *
- * For a clean shutdown, call `drain()`, stop the node, then call `close()`. In this order, clients of the event streams
- * receive the node's final events.
+ * For a clean shutdown, call `drain()`, stop the node, then call `close()`. This order ensures that clients of the
+ * event streams receive the node's final events.
  */
 export class HttpService {
   readonly limits: HttpLimits;
@@ -229,7 +232,7 @@ export class HttpService {
 export function trustLoopback(request: OpsRequest): AccessRole {
   if (isLoopback(request.socket.remoteAddress ?? "") && !isForwarded(request)) return "admin";
   throw forbidden(
-    "this node has no tokens, so it serves only health and metrics beyond loopback; start it with --tokens <file>",
+    "this node has no tokens, so remote clients get only health and metrics; start it with --tokens <file>",
   );
 }
 

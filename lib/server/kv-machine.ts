@@ -4,7 +4,7 @@ import type { Committed, StateMachine } from "../ports.js";
 import { encodeStore, type Stored, StoreDecoder } from "./kv-snapshot.js";
 import { SortedMap } from "./sorted-map.js";
 
-/** A write of the replicated key-value store. */
+/** A write to the replicated key-value store. */
 export type KvCommand =
   | { readonly type: "put"; readonly key: string; readonly value: Uint8Array; readonly expect?: Expectation }
   | { readonly type: "delete"; readonly key: string; readonly expect?: Expectation };
@@ -128,7 +128,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   }
 
   snapshot(): AsyncIterable<Uint8Array> {
-    // Captures the state now. The chunks are read later, when further commands may have been applied.
+    // Capture the state now, because more commands may be applied before the chunks are read.
     const chunks = encodeStore(this.#index, this.#entries.view());
     return (async function* () {
       yield* chunks;

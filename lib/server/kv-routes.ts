@@ -138,7 +138,7 @@ function keyOf(exchange: Exchange): string {
   return key;
 }
 
-/** Returns the key of a write, and the precondition in the headers. @throws {HttpProblem} when they are not valid. */
+/** Parses the key and the precondition of a write. @throws {HttpProblem} when either is not valid. */
 function writeOf(exchange: Exchange): { readonly key: string; readonly expect?: Expectation } {
   paramsOf(exchange.query, []);
   const key = keyOf(exchange);
@@ -148,7 +148,7 @@ function writeOf(exchange: Exchange): { readonly key: string; readonly expect?: 
 
 /**
  * Sends a query to the node. The query is aborted when the client closes the connection. For a stale read, the response
- * header `X-Raft-Staleness-Ms` says how old the answer can be at most.
+ * header `X-Raft-Staleness-Ms` gives an upper bound on the age of the answer.
  */
 async function read(
   exchange: Exchange,

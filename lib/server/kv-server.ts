@@ -24,7 +24,7 @@ interface KvServerOptions {
   readonly tls?: NonNullable<OpenNodeOptions<KvCommand, KvResult, KvQuery, KvAnswer>["tls"]>;
   readonly dataDir: string;
   readonly http: { readonly host: string; readonly port: number };
-  /** The shortest election timeout. The leader sends five heartbeats in this time. Default 500. */
+  /** The shortest election timeout. The leader sends five heartbeats per timeout. Default 500. */
   readonly electionTimeoutMs?: number;
   /** The longest election timeout. Default: twice `electionTimeoutMs`. */
   readonly electionTimeoutMaxMs?: number;

@@ -123,8 +123,8 @@ export class SortedMap<V> {
   }
 
   #split(index: number, bucket: Bucket<V>): void {
-    // The last bucket is split near its end, to suit keys that are inserted in ascending order. Such keys only ever go
-    // into the last bucket, so an even split would leave all earlier buckets half empty for good.
+    // The last bucket is split near its end, to suit keys that are inserted in ascending order. Such keys always go
+    // into the last bucket, so splitting it in the middle would leave the left bucket half empty forever.
     const at = index === this.#buckets.length - 1 ? MAX_BUCKET - MIN_BUCKET : MAX_BUCKET / 2;
     const right: Bucket<V> = { epoch: this.#epoch, keys: bucket.keys.splice(at), values: bucket.values.splice(at) };
     this.#buckets.splice(index + 1, 0, right);

@@ -27,8 +27,8 @@ export interface OpenSessionOptions extends CallOptions {
   /** The timeout for calls that don't pass `timeoutMs`. Default 10 000. */
   readonly requestTimeoutMs?: number;
   /**
-   * If a command has no result after this many milliseconds, the session proposes it again. The time doubles with each
-   * attempt. Default 1 000.
+   * If a command has no result after this many milliseconds, the session proposes it again. This timeout doubles with
+   * each attempt. Default 1 000.
    */
   readonly attemptTimeoutMs?: number;
   /**
@@ -44,7 +44,7 @@ export interface OpenSessionOptions extends CallOptions {
    * OverloadedError. Default 64 MiB.
    */
   readonly maxPendingBytes?: number;
-  /** The node's clock. Default: the machine's clock. */
+  /** The node's clock. Default: the system clock. */
   readonly clock?: Clock;
 }
 
@@ -160,8 +160,8 @@ export class ClientSession<C, R> {
   }
 
   /**
-   * `expired` and `closed` are final. The client learns of an expiry only when the cluster refuses a command or a
-   * keep-alive, and reports `open` until then.
+   * `expired` and `closed` are final. An expired session still shows `open` until the cluster refuses one of its
+   * commands or keep-alives.
    */
   get state(): "open" | "expired" | "closed" {
     return this.currentState;

@@ -26,7 +26,7 @@ export type SessionNode<C, R> = Pick<
 interface RetryingProposerParts<C, R> {
   readonly node: SessionNode<C, R>;
   readonly clock: Clock;
-  /** The time limit of the first attempt, ms. The limit doubles with each further attempt. */
+  /** The time limit of the first attempt, in ms. The limit doubles with each further attempt. */
   readonly attemptTimeoutMs: number;
   /** Called when the node stops or fails. */
   readonly onEnded: () => void;
@@ -43,8 +43,8 @@ const MAX_PAUSE_MS = 1_000;
 
 /**
  * Proposes a command again and again until the command has a result. After a lost connection, a timeout or a temporary
- * refusal, the proposer pauses, then tries again. If the cluster has a new leader, the proposer does not pause. The log
- * may contain the command more than once.
+ * refusal, the proposer pauses, then tries again. It skips the pause if the leader has changed. The log may contain the
+ * command more than once.
  */
 export class RetryingProposer<C, R> {
   private readonly subscription: Subscription;
@@ -184,8 +184,8 @@ export class RetryingProposer<C, R> {
    * leader, and the cluster will elect a new leader.
    */
   private isTemporary(error: unknown, isUncertain: boolean): boolean {
-    // Throwing a StorageFullError would promise that the command has no effect. That may be false after an attempt
-    // with an unknown outcome, so keep retrying in that case.
+    // A StorageFullError tells the caller that the command has no effect. That may be false after an attempt with an
+    // unknown outcome, so keep retrying in that case.
     if (error instanceof StorageFullError) return isUncertain;
     if (error instanceof StoppedError)
       return !this.hasEnded && this.parts.node.metrics.value.runningState === "running";
@@ -242,7 +242,7 @@ export function limitsFrom(
 }
 
 /**
- * Waits for `work`, but only until the deadline or the abort signal. The work itself is not cancelled.
+ * Waits for `work`, but gives up when the deadline passes or the signal aborts. The work itself is not cancelled.
  * @throws {TimeoutError} at the deadline.
  * @throws the signal's reason if the signal aborts.
  */
@@ -314,8 +314,8 @@ function estimateBytes(command: unknown): number {
 
 /**
  * Opens a session on first use, and replaces the session whenever it expires. A command that is refused because of
- * the expiry is proposed again in the new session. The exception is a command that may already have taken effect: the
- * new session could not detect the duplicate, so `propose` rejects with ProposalIndeterminateError.
+ * the expiry is proposed again in the new session. However, if the command may already have taken effect, `propose`
+ * rejects with ProposalIndeterminateError, because the new session would not recognise a duplicate.
  */
 export class ReopeningSession<C, R> {
   private current: Promise<ClientSession<C, R>> | null = null;

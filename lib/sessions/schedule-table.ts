@@ -15,7 +15,7 @@ export interface ScheduleProgress {
 
 /** A command of `onSchedule`. Its result is the schedule's progress. Repeating a command has no further effect. */
 export type ScheduleCommand =
-  /** Creates the schedule if it does not exist. `slot` is the time of its creation. */
+  /** Creates the schedule if it does not exist. Here, `slot` holds the schedule's creation time. */
   | { readonly type: "openSchedule"; readonly name: string; readonly slot: number }
   | ({ readonly type: "startSlot"; readonly name: string } & ScheduleProgress)
   | { readonly type: "finishSlot"; readonly name: string; readonly slot: number };

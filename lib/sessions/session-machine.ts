@@ -41,7 +41,10 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
   A
 > {
   readonly notices: Observable<MachineNotice>;
-  /** Adds this node's session limits or version to a command. If you wrap this machine, delegate `prepare` to it. */
+  /**
+   * Adds this node's session limits to an `openSession` command, and its version to an application command. If you wrap
+   * this machine, your wrapper must forward calls to `prepare`.
+   */
   prepare(command: SessionCommand<C>): SessionCommand<C>;
   /** The lowest index for which `hasEffect` is reliable. Records of older entries have been discarded. */
   readonly effectsKnownFrom: LogIndex;
@@ -59,7 +62,7 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
  * restarts and are included in snapshots.
  *
  * The state machine stays deterministic, because it takes the time from the commands and not from a clock. Clients open
- * a session with `openSession`. The new state machine also stores the progress of `onSchedule`.
+ * a session with `openSession`. The returned state machine also stores the progress of `onSchedule` jobs.
  *
  * @throws {ConfigError} if a limit is out of range.
  * @example
@@ -489,7 +492,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
       const isNewer = Number(command["version"]) > version;
       if (hasPayload) command["command"] = isNewer ? undefined : inner.decode(bytes.subarray(headBytes));
-      if (!isSessionCommand(command)) throw new EncodingError("a number of this session command is out of range");
+      if (!isSessionCommand(command)) throw new EncodingError("a field of this session command is out of range");
       return command as SessionCommand<C>;
     },
   };

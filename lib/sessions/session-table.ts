@@ -120,7 +120,7 @@ export class SessionTable {
     }
   }
 
-  /** Opens a session for the entry at `index`. At `maxSessions`, first evicts the least recently used session. */
+  /** Opens a session for the entry at `index`. If the table is full, first evicts the least recently used session. */
   open(index: LogIndex, { sessionTimeoutMs, maxSessions, maxResultsPerSession }: SessionLimits): SessionId {
     for (const session of this.sessions.values()) {
       if (this.sessions.size < maxSessions) break;
@@ -223,7 +223,7 @@ function acknowledge(session: Session, through: number): void {
 const REMEMBERED = 4096;
 
 /**
- * Stores which commands in the log were not applied, because they were retries or were refused.
+ * The log indexes of commands that were skipped because they were retries or were refused.
  * `ReplicatedStore.actions` leaves these commands out when it replays the log. The list is part of the replicated
  * state. To limit its size, the oldest indexes are deleted.
  */
@@ -290,8 +290,8 @@ const NO_RESULT = 0xffffffff;
 const CHUNK_BYTES = 64 * 1024;
 
 /**
- * Writes a view in chunks of at most 64 KiB. If a result does not fit into such a chunk, it gets a larger chunk of its
- * own.
+ * Encodes a `TableView` in chunks of at most 64 KiB. If a result does not fit into such a chunk, it gets a larger chunk
+ * of its own.
  */
 export function* encodeTable({
   neededVersion,

@@ -25,7 +25,7 @@ export interface FileStorageOptions {
   readonly aroundWrite?: AroundWrite;
 }
 
-/** How long `close` waits for the disk. This plus the node's default `drainTimeoutMs` bounds a shutdown at 5 s. */
+/** How long `close` waits for the disk. With the default `drainTimeoutMs`, a node thus stops within 5 s. */
 const CLOSE_TIMEOUT_MS = 2_000;
 
 type State =
@@ -87,7 +87,7 @@ export class FileStorage implements Storage {
   readonly full: Observable<string | null> = this.#disk.shortages.full;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
-  /** Settles when the latest `#publish` call has finished. Each call waits for it, so the calls never overlap. */
+  /** Settles when the latest `#publish` call has finished. The next call waits for this, so calls never overlap. */
   #publishing: Promise<unknown> = Promise.resolve();
   /** Resolves when all calls of `compact` have ended. */
   #compacting: Promise<unknown> = Promise.resolve();
@@ -280,7 +280,7 @@ export class FileStorage implements Storage {
 function diskHangs(directory: string): StorageError {
   return new StorageError(
     "close",
-    `the disk of ${directory} has not finished its work after ${CLOSE_TIMEOUT_MS} ms; the directory stays locked until it has. Check the disk; to end the process now, send it SIGKILL`,
+    `the disk of ${directory} has not finished its work after ${CLOSE_TIMEOUT_MS} ms; the directory stays locked until the disk responds. Check the disk; to end the process now, send it SIGKILL`,
   );
 }
 

@@ -10,7 +10,7 @@ import { LogSummary } from "./log-summary.js";
 const RESOLVED = Promise.resolve();
 
 export interface MemoryDiskOptions {
-  /** The clock that times `syncLatencyMs`. Default: none, which makes each sync take one microtask. */
+  /** The clock used to wait for `syncLatencyMs`. Default: none, which makes each sync take one microtask. */
   readonly clock?: Clock;
   /** The duration of each sync, or a function that returns it. Default 0. */
   readonly syncLatencyMs?: number | (() => number);
@@ -37,7 +37,7 @@ interface Unsynced {
  * ```
  *
  * Operations become durable in order. If syncs take time (`syncLatencyMs`), the operations that arrive during a sync
- * become durable together, by the next sync.
+ * become durable together in the next sync.
  */
 export class MemoryDisk {
   readonly image: MemoryImage;

@@ -10,7 +10,7 @@ export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "i
 export type Instrument = Reading | Histogram;
 
 interface Named {
-  /** The name by OpenTelemetry's conventions, without the prefix `rxraft.`. `prometheusName` converts it. */
+  /** The OpenTelemetry name, without the prefix `rxraft.`. `prometheusName` converts it. */
   readonly name: string;
   /** The unit in UCUM notation: `s` for seconds, or a count such as `{entry}`. Empty for flags, terms and indexes. */
   readonly unit: string;
@@ -153,7 +153,7 @@ export function prometheusName({ name, unit, type }: Instrument): string {
   return `rxraft_${name.replaceAll(".", "_")}${unit === "s" ? "_seconds" : ""}${type === "counter" ? "_total" : ""}`;
 }
 
-/** The current series of a reading, each with its labels for Prometheus. */
+/** Returns the Prometheus labels and the current value for each series of a gauge or counter. */
 export function prometheusSeries({ label, read }: Reading, node: MeasuredNode): [Record<string, string>, number][] {
   return read(node.metrics.value).map(([value, labelValue = ""]) => [
     label === undefined ? { node_id: node.id } : { node_id: node.id, [label]: labelValue },

@@ -15,7 +15,7 @@ export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 /**
  * Returns a function that renders the node's current metrics in the Prometheus text format, without a client library.
  * The histograms start recording now, and stop when the node stops.
- * @param until stops the recording earlier.
+ * @param until abort this signal to stop recording before the node stops.
  */
 export function metricsText(node: MeasuredNode, until?: AbortSignal): () => string {
   const histograms: Buckets[] = [];

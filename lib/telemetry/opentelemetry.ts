@@ -73,8 +73,8 @@ export function recordMetrics(node: MeasuredNode, options: RecordMetricsOptions 
 
 /**
  * Returns a function that reads the data points of one instrument. When a series disappears, the function reports it
- * one last time, as 0. An SDK with cumulative temporality repeats the last value of a series for ever. Without the
- * final 0, a peer that was removed while it was down would still show as unreachable.
+ * one last time, as 0. Otherwise an SDK with cumulative temporality would repeat the last value for ever: a peer that
+ * was removed while it was down would still show as unreachable.
  */
 function observerOf({ read, label }: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
   let known: (string | undefined)[] = [];
@@ -159,8 +159,8 @@ const IS_TRACED = Symbol("isTraced");
 const MAX_OPEN_SPANS = 10_000;
 
 /**
- * Builds the leader's `rxraft.replicate` spans from its events. Uses the events' timestamps rather than the clock,
- * because events arrive with a delay if the node runs in another thread.
+ * Builds `rxraft.replicate` spans from the leader's events. Uses the events' timestamps rather than the clock, because
+ * events arrive with a delay if the node runs in another thread.
  */
 class LeaderSpans {
   /** The spans that wait for their commit, in log order. `offsetMs` converts the node's monotonic time to wall time. */

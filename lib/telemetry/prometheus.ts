@@ -1,5 +1,5 @@
 /**
- * Adds the metrics of nodes to a registry of `prom-client`, which you install yourself.
+ * Adds node metrics to a `prom-client` registry. You must install `prom-client` yourself.
  *
  * @module rxraft/prometheus
  */

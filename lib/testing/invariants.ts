@@ -83,7 +83,7 @@ export class Invariants {
 
   /**
    * Call this when a server has lost its data and starts again with an empty disk. The server is allowed to forget its
-   * term. Its earlier votes stay on record, because a candidate may still use them to win an election.
+   * term. The checks remember its earlier votes, because a candidate may still use them to win an election.
    */
   replaceDisk(id: NodeId, image: DiskImage): void {
     this.#servers.set(id, new ServerRecord(id, image, this.#server(id).votes));
@@ -242,7 +242,7 @@ export class Invariants {
     return Math.max(0, ...this.#leaders.keys());
   }
 
-  /** Call this when a node answers that a transfer is done. Checks that `leader` has led at least one term. */
+  /** Call this when a node reports a successful leadership transfer. Checks that `leader` has led at least one term. */
   transferTargetHasLed(leader: NodeId): void {
     must(
       [...this.#leaders.values()].includes(leader),
@@ -285,7 +285,7 @@ export class Invariants {
     if (run === null)
       throw new InvariantViolation(
         "no node acts after the end of its run",
-        `${id} takes a turn or publishes although its run is over`,
+        `${id} takes a turn or publishes an event although its run is over`,
       );
     return run;
   }
@@ -345,7 +345,7 @@ export interface RunRecord {
   inForce: Configuration;
   /** True between LeadershipAcquired and LeadershipLost. */
   isLeading: boolean;
-  /** True from a pause of the process until the node's next turn. The lease check skips a suspended node. */
+  /** Set when the process is paused, and cleared at the node's next turn. The lease check skips a suspended node. */
   isSuspended: boolean;
   hasEnded: boolean;
   /** The membership changes and leadership transfers that the core has not answered yet. */
@@ -357,7 +357,7 @@ export interface RunRecord {
 /** Tracks a server across restarts, to check that it never forgets a term or a vote that it has sent to a peer. */
 export class ServerRecord {
   run: RunRecord | null = null;
-  /** The highest term in a message of this server. Pre-votes don't count. */
+  /** The highest term in any message that this server has sent. Pre-votes don't count. */
   sentTerm: Term = 0;
   /** The term and vote that were last seen on the disk. */
   hardState: HardState = { term: 0, votedFor: null };

@@ -13,7 +13,7 @@ interface HistoryFailure<Operation, Result> {
  *
  * First, the shrinker finds the culprit: the first call whose answer makes the history non-linearizable. Then the
  * shrinker removes groups of other calls, large groups first. It removes a group only if two conditions hold:
- * - The history still fails if the removed calls are included with unknown outcomes. This guards against creating a new
+ * - The history still fails if the removed calls are put back with unknown outcomes. This guards against creating a new
  *   failure, for example by removing a write whose value a later read returns.
  * - The culprit is still the only wrong call. To test this, the shrinker lets the culprit take effect at any time, and
  *   checks that the remaining calls become linearizable. (If the culprit's result is impossible at every point in the
@@ -22,7 +22,10 @@ interface HistoryFailure<Operation, Result> {
 export class HistoryShrinker<State, Operation, Result> {
   #stepsLeft: number;
 
-  /** @param maxShrinkSteps after this many steps of the model, the shrinker returns the smallest history so far. */
+  /**
+   * @param maxShrinkSteps after this many steps of the model, the shrinker returns the smallest failing history that it
+   * has found.
+   */
   constructor(
     private readonly model: Model<State, Operation, Result>,
     private readonly limits: SearchLimits,

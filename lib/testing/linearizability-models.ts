@@ -6,7 +6,7 @@ import type { Model } from "./linearizability.js";
  */
 export type KeyValueExpectation = "absent" | "present" | readonly number[] | { readonly value: string };
 
-/** An operation on a key-value store. For long values, record digests instead. */
+/** An operation on a key-value store. If values are long, record their hashes instead. */
 export type KeyValueOperation =
   | { readonly type: "get"; readonly key: string }
   | { readonly type: "put"; readonly key: string; readonly value: string; readonly expect?: KeyValueExpectation }
@@ -99,9 +99,9 @@ function floorWhere(state: KeyValueState, expect: KeyValueExpectation | undefine
 }
 
 /**
- * The state after a conflict. The result is undefined if a conflict is impossible. The model does not track excluded
- * revisions: if the key's revision is unknown and a write that expects revision 5 conflicts, a later read may still
- * return revision 5.
+ * The state after a conflict, or undefined if a conflict is impossible. The model does not remember which revisions a
+ * conflict rules out. Suppose the key's revision is unknown, and a write that expects revision 5 is refused. The model
+ * still allows a later read to return revision 5.
  */
 function refused(
   state: KeyValueState,

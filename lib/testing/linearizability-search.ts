@@ -2,9 +2,9 @@ import { type Call, endOf, type Model } from "./linearizability.js";
 
 /** The search gives up when it reaches a limit. */
 export interface SearchLimits {
-  /** Steps of the model. */
+  /** The maximum number of times the search may apply an operation to the model. */
   readonly maxSteps: number;
-  /** The approximate size of the search's memory. */
+  /** Roughly how much memory the search may use. */
   readonly maxMemoryBytes: number;
 }
 
@@ -43,7 +43,8 @@ interface Successor<State> {
 interface SearchFrame<State> {
   readonly call: number | null;
   /**
-   * The latest start time among the placed calls. It is too late to place an open call whose `until` is before then.
+   * The latest start time among the calls in the order so far. An open call with an earlier deadline (`until`) can no
+   * longer be added.
    */
   readonly latestStart: number;
   readonly successors: Iterator<Successor<State>, void>;
@@ -168,8 +169,8 @@ export class Search<State, Operation, Result> {
   }
 
   /**
-   * Returns the answered calls that may come next, sorted by end time. If call A ended before call B started, B becomes
-   * a candidate only after A is placed.
+   * Returns the calls that have a result and may come next, sorted by end time. If call A ended before call B started,
+   * B becomes a candidate only after A is placed.
    */
   #candidates(): number[] {
     const found: number[] = [];

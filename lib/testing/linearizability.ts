@@ -31,7 +31,7 @@ export type Linearizability<Operation, Result> = {
       readonly part: string;
       /** A few of the part's calls. They are enough to show the failure. */
       readonly calls: readonly Call<Operation, Result>[];
-      /** The call whose answer is wrong. Null if the search for this call took too many steps. */
+      /** The call whose answer is wrong. Null if identifying it took too many steps. */
       readonly culprit: Call<Operation, Result> | null;
       readonly otherParts: readonly string[];
     }
@@ -54,8 +54,8 @@ export class LinearizabilityError extends RaftError {
 
 /**
  * Checks whether a history of concurrent calls is linearizable (Herlihy & Wing 1990). It is linearizable if some order
- * of the calls explains all results. In this order, each call takes effect between its start and its end, and the model
- * gives each call its recorded result.
+ * of the calls explains all results. That is, each call takes effect between its start and its end, and running the
+ * calls on the model in that order gives the recorded results.
  *
  * ```ts
  * const calls = [
@@ -72,7 +72,7 @@ export class LinearizabilityError extends RaftError {
  *     outcome: { type: 'returned', at: 4, result: { type: 'entry', entry: null } },
  *   },
  * ] as const;
- * checkLinearizable(keyValueModel, calls).type; // "not linearizable": the get must see the put, which ended before
+ * checkLinearizable(keyValueModel, calls).type; // "not linearizable": the get missed a put that had already ended
  * ```
  *
  * @throws {ConfigError} when a call ends before it begins, or an option is out of range.
@@ -165,7 +165,7 @@ function count(options: LinearizabilityOptions, name: keyof LinearizabilityOptio
   return value;
 }
 
-/** The end of a call. */
+/** How a call ended. */
 export type Outcome<Result> =
   /**
    * The call returned `result` at the time `at`. `at` is `Infinity` if the client never got the answer, and the result
@@ -226,7 +226,7 @@ export interface Model<State, Operation, Result> {
   readonly words?: ModelWords<State, Operation, Result>;
 }
 
-/** Describes calls and states for people, each on one line. */
+/** Formats calls and states as readable one-line texts. */
 export interface ModelWords<State, Operation, Result> {
   operation(operation: Operation): string;
   result(result: Result): string;
@@ -250,11 +250,11 @@ function wordsOf<State, Operation, Result>(
 
 /** Records how a call ended. A call can end only once. A call whose end is never recorded counts as `unknown`. */
 export interface CallHandle<Result> {
-  /** The call was answered now. */
+  /** The call has just returned `result`. */
   done(result: Result): void;
   /**
    * The call has taken effect, but its answer is still on its way. If `done` or `happened` later gives the result, the
-   * checker places this call before all calls that start from now on.
+   * checker places this call before all calls that start after `tookEffect()`.
    */
   tookEffect(): void;
   /** The client never got an answer, but other evidence shows that the call took effect with this result. */

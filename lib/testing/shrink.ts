@@ -7,8 +7,8 @@ export interface ShrinkOptions {
   /** The search ends after this many runs. Default 200. */
   readonly maxRuns?: number;
   /**
-   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the size of the smallest
-   * failure from earlier runs, counted in faults, operations and client calls.
+   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the number of faults,
+   * operations and client calls in the smallest failing simulation found before this run.
    */
   readonly onProgress?: (runs: number, decisions: number) => void;
 }

@@ -16,8 +16,8 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
   /** The number of nodes in the first configuration. Default 5. */
   readonly nodes?: number;
   /**
-   * How long faults are injected, in average turns per node. In one turn, a node processes all its queued inputs. The
-   * faults end after `turns * nodes` turns in total. Default 2000.
+   * How long to inject faults: they end once the nodes have taken `turns * nodes` turns in total. In one turn, a node
+   * processes all its queued inputs. Default 2000.
    */
   readonly turns?: number;
   /** Replaces parts of `planOf(seed)`. */
@@ -32,7 +32,7 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
    * - `o4`: the fourth action of an operator.
    * - `c7`: the seventh action of the clients, such as a burst of calls.
    *
-   * `shrink` finds the decisions that a failure does not need.
+   * `shrink` finds the decisions that are not needed to reproduce a failure.
    */
   readonly skip?: readonly string[];
   /** Called with the cluster before the servers start. A test can use this to break the cluster on purpose. */
@@ -187,7 +187,7 @@ async function commitWithout(cluster: SimulatedCluster, off: readonly SimulatedS
   }
 }
 
-/** Without faults, the cluster must commit a new proposal and every member must apply it, within a bounded time. */
+/** Once faults end, the cluster must commit a new proposal and every member must apply it, within a bounded time. */
 async function converge(cluster: SimulatedCluster): Promise<void> {
   const deadline = recoveryDeadline(cluster);
   const target = await commitOne(cluster, deadline);

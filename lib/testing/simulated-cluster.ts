@@ -54,7 +54,7 @@ export class SimulatedCluster {
   syncLatencyMs: Range;
   /** When a server starts, its clock speed is picked from this list. 1 is normal speed. */
   clockRates: readonly number[];
-  /** True once the simulation stops all servers. From then on, no server is restarted. */
+  /** True once the simulation begins its final shutdown. From then on, no server is restarted. */
   isEnding = false;
   /**
    * Used by the `foreign cluster` fault, which starts a second cluster that reuses this cluster's ids. Maps each id to

@@ -43,7 +43,7 @@ interface MachineBench {
 }
 
 interface Subject {
-  /** Applies the fixture's commands from `from` up to but not including `to`, in batches. Returns the results. */
+  /** Applies the fixture's commands at positions `from` to `to - 1`, in batches. Returns the results. */
   apply(from: number, to: number, batch?: number): Promise<unknown[]>;
   applyNothing(): Promise<unknown[]>;
   /** The answers to all queries, and the snapshot's bytes unless `snapshotsMayDiffer` is true. */
@@ -241,7 +241,7 @@ class Machines<C, R, Q, A> implements MachineBench {
 
   async #state(machine: StateMachine<C, R, Q, A>): Promise<unknown> {
     const { queries = [], snapshotsMayDiffer } = this.#fixture;
-    // Take the snapshot first, to catch queries that modify the state: the next call will see a different snapshot.
+    // Take the snapshot before the queries. If a query modifies the state, two calls of `#state` will then differ.
     const snapshot =
       snapshotsMayDiffer === true ? null : Buffer.concat(await collect(machine.snapshot())).toString("hex");
     const answers: A[] = [];

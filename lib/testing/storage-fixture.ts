@@ -27,7 +27,7 @@ export const IDENTITY: StorageIdentity = Object.freeze({ clusterId: "compliance"
 
 const CONFIGURATION = configurationOf({ a: "a:1", b: "b:1", c: "c:1" });
 
-/** Builds a case. `body` gets an open store; the data is deleted at the end. */
+/** Builds a test case. `body` receives an open `Store`; the data is deleted at the end. */
 export function storeCase(newFixture: NewFixture, name: string, body: (store: Store) => Promise<void>): ComplianceCase {
   const run = async (): Promise<void> => {
     const fixture = await newFixture();

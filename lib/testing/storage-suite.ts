@@ -56,7 +56,7 @@ function logCases(newFixture: NewFixture): ComplianceCase[] {
       assert.ok(Number.isSafeInteger(incarnation) && incarnation > 0, `the incarnation is ${incarnation}`);
     }),
 
-    storeCase(newFixture, "a store keeps its incarnation, and a new store has another one", async (store) => {
+    storeCase(newFixture, "a store keeps its incarnation, and a new store gets a different one", async (store) => {
       const incarnation = store.state?.incarnation;
       await store.reopen();
       assert.equal(store.state?.incarnation, incarnation);
@@ -459,7 +459,7 @@ function snapshotCases(newFixture: NewFixture): ComplianceCase[] {
 /** Opening, closing, crashing. */
 function lifecycleCases(newFixture: NewFixture): ComplianceCase[] {
   return [
-    storeCase(newFixture, "data that an open store uses can't be opened again", async (store) => {
+    storeCase(newFixture, "two stores can't have the same data open at once", async (store) => {
       await store.write({ entries: commands(1, 1, 1) });
       await assert.rejects(store.fixture.create().open(IDENTITY), StorageError);
       await store.write({ entries: commands(2, 2, 1) });

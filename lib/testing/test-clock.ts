@@ -10,7 +10,7 @@ const realNow = performance.now.bind(performance);
 /** The clock looks for due timers this often. */
 const TICK_MS = 2;
 
-/** `now()` adds at most this much real time per call. A longer gap is treated as a stall of the process. */
+/** The clock advances by at most this much per call of `now()`. A longer gap between calls counts as a stall. */
 const MAX_GAP_MS = 4;
 
 /**

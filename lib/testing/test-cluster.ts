@@ -40,7 +40,7 @@ export interface TestCluster<M> extends AsyncDisposable {
   readonly network: MemoryNetwork;
   /** The clock of all members. It ignores fake timers, and stands still while the process is stalled. */
   readonly clock: Clock;
-  /** Returns the member with this id. @throws {StoppedError} if the cluster has stopped the member. */
+  /** Returns the member with this id. @throws {StoppedError} if it was stopped by `stop()` or `close()`. */
   member(id: NodeId): M;
   /**
    * Waits for a leader that can reach a majority and is recognized by every member it can reach.
@@ -60,7 +60,7 @@ export interface TestCluster<M> extends AsyncDisposable {
   heal(): void;
   /** Disconnects a member without warning, and stops it. Its data stays. */
   stop(id: NodeId): Promise<void>;
-  /** Stops a member if it runs. Then starts and returns a new member with the same data. */
+  /** Stops a member if it is running. Then starts and returns a new member with the same data. */
   restart(id: NodeId): Promise<M>;
   /** Stops all members and the clock. `await using` calls this method. A second call returns the same promise. */
   close(): Promise<void>;
@@ -160,7 +160,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     const roles = this.ids.map(
       (id) => `${id}: ${this.#running().find(({ nodeId }) => nodeId === id)?.role ?? "stopped"}`,
     );
-    const advice = "a majority must run and be connected, so call restart() or heal()";
+    const advice = "a majority must be running and connected, so call restart() or heal()";
     throw new NotLeaderError(null, null, `no leader after ${this.maxWaitMs} ms (${roles.join(", ")}); ${advice}`);
   }
 

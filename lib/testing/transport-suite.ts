@@ -15,7 +15,8 @@ export interface TransportFixture<T extends Transport = Transport> {
 }
 
 /**
- * A case fails if a message or a connection takes longer than this. The limit is high because the machine may be busy.
+ * A case fails if it waits longer than this for a message or a connection. The limit is high because the machine may be
+ * busy.
  */
 const PATIENCE_MS = 60_000;
 

@@ -17,7 +17,7 @@ import { Broadcast } from "../subjects.js";
 export interface MemoryNetworkOptions {
   /** Seeds every random choice: the same seed and the same calls give the same run. Default 1. */
   readonly seed?: number;
-  /** Measures delays. Default: real time. */
+  /** Schedules the delivery of delayed messages. Default: real time. */
   readonly clock?: Pick<Clock, "schedule">;
 }
 
@@ -48,9 +48,9 @@ const NO_FAULTS: LinkFaults = Object.freeze({
  * partitioned. All random choices come from one seed. Messages are not copied. Without faults, they are delivered at
  * once.
  *
- * Calls such as `isolate` make the affected transports emit on `connections` before the call returns. If a subscriber
- * of `connections` makes the call, they emit after that subscriber has returned. A delayed message is lost if its link
- * is down at the time of delivery.
+ * Calls such as `isolate` make the affected transports emit on `connections` before the call returns. If the call comes
+ * from inside a `connections` subscriber, the transports emit once that subscriber has returned. A delayed message is
+ * lost if its link is down at the time of delivery.
  *
  * @example
  * const network = new MemoryNetwork({ seed: 7 });

@@ -41,8 +41,8 @@ type State =
  *
  * `send` only queues a message. The queued messages are sent together when the node calls `flush()`, or at the latest
  * in the next microtask. Heartbeats, votes and replies are urgent: they overtake bulk messages, such as appends and
- * snapshots. They can even overtake a long message that is already partly sent. Within each of the two classes,
- * messages stay in order. A bulk message never overtakes an urgent message.
+ * snapshots. They can even overtake a long message that is already partly sent. Urgent messages stay in order among
+ * themselves, and so do bulk messages. A bulk message never overtakes an urgent message.
  *
  * Without `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
  * configuration mistakes, not against attackers.
@@ -84,7 +84,10 @@ export class TcpTransport implements Transport {
     return this.#settings.maxFrameBytes - MAX_PAYLOAD_OVERHEAD_BYTES;
   }
 
-  /** The `host:port` at which this node listens, with the actual port. Null if the transport is not running. */
+  /**
+   * The `host:port` at which this node listens, with port 0 replaced by the assigned port. Null if the transport is not
+   * running.
+   */
   get address(): string | null {
     return this.#state.type === "running" ? this.#state.listener.address : null;
   }
@@ -109,7 +112,7 @@ export class TcpTransport implements Transport {
     }
     if (this.#isStopped()) {
       await listener.close();
-      throw new TransportError("the transport was stopped while it started");
+      throw new TransportError("the transport was stopped while it was starting");
     }
     const pinger = setInterval(() => {
       for (const { link } of this.#dialers.values()) link?.ping();

@@ -204,8 +204,8 @@ export class WireEncoder {
 
   /**
    * Packs all elements of an array except the last, which the caller adds as a separate part. MessagePack stores the
-   * length of a short array (up to 15 elements) in the first byte. This method raises that length by one, to include
-   * the last element.
+   * length of a short array (up to 15 elements) in the first byte. This method adds one to that length, to count the
+   * element that follows separately.
    */
   #packHead(elements: unknown[]): Uint8Array {
     const packed = this.#pack(elements);
@@ -306,7 +306,7 @@ function writeHeader(target: Uint8Array, at: number, token: number, length: numb
   return at + 5;
 }
 
-/** Limits for the decoder. A message is an array. It may contain one other array, which holds the entries. */
+/** Limits for the decoder. The depth is 2 because a message is an array that may contain an array of entries. */
 const RULES: MsgpackRules = { maxDepth: 2, maxValues: ENTRY_FIELDS * MAX_ENTRIES + 32, allowRich: false };
 
 const TYPES: ReadonlyMap<unknown, PeerMessage["type"]> = new Map(

@@ -21,8 +21,8 @@ const MAX_SOCKET_PATH_BYTES = 100;
  *
  * The lock is a Unix socket in the directory. The holder of the lock listens on the socket, and other processes test
  * the lock by connecting to the socket. When the holder dies, even by `kill -9`, the kernel closes the socket. Its file
- * remains, but refuses connections: the file is "dead". (Node.js has no `flock`. A file with a process id doesn't work
- * either, because each container numbers its processes separately.)
+ * remains, but refuses connections: the file is "dead". (Node.js has no `flock`. A PID file would not work, because
+ * each container numbers its processes separately.)
  *
  * Taking over a dead file would be unsafe, because two processes could both find it dead and both take it over.
  * Instead, each process creates a socket with a new name ("announces" itself). Then it looks for the sockets of other
@@ -78,7 +78,7 @@ export class DirectoryLock {
       } catch (error) {
         await lock.release();
         if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-        // Another process got the lock first. It took our `starting-…` socket for a dead file and removed it.
+        // Another process got the lock first. It mistook our `starting-…` socket for a dead file and removed it.
         throw new StorageError(
           "open",
           `${directory} was being opened by another process at the same moment; try again`,
@@ -219,7 +219,7 @@ const FORMAT_VERSION = 3;
  * Every later version of rxraft must keep the field `formatVersion`, so that all versions can recognise each other's
  * directories. In a new directory, this file is written last.
  * @throws {CorruptLogError} when the file is damaged
- * @throws {StorageError} when the directory has another format version
+ * @throws {StorageError} when the directory has a different format version
  */
 export async function readIdentity(file: string, files = POOL): Promise<StoredIdentity | null> {
   const text = await readText(file, files);

@@ -34,7 +34,7 @@ export interface OpenFile {
 /** File calls that run in Node's thread pool. Used for work outside a `FileStorage`, such as backups and repairs. */
 export const POOL: Files = promises;
 
-/** A thread exits, to free its memory, once it has had no calls and no open files for this long. */
+/** After this long without calls or open files, a disk thread exits to free its memory. */
 const IDLE_MS = 10_000;
 /** How long to wait before trying again after a thread has failed to start. */
 const RESTART_MS = 60_000;
@@ -49,7 +49,9 @@ export class Disk {
   readonly #threads = {
     /** Opens the storage and writes the log. */
     log: new DiskThread(this.shortages),
-    /** Creates the next log file in advance. Appends will soon need the file, so this must not queue behind reads. */
+    /**
+     * Creates the next segment (log file) in advance. Appends will soon need it, so this must not queue behind reads.
+     */
     nextSegment: new DiskThread(this.shortages),
     /** Reads old entries, reads and writes snapshots, and removes segments. */
     background: new DiskThread(this.shortages),
@@ -183,7 +185,7 @@ class DiskWorker {
   readonly #pending: { resolve(value: unknown): void; reject(error: Error): void }[] = [];
   #openFiles = 0;
   #idleTimer: NodeJS.Timeout | undefined;
-  /** The error for calls after the end of the worker; null while the worker runs. */
+  /** Once the worker has ended, calls reject with this error; null while the worker runs. */
   #ended: Error | null = null;
 
   constructor(private idleMs: number) {
@@ -214,8 +216,9 @@ class DiskWorker {
   }
 
   /**
-   * Opens a file whose calls all run in this worker, and fail once the file is closed or the worker has exited. Node
-   * closes a worker's files on exit, and a closed descriptor may be reused for an unrelated file.
+   * Opens a file. All calls on it run in this worker. They fail once the file is closed, because its descriptor may
+   * then be reused for an unrelated file. They also fail once the worker has exited, because Node then closes the
+   * worker's files.
    */
   async open(path: string, flags: string | number, mode?: number): Promise<OpenFile> {
     let fd = await this.call<number>("openSync", [path, flags, mode]);

@@ -149,7 +149,7 @@ export class BlockReader implements Entry {
 /**
  * Locates the damage in a block that failed its checksum: returns the index of the first entry with a wrong parity or
  * an impossible length. The parity is wrong if the XOR of the entry's 32-bit words is not 0. If all entries look
- * intact, the damage is probably in the header of the block, and the result is `first`.
+ * intact, the damage is probably in the header of the block, and the function returns `first`.
  */
 function damagedIndex(view: DataView, first: LogIndex): LogIndex {
   let offset = BLOCK_HEADER_BYTES;

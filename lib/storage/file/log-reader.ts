@@ -50,7 +50,7 @@ export class LogReader {
     throw missing(from + entries.length);
   }
 
-  /** Verifies the whole log against `state`. Gathers the terms and configurations that `Storage.open` returns. */
+  /** Verifies the log against the given state. Gathers the terms and configurations that `Storage.open` returns. */
   async scan({ compacted, last }: LogState): Promise<LogSummary> {
     const summary = new LogSummary();
     let lastTerm = compacted.term;

@@ -91,8 +91,8 @@ export interface BlockLocation {
 }
 
 /**
- * Encodes a record. `placeRecord` must complete the header before the record is written. The offsets of the blocks
- * count from the start of the record.
+ * Encodes a record. `placeRecord` must complete the header before the record is written. The offsets of the blocks are
+ * relative to the start of the record.
  */
 export function encodeRecord({ previousIndex, entries, state }: LogRecord): {
   readonly bytes: Uint8Array;

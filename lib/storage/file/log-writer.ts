@@ -62,7 +62,7 @@ export class LogWriter {
     this.#state = state;
   }
 
-  /** The state of the last durable record. */
+  /** The state of the log as of the last durable record. */
   get state(): LogState {
     return this.#state;
   }

@@ -138,8 +138,8 @@ async function verifyLog(
 }
 
 /**
- * True if the last entry of the snapshot is in the log, or is the last entry that was compacted. If the result is
- * false, the caller must empty the log (§7).
+ * True if the last entry of the snapshot is in the log, or is the last entry that was compacted. If neither, the caller
+ * must empty the log (§7).
  */
 async function containsEntry(
   { compacted, last }: LogState,
@@ -161,7 +161,7 @@ function isNew({ hardState, last }: LogState): boolean {
 }
 
 function logIsMissing(directory: string): CorruptLogError {
-  return damage("log", null, `${directory} has no log although it was in use`);
+  return damage("log", null, `${directory} has no log although it has been used before`);
 }
 
 /** Returns the numbers of the segments in a directory, ascending. Removes segments whose creation was interrupted. */
@@ -176,8 +176,9 @@ async function listSegments(directory: string, files: Files): Promise<number[]> 
 }
 
 /**
- * Reads the records of all segments and opens the log for writing after the last record. Returns the state of the last
- * record, or null if there are no records. Most blocks are not verified yet: `LogReader.scan` verifies them later.
+ * Reads the records of all segments and opens the log for writing after the last record. The returned `state` comes
+ * from the last record, and is null if there are no records. Most blocks are not verified yet: `LogReader.scan`
+ * verifies them later.
  *
  * @param numbers the numbers of the segments, ascending; at least one
  * @throws {CorruptLogError} when an acknowledged record is damaged, or a segment is missing
@@ -238,7 +239,7 @@ interface LogEnd {
 /** Gathers the records of the log. `add` must be called for each segment, in order. */
 class LogScan {
   readonly extents = new Extents();
-  /** The state of the last record. */
+  /** The state stored in the last record. */
   state: LogState | null = null;
   /** Number of the segment that holds the last record. */
   latest: number | null = null;

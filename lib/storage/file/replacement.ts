@@ -7,12 +7,12 @@ import { segmentNumber } from "./segment.js";
 /**
  * Replaces the data in a directory, and keeps the old data as a backup. Swapping in another directory by a rename is
  * not an option, because the directory may be a mount point. Instead, the new data is written to a subfolder. The
- * folder's name records the progress, so that the replacement can continue after a crash:
+ * subfolder's name tracks the progress, so that the replacement can continue after a crash:
  *
  * ```
  * recovery.tmp            the new data is incomplete; the old data is still in effect
  * recovery-<term>.ready   the new data is complete; next, move the old files to before-recovery-<term>
- * recovery-<term>.moving  the old files are moved; next, move the new files up and remove the subfolder
+ * recovery-<term>.moving  the old files have been moved; next, move the new files up and remove the subfolder
  * ```
  */
 

@@ -19,8 +19,8 @@ const ZEROS_BYTES = 256 * 1024;
 const DSYNC = process.platform === "linux" ? constants.O_DSYNC : 0;
 
 /**
- * The header of a segment. A segment is one file of the log. The header takes the first sector, and records follow
- * (log-record.ts).
+ * The header of a segment. A segment is one file of the log. The header occupies the first sector and is followed by
+ * the records (see log-record.ts).
  *
  * ```
  * u32 CRC-32 of the next 28 bytes · u32 magic number · u32 version · u32 salt · f64 segment number · f64 length

@@ -22,8 +22,8 @@ const MIN_SEGMENT_BYTES = 256 * 1024;
 const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
 
 /**
- * Commands may not use this much space at the end of each segment. When the disk is full, this reserve
- * still holds the terms, votes and no-op entries of about 20 elections.
+ * The space at the end of each segment that is off limits to commands. When the disk is full, this reserve still has
+ * room for the terms, votes and no-op entries of about 20 elections.
  */
 const RESERVE_BYTES = 32 * 1024;
 
@@ -70,7 +70,7 @@ export class Segments {
    * The segment after the active segment; null if its creation has not begun. Resolves to null if the disk was full.
    */
   #next: Promise<Segment | null> | null = null;
-  /** Starts the next attempt to create `#next` on a full disk. */
+  /** The timer that retries creating `#next` while the disk is full. */
   #retryTimer: NodeJS.Timeout | undefined;
   /** Settles when all reads and segment removals in progress have finished. The next removal waits for it. */
   #inUse: Promise<unknown> = Promise.resolve();
@@ -116,8 +116,8 @@ export class Segments {
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
     await this.#active.write(bytes, offset);
 
-    // If a snapshot from the leader did not fit earlier, stop reporting a full disk for it: the log is advancing
-    // without that snapshot.
+    // The disk may have been reported as full because the leader's snapshot did not fit. Clear that report: the log is
+    // advancing without the snapshot.
     if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot");
     const isFirstOfSegment = this.#latest !== number;
     this.#latest = number;
@@ -232,8 +232,8 @@ export class Segments {
   #createAhead(): Promise<Segment | null> {
     const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
       if (!isOutOfSpace(error)) {
-        // Stop reporting a full disk. This error surfaces only when an append needs the segment, and the node refuses
-        // commands for as long as it believes that the disk is full.
+        // This error surfaces only when an append needs the segment. Clear any earlier report of a full disk, or the
+        // node would keep refusing commands and that append might never come.
         this.disk.shortages.noteSpace("nextSegment");
         throw error;
       }

@@ -3,7 +3,7 @@ import { constants } from "node:os";
 import { setTimeout as delay } from "node:timers/promises";
 import { BehaviorSubject, type Observable } from "rxjs";
 
-/** The wait before the next attempt on a full disk. One attempt may write a whole segment. */
+/** The delay between attempts to write to a full disk. It is long because each attempt may write a whole log file. */
 export const SPACE_RETRY_MS = 500;
 const DESCRIPTOR_RETRY_MS = 20;
 

@@ -55,7 +55,7 @@ export async function removeTemporaries(directory: string, files: Files): Promis
 
 /**
  * Writes a snapshot to a temporary file. If this fails, removes the file.
- * @throws {StorageError | StorageFullError} when the disk fails; errors of `chunks` are thrown unchanged
+ * @throws {StorageError | StorageFullError} when the disk fails; errors from `chunks` are rethrown unchanged
  */
 export async function prepareSnapshot(
   directory: string,

@@ -182,7 +182,7 @@ export interface MembershipCall {
   readonly node: NodeId;
   readonly change: MembershipChange;
   /**
-   * Most changes give one member an address that no other change uses. This address identifies the change in the log.
+   * A marker for finding this change in the log: the change assigns this address to a member, and no other change does.
    * Null for an invalid change, and for the removal of a lost server.
    */
   readonly uniqueAddress: string | null;

@@ -11,7 +11,7 @@ export interface CommandCall {
   readonly client: string;
   readonly id: number;
   readonly command: unknown;
-  /** The highest index acknowledged to any client before this call began. The command must be appended after it. */
+  /** The highest index acknowledged to any client before this call began. The command must get a higher index. */
   readonly floor: LogIndex;
   readonly handle: CallHandle<unknown>;
 }
@@ -19,7 +19,7 @@ export interface CommandCall {
 interface QueryCall {
   readonly client: string;
   readonly query: unknown;
-  /** The answer must include all entries through this index. */
+  /** The answer must reflect all entries through this index. */
   readonly floor: LogIndex;
   /** Null for a read that need not be linearizable. */
   readonly handle: CallHandle<unknown> | null;
@@ -56,7 +56,7 @@ export class ClientHistory {
     private readonly commitIndex: () => LogIndex,
   ) {
     // In the history, a command's call ends when the command takes effect, not when its answer arrives. Otherwise a
-    // call with a late or lost answer would overlap all later calls, and the search for an order would take too long.
+    // call with a late or lost answer would overlap all later calls, and the linearizability check would take too long.
     this.applied = new AppliedCommands(valueCodec, (id) => this.#open.get(id)?.handle.tookEffect());
   }
 
@@ -98,7 +98,7 @@ export class ClientHistory {
     must(
       index <= this.commitIndex(),
       "nothing uncommitted is seen",
-      () => `${client} is told of index ${index}; the commit index is ${this.commitIndex()}`,
+      () => `${client} gets a result for index ${index}; the commit index is ${this.commitIndex()}`,
     );
     must(
       index > floor,
@@ -109,7 +109,7 @@ export class ClientHistory {
     must(
       this.applied.isSame(result, value),
       "a client gets the result that the command had in the log",
-      () => `${client} is answered ${textOf(value)} to command ${id}; its result at ${index} was ${textOf(result)}`,
+      () => `${client} gets ${textOf(value)} for command ${id}; its result at ${index} was ${textOf(result)}`,
     );
     this.#acknowledgedThrough = Math.max(this.#acknowledgedThrough, index);
   }
@@ -163,7 +163,7 @@ export class ClientHistory {
       add(this.machine.kindOf?.(operation) ?? "call");
       if (outcome.type === "open" || outcome.at === Infinity) add("among them, never answered");
     }
-    if (this.applied.repeats > 0) add("command that stood in the log again", this.applied.repeats);
+    if (this.applied.repeats > 0) add("retry in the log", this.applied.repeats);
     return counts;
   }
 
@@ -193,7 +193,7 @@ export class ClientHistory {
           ceiling >= next,
           "reads see all earlier writes (thesis §6.4)",
           () =>
-            `${client} is answered ${textOf(answer)} to ${textOf(query)}; no state from ${floor} to ${ceiling} gives this answer`,
+            `${client} gets ${textOf(answer)} for ${textOf(query)}; no state from ${floor} to ${ceiling} gives this answer`,
         );
         unexplained.push(call);
       }
@@ -207,7 +207,7 @@ export class ClientHistory {
     must(
       this.applied.isSame(result, before),
       "the machine is deterministic",
-      () => `replayed, entry ${entry.index} gives ${textOf(result)}; it gave ${textOf(before)}`,
+      () => `entry ${entry.index} gives ${textOf(result)} on replay; in the cluster it gave ${textOf(before)}`,
     );
   }
 

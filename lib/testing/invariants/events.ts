@@ -16,7 +16,7 @@ export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus):
   const difference =
     differenceOf(statusOf(own), status, known) ?? differenceOf(statusOf(run.fold.snapshot()), status, known);
   must(difference === null, property, () => `${id}${String(difference)}`);
-  must(own.seq === run.seq, property, () => `${id}: metrics are at event ${own.seq}, published is ${run.seq}`);
+  must(own.seq === run.seq, property, () => `${id}: metrics are at event ${own.seq}, but should be at ${run.seq}`);
   if (run.turns % 64 !== 0) return;
   const [told, folded] = [JSON.stringify(own), JSON.stringify(run.fold.snapshot())];
   must(told === folded, property, () => `${id}: metrics are ${told}, an independent fold is ${folded}`);
@@ -35,7 +35,7 @@ export function eventsAreGapless(id: NodeId, run: RunRecord, event: RaftEvent): 
   run.seq = event.seq;
 }
 
-/** While an event is handled, the metrics already include the event. */
+/** Checks that the metrics already reflect an event by the time subscribers receive it. */
 export function metricsAreCurrent(id: NodeId, run: RunRecord, event: RaftEvent): void {
   const { seq } = run.metrics();
   must(
@@ -131,8 +131,8 @@ const PROPERTY = "every event follows from those before it";
 
 /**
  * Rebuilds a node's state from its events, and checks each new event against that state. For example, `from` in a
- * RoleChanged event must be the current role. Unlike `foldEqualsState`, this check also finds events that come twice or
- * change nothing.
+ * RoleChanged event must be the current role. Unlike `foldEqualsState`, this check also finds events that are
+ * duplicated or that change nothing.
  */
 export class ReportedState {
   #role: Role = "follower";

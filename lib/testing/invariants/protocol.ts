@@ -98,7 +98,7 @@ export function durableBeforeSent(server: ServerRecord, run: RunRecord, to: Node
     must(
       promiseMs >= message.promiseMs,
       property,
-      () => `${id} promises ${to} to give no vote for ${message.promiseMs} ms; on its disk are ${promiseMs} ms`,
+      () => `${id} promises ${to} to give no vote for ${message.promiseMs} ms; its disk records ${promiseMs} ms`,
     );
   }
   const isReply = message.type === "appendReply" || (message.type === "installSnapshotReply" && message.installed);
@@ -160,8 +160,8 @@ export function persistedStateNeverGoesBack(server: ServerRecord): void {
 }
 
 /**
- * Terms (§5.1) and commit indexes (§5.3) only grow during a run. After a restart, the term is at least as high as the
- * term of every message that the server has sent.
+ * Terms (§5.1) and commit indexes (§5.3) only grow while a server is up. After a restart, the term is at least as high
+ * as the term of every message that the server has sent.
  */
 export function termAndCommitAreMonotonic(server: ServerRecord, before: CoreStatus | null, status: CoreStatus): void {
   const property = "terms and commit indexes only grow (§5.1, §5.3)";
@@ -201,7 +201,7 @@ export function turnsLeaveNothingDue(id: NodeId, { now, wakeAt }: ObservedTurn):
 
 /**
  * Log Matching (§5.3): logs that share an entry of the same index and term are identical up to this entry. Also applies
- * the turn's writes to the run's copy of the log.
+ * the turn's writes to the checker's copy of this server's log.
  */
 export function logMatching(agreed: AgreedLog, id: string, { log }: RunRecord, { write, events }: TurnOutput): void {
   const property = "Log Matching (§5.3)";
@@ -269,7 +269,7 @@ export function snapshotsAreOfWhatIsCommitted(agreed: AgreedLog, id: string, { i
   must(
     index === 0 || committed?.term === term,
     "snapshots hold what is committed (§7)",
-    () => `${id} has a snapshot through ${index} of term ${term}; committed there is ${nameOf(committed)}`,
+    () => `${id} has a snapshot through ${index} of term ${term}; ${nameOf(committed)} is committed there`,
   );
 }
 
@@ -301,7 +301,7 @@ export function configurationsFollowOneAnother(
         !isLeader || earlier <= known.index,
         property,
         () =>
-          `${id} leads and appends a configuration at ${event.index}; the one at ${earlier} is not committed (${known.index} is)`,
+          `${id} leads and appends a configuration at ${event.index}; the one at ${earlier} is not committed (the commit index is ${known.index})`,
       );
       must(
         !isLeader || known.term === event.term,
@@ -358,8 +358,8 @@ export class Quorums {
   }
 
   /**
-   * Checks that the last committed entry is on the disks of two quorums. This must hold at all times, even after a
-   * crash.
+   * Checks that both of the following quorums have the last committed entry on disk. This must hold at all times, even
+   * after a crash.
    *
    * 1. A quorum of the configuration that committed the entry. A crash loses no durable entry, and the servers of this
    *    quorum may be wiped only after a later configuration is committed.
@@ -380,7 +380,7 @@ export class Quorums {
     if (configuration.voters.length > 0) this.#isOnAQuorum(property, { ...configuration, votersOutgoing: [] }, last);
   }
 
-  /** State Machine Safety (§5.4.3), before entries are applied: all servers commit the same entry at an index. */
+  /** State Machine Safety (§5.4.3), checked at commit time: all servers commit the same entry at an index. */
   #commitsAgree(
     id: NodeId,
     run: Deciding,
@@ -404,7 +404,7 @@ export class Quorums {
     must(
       to.term === term,
       property,
-      () => `${id}, leader of term ${term}, commits ${to.index} of term ${to.term} by counting`,
+      () => `${id}, leader of term ${term}, commits ${to.index} of term ${to.term} by counting replicas`,
     );
     this.#isOnAQuorum(property, inForce, to);
     if (to.index >= this.log.commitIndex) this.#decidedIn = inForce;

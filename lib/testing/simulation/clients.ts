@@ -214,12 +214,12 @@ const REFUSALS = [
   SessionExpiredError,
 ];
 
-/** True if the error promises that the call had no effect and never will. */
+/** True if the error guarantees that the call has not taken effect and never will. */
 export function isRefusal(error: unknown): boolean {
   return REFUSALS.some((kind) => error instanceof kind);
 }
 
-/** The answer of a node; null if no node answered in time, or if every asked node returned an error. */
+/** The answer of a node; null if no node answered in time, or if all the nodes that were asked returned errors. */
 type Answer = SessionResult<unknown> | null;
 
 /**

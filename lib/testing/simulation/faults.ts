@@ -7,7 +7,7 @@ import { canSpareAServer, foreignCluster, lostDisk } from "./mistakes.js";
 import { Dice, type Range } from "./plan.js";
 import type { ServerRun, SimulatedServer } from "./server.js";
 
-/** The kinds of faults that a simulation injects. Links may also lose, duplicate and delay messages all the time. */
+/** The kinds of faults that a simulation injects. Even between faults, links may lose, duplicate and delay messages. */
 export const FAULT_NAMES = Object.freeze([
   "partition",
   "bridge",
@@ -299,7 +299,8 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
   "foreign cluster": foreignCluster,
   /** A client proposes without a pause, and does not wait for the answers. */
   flood(cluster, dice) {
-    // Skip user-supplied machines: with this many concurrent commands, their linearizability check might not finish.
+    // Skip user-supplied state machines: with this many concurrent commands, their linearizability check might not
+    // finish.
     if (!cluster.hasBuiltInMachine) return false;
     const server = cluster.servers.find(({ isLeading }) => isLeading) ?? dice.pick(cluster.servers);
     cluster.note(`a client floods ${server.id}`);
@@ -348,7 +349,7 @@ function onServer(act: (server: SimulatedServer, cluster: SimulatedCluster, dice
   };
 }
 
-/** The ids of all servers in random order. The leader often comes first, since faults of the leader matter most. */
+/** The ids of all servers in random order. The leader often comes first, since faults that hit it matter most. */
 function shuffledIds(cluster: SimulatedCluster, dice: Dice): NodeId[] {
   const ids = dice.shuffled(cluster.servers.map(({ id }) => id));
   const leader = cluster.servers.find(({ isLeading }) => isLeading)?.id;

@@ -10,9 +10,9 @@ import type { Process } from "./process.js";
 import { type SimulatedServer, SnapshotFault } from "./server.js";
 
 /**
- * A state machine for `simulate` to run on every node, and the calls that its clients make. Clients propose with and
- * without sessions, retry, and read. The simulation checks every answer against the log. If there is a `model`, it also
- * checks that the history is linearizable.
+ * A state machine for `simulate` to run on every node, and the calls that its clients make. The clients propose
+ * commands (with and without sessions), retry them, and send queries. The simulation checks every answer against the
+ * log. If there is a `model`, it also checks that the history is linearizable.
  *
  * @example
  * const bank: SimulatedMachine<Transfer, Balance, Account, Balance> = {
@@ -37,7 +37,7 @@ export interface SimulatedMachine<C, R, Q = never, A = never> {
   readonly valueCodec?: Codec<unknown>;
   /** Describes the machine for the linearizability check. Without a model, answers are checked only against the log. */
   readonly model?: Model<unknown, C | Q, R | A>;
-  /** Names the kind of an operation in `SimulationCounts.checked`. Default: "call". */
+  /** Returns the name under which an operation is counted in `SimulationCounts.checked`. Default: "call". */
   kindOf?(operation: C | Q): string;
 }
 
@@ -66,7 +66,7 @@ export function machineOptions(
 }
 
 /**
- * Wraps the simulated machine with client sessions. Also delays batches by `plan.applyLatencyMs`, splits snapshots into
+ * Adds client sessions to the simulated machine. Also delays batches by `plan.applyLatencyMs`, splits snapshots into
  * small chunks, and reports every batch, result and restore to the invariants.
  */
 class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
@@ -147,7 +147,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
 }
 
 /**
- * Records each command, strips its id and passes it to the machine. Retries never get here, because `withSessions`
+ * Records each command, and passes it to the machine without its id. Retries never get here, because `withSessions`
  * filters them out.
  */
 class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, unknown> {

@@ -147,7 +147,7 @@ export class MembershipOperator {
   }
 
   /**
-   * True if the server is removed for good. The server is then absent from the newest committed configuration, from all
+   * True if the server is removed for good: it is absent from the newest committed configuration, from all
    * configurations that may still be committed, and from all open changes.
    */
   #isGoneForGood(id: NodeId): boolean {
@@ -209,7 +209,7 @@ interface WantedChange {
   readonly expected?: LogIndex;
 }
 
-/** Builds each kind of change. The result is null if there is no suitable server to change. */
+/** Builds each kind of change. A builder returns null if there is no suitable server to change. */
 const MEMBERSHIP_CHANGES: Readonly<
   Record<Exclude<MembershipOperationName, "two changes at once">, (view: MembershipView) => WantedChange | null>
 > = {
@@ -266,7 +266,7 @@ const MEMBERSHIP_CHANGES: Readonly<
       ? null
       : { change: { voters, learners, nodes: described([...voters, ...learners], describe) }, marked: first };
   },
-  /** Half of the time, `expected` is the node's current configuration index. Otherwise it is deliberately off. */
+  /** Half of the time, `expected` is the node's current configuration index. Otherwise it is deliberately wrong. */
   "change with a precondition"(view) {
     const { dice, index } = view;
     const wanted = dice.pick([MEMBERSHIP_CHANGES.move, MEMBERSHIP_CHANGES.remove, MEMBERSHIP_CHANGES.add])(view);
@@ -290,8 +290,9 @@ const MEMBERSHIP_CHANGES: Readonly<
 /**
  * Replaces a lost server by another server. If no other server is available, only removes the lost server.
  *
- * The removal carries no mark, because a mark changes a member's address. With one voter lost, the leader may find it
- * unsafe to move another voter. The change would then wait until its timeout, and block all later attempts to repair.
+ * A plain removal carries no mark, because the mark would have to go into the address of a remaining member. With one
+ * voter lost, the leader may find it unsafe to change another voter's address. The change would then wait until its
+ * timeout, and block all later attempts to repair.
  */
 function replacement(view: MembershipView, lost: NodeId): WantedChange | null {
   const [id] = view.outsiders(1).filter((outsider) => outsider !== lost);

@@ -59,7 +59,8 @@ function hasData({ disk }: SimulatedServer): boolean {
  */
 export function foreignCluster(cluster: SimulatedCluster, dice: Dice): boolean {
   const ids = dice.shuffled(cluster.members.map(({ id }) => id)).slice(0, 2);
-  // Skip clusters that began with one server: that server stops on purpose when it meets another cluster's leader.
+  // Skip clusters that began with one server: on meeting another cluster's leader, that server would suspect that it
+  // had founded its cluster by accident, and stop (see `checkFoundedAlone`).
   if (ids.length < 2 || cluster.nodes === 1 || cluster.foreigners.size > 0) return false;
   cluster.note(`another cluster with the ids ${ids.join(" ")} has the addresses of this cluster`);
   const process = new Process(cluster.clock, 0, 1);

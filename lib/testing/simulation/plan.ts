@@ -29,7 +29,7 @@ export interface ScheduledFault {
   readonly fault: FaultName;
   /** The virtual time of the first fault. Default 0. */
   readonly fromMs?: number;
-  /** The time between two faults. Default: the fault comes once. */
+  /** The time between two faults. Default: the fault occurs once. */
   readonly everyMs?: Range;
   /** No fault comes after this virtual time. Default: the time at which all faults end. */
   readonly untilMs?: number;
@@ -72,7 +72,7 @@ export interface SimulationPlan {
   readonly spareServers: number;
   /** True if each server has a random election priority. */
   readonly hasPriorities: boolean;
-  /** The state machine, unless `SimulationOptions.machine` is set. */
+  /** Which built-in state machine to run, unless `SimulationOptions.machine` is set. */
   readonly workload: "journal" | "key-value";
   readonly sessions: SessionLimits;
   /** The share of commands that clients propose in a session. Clients don't retry the other commands. */
@@ -236,8 +236,8 @@ const LETTERS: Readonly<Record<DecisionFamily, string>> = Object.freeze({ fault:
 const FAMILIES = Object.keys(LETTERS) as DecisionFamily[];
 
 /**
- * Numbers the random decisions, and leaves out the decisions in `skip`. Each decision has its own random number
- * generator (`Dice`). So if one decision is left out, the random numbers of the others stay the same.
+ * Assigns a number to each random decision, and leaves out those listed in `skip`. Each decision has its own random
+ * number generator (`Dice`). So if one decision is left out, the random numbers of the others stay the same.
  */
 export class Decisions {
   /** The decisions that were not skipped, in order. */
@@ -315,8 +315,8 @@ function isNumbered(token: string): boolean {
 }
 
 /**
- * Random numbers from a seed and a name. Each part of a simulation uses its own name, so that a change of one part does
- * not change the random numbers of the others.
+ * Random numbers from a seed and a name. Each part of a simulation uses its own name, so that editing one part does not
+ * change the random numbers of the others.
  */
 export class Dice {
   readonly #random: Random;

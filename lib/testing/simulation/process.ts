@@ -27,7 +27,7 @@ const TIMER_LATE_MS = 1e-6;
 export class Process implements Clock {
   #state: "running" | "paused" | "dead" = "running";
   #backlog: (() => void)[] = [];
-  /** The reading of this clock at the moment when `trueClock` read `#since`. `now()` extrapolates from there. */
+  /** This clock showed `#base` when `trueClock` showed `#since`. `now()` extrapolates from there. */
   #base: number;
   #since: number;
   #rate: number;
@@ -37,7 +37,7 @@ export class Process implements Clock {
   #wallOffsetMs: number;
 
   /**
-   * @param now the time that the process's clock shows first.
+   * @param now the initial reading of the process's clock.
    * @param rate the speed of the clock; 1 is the correct speed.
    */
   constructor(

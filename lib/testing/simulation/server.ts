@@ -81,8 +81,8 @@ export class SimulatedServer {
   }
 
   /**
-   * The upper limit for the duration of a sync. Without it, the faults `slow disk` and `slow disks everywhere` would
-   * compound, and a sync could last until long after all faults have ended.
+   * The upper limit for the duration of a sync. Without this limit, the faults `slow disk` and `slow disks everywhere`
+   * would compound, and a sync could last until long after all faults have ended.
    */
   get #longestSyncMs(): number {
     return Math.max(this.cluster.syncLatencyMs[1], this.cluster.plan.syncLatencyMs[1] * this.diskSlowness);

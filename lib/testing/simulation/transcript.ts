@@ -193,11 +193,11 @@ export interface SimulationCounts {
   readonly operations: Record<string, number>;
   readonly inputs: Record<string, number>;
   readonly messages: Record<string, number>;
-  /** Calls of clients and operators with their outcome: `propose done`, `propose: NotLeaderError`. */
+  /** Calls made by clients and operators, by outcome: `propose done`, `propose: NotLeaderError`. */
   readonly calls: Record<string, number>;
   /**
-   * The calls that were checked for linearizability, by kind. Also counts how often clients repeated a command in its
-   * session.
+   * The calls that were checked for linearizability, by kind. Also counts the log entries that were retries of an
+   * earlier command.
    */
   readonly checked: Record<string, number>;
 }

@@ -8,7 +8,7 @@ import {
 import type { AnyMachine, SimulatedMachine } from "./machines.js";
 import type { Dice } from "./plan.js";
 
-/** A command of the journal. */
+/** A command for the `journal` state machine below. */
 interface JournalCommand {
   readonly id: number;
   /** The length of the encoded command. */
@@ -70,7 +70,7 @@ const journal: SimulatedMachine<JournalCommand, JournalState, null, JournalState
   kindOf: (command) => (command === null ? "read" : "append"),
 };
 
-/** A key-value store: gets, and puts and deletes with and without preconditions. */
+/** A key-value store with get, put and delete. A put or delete may have a precondition. */
 const keyValue: SimulatedMachine<Write, KeyValueResult, Get, KeyValueResult> = {
   create: () => new KeyValueStore(),
   nextCommand(dice) {

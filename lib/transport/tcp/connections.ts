@@ -38,11 +38,11 @@ type DialerState =
  * ```
  *
  * In the state `dialing`, messages are queued. In the state `waiting`, messages are dropped, because they would be
- * outdated when the connection is open again.
+ * outdated by the time the connection reopens.
  */
 export class Dialer {
   #state: DialerState = { type: "waiting", timer: null };
-  /** The `up` of the last `ConnectionChange` that was emitted; null before the first one. */
+  /** The `up` field of the last `ConnectionChange` that was emitted; null before the first one. */
   #isUp: boolean | null = null;
   /** How many reconnects were scheduled since the connection was last open. Each one doubles the next wait. */
   #failures = 0;
@@ -216,7 +216,7 @@ function sortedText(addresses: string | readonly dns.LookupAddress[]): string {
 }
 
 /**
- * The maximum size of each send queue of an accepted connection. The limit is small, because this node normally sends
+ * The size limit for the send queues of accepted connections. The limit is small, because this node normally sends
  * on the connections that it has dialed, not on accepted connections.
  */
 const MAX_GUEST_QUEUE_BYTES = 1 << 20;
@@ -270,7 +270,7 @@ export class Listener {
     });
   }
 
-  /** The address with the actual port; null if the server is not listening. */
+  /** The address and port that the server is bound to; null if the server is not listening. */
   get address(): string | null {
     const address = this.#server.address();
     return address === null || typeof address === "string" ? null : formatAddress(address.address, address.port);
@@ -285,7 +285,9 @@ export class Listener {
     return this.#links.get(id);
   }
 
-  /** Closes strangers at once, and links once their buffered data is sent. Resolves when all are closed. */
+  /**
+   * Closes strangers immediately, and closes each link after its buffered data is sent. Resolves when all are closed.
+   */
   close(): Promise<void> {
     for (const giveUp of [...this.#pendingSockets.values()]) giveUp("stopping");
     for (const link of this.#links.values()) void link.end("stopping");
@@ -317,7 +319,7 @@ export class Listener {
 
   /**
    * Makes room for one more connection, if necessary by closing a stranger or a guest. Returns false if there is no
-   * room. During a flood of connections, only the first one triggers the report about the limit.
+   * room. During a flood of connections, reports only once that the limit was reached.
    */
   #makeRoom(): boolean {
     const { maxConnections } = this.context.settings;
@@ -426,7 +428,7 @@ function explain(error: NodeJS.ErrnoException): string {
     case "EADDRNOTAVAIL":
       return "this machine has no such address; listen on one of its own, or on 0.0.0.0 (option `listen`), and check that `id` names this machine";
     case "EACCES":
-      return "permission denied; choose a port from 1024 on";
+      return "permission denied; choose port 1024 or higher";
     case "EAI_AGAIN":
     case "ENOTFOUND":
       return "the host name is unknown; correct it, or listen on 0.0.0.0 (option `listen`)";

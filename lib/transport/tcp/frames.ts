@@ -60,7 +60,7 @@ export function sealFrame(parts: readonly Uint8Array[], bytes: number, type: num
   writeUint32(first, 0, sum);
 }
 
-/** Extends the checksum `before` with `bytes`. Skips an empty array, for which `crc32` may reset the checksum. */
+/** Adds `bytes` to a running checksum. Skips an empty array, for which `crc32` may reset the checksum. */
 function checksum(bytes: Uint8Array, before: number): number {
   return bytes.length === 0 ? before : crc32(bytes, before);
 }

@@ -15,8 +15,8 @@ import type { TransportIdentity } from "../../ports.js";
  * 4 B    │ 1 B     │ 2 B    │ 4 B      │ 8 B     │ four texts, each preceded by one byte with its length
  * ```
  *
- * The length covers all later fields. The checksum is the CRC-32 of the fields after it. 'RXRF', version and length
- * have the same place in every version of the protocol, so that a node can recognise another version.
+ * The length covers all later fields. The checksum is the CRC-32 of the fields after it. The first three fields have
+ * the same layout in every version of the protocol, so that a node can always detect a version mismatch.
  */
 export interface Greeting {
   /** A random number that tells apart two clusters with the same `clusterId`; 0 if the sender doesn't know it yet. */

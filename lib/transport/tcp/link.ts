@@ -13,7 +13,7 @@ const MAX_HELD_BYTES = 64 << 10;
 /**
  * The most receipts that may wait to be written to the socket. (A receipt acknowledges bulk data, for flow control.) A
  * correct peer has at most `MAX_WINDOW_RECEIPTS` requests outstanding. The limit is twice that, because the peer may
- * read our receipts and request more before our socket reports them as written.
+ * read a receipt and request the next one before our socket reports the first as written.
  */
 const MAX_UNWRITTEN_RECEIPTS = 2 * MAX_WINDOW_RECEIPTS;
 
@@ -57,7 +57,7 @@ export class Link {
     return this.#reader.heldBytes;
   }
 
-  /** Starts to read. `rest` holds the bytes that have arrived after the greeting. */
+  /** Starts to read. `rest` holds the bytes that were already read past the end of the handshake. */
   open(rest: Buffer): void {
     this.socket
       .on("data", (chunk) => this.#receive(chunk))

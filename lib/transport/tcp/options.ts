@@ -21,8 +21,8 @@ export interface TcpTransportOptions {
   /**
    * The maximum size of a send queue. Each peer has two queues: one for urgent messages, such as heartbeats and votes,
    * and one for bulk messages, such as appends and snapshots. A message that does not fit into its queue is dropped and
-   * counted. An empty queue accepts a message of any size. For nodes that are not peers, the limit is 1 MiB at most.
-   * Default 32 MiB.
+   * counted. An empty queue accepts a message of any size. The limit is capped at 1 MiB for a node that is not a known
+   * peer, such as a new server. Default 32 MiB.
    */
   readonly maxQueueBytes?: number;
   /**
@@ -31,8 +31,8 @@ export interface TcpTransportOptions {
    */
   readonly maxSocketBytes?: number;
   /**
-   * The wait before the first attempt to reconnect. The wait doubles after every failed attempt. Each wait is shortened
-   * at random, by up to a half. Default 50.
+   * The wait before the first attempt to reconnect, in ms. The wait doubles after every failed attempt. Each wait is
+   * shortened at random, by up to a half. Default 50.
    */
   readonly reconnectMinMs?: number;
   /** The longest wait between two attempts to connect. Default 1000. */
@@ -124,7 +124,7 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
   } catch (error) {
     const reason = messageOf(error);
     // Report the reason as `value`, because the real value contains the private key.
-    return [{ option: "tls", value: reason, allowed: "ca, cert and key in PEM that belong together" }];
+    return [{ option: "tls", value: reason, allowed: "a matching ca, cert and key in PEM format" }];
   }
 }
 

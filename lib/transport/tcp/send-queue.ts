@@ -21,8 +21,9 @@ const COPY_BELOW_BYTES = 8 << 10;
 
 /**
  * The frames that wait to be sent on one connection, in two queues. Urgent frames, such as heartbeats, are sent first,
- * and bulk frames, such as appends, never overtake them. Bulk frames are moved to the socket only while it buffers less
- * than `maxSocketBytes` and the `SendWindow` is open. This limits the data that can be ahead of a heartbeat.
+ * and bulk frames, such as appends, never overtake them. Bulk frames are moved to the socket only while the socket's
+ * buffer holds less than `maxSocketBytes` and the `SendWindow` is open. This limits the data that can be ahead of a
+ * heartbeat.
  */
 export class SendQueue {
   readonly window = new SendWindow();
@@ -53,7 +54,10 @@ export class SendQueue {
     return true;
   }
 
-  /** Moves as many frames to the socket as the limits allow. Must be called again after `drain` and after a receipt. */
+  /**
+   * Moves as many frames to the socket as the limits allow. Call it again when the socket emits `drain`, and when the
+   * peer acknowledges bulk data.
+   */
   writeTo(socket: Writable): void {
     const parts: Uint8Array[] = [];
     let bytes = socket.writableLength;
@@ -84,7 +88,7 @@ const MIN_WINDOW_RECEIPTS = 4;
 export const MAX_WINDOW_RECEIPTS = 128;
 /** The longest that an urgent frame should have to wait behind bulk data. */
 const TARGET_DELAY_MS = 50;
-/** The minimum round-trip time is measured afresh if all round trips have been clearly slower for this long. */
+/** If no round trip has come close to the minimum round-trip time for this long, the minimum is measured afresh. */
 const ROUND_TRIP_EXPIRY_MS = 30_000;
 
 /**
@@ -97,12 +101,12 @@ const ROUND_TRIP_EXPIRY_MS = 30_000;
  * `TARGET_DELAY_MS` in buffers along the way.
  *
  * Before the minimum round-trip time is measured afresh, the link is drained: the sender waits for all outstanding
- * receipts and restarts with the smallest window. On a busy link, the measurement would include queueing delay, and
+ * receipts and restarts with the smallest window. Without draining, the measurement would include queueing delay, and
  * each new measurement would inflate the window further.
  */
 class SendWindow {
   bytesUntilRequest = RECEIPT_BYTES;
-  /** The times of the unanswered requests, oldest first. */
+  /** When each outstanding receipt was requested, oldest first. */
   readonly #requestedAt: number[] = [];
   /** The times of the latest receipts, oldest first. */
   readonly #receivedAt: number[] = [];

@@ -53,9 +53,9 @@ export class TlsSockets implements Sockets {
 
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null {
     const end = remoteEnd(raw);
-    // An older handshake may have the same key: reset connections all have an empty address and port, and a new
-    // connection may reuse a port. Fail the older handshake now, because nothing could settle it once its entry in
-    // `#pending` is overwritten.
+    // An older handshake may have the same key in `#pending`: a connection that was reset has no address or port, and a
+    // new connection may reuse a port. Fail the older handshake now, because nothing could settle it once its entry is
+    // overwritten.
     this.#pending.get(end)?.(null, CLOSED_IN_HANDSHAKE);
     const settle = (socket: tls.TLSSocket | null, reason: string, isOurFault = false): void => {
       if (this.#pending.get(end) !== settle) return;
@@ -176,8 +176,8 @@ export interface TlsOptions {
 /**
  * The TLS options, or a function that returns them. The function is called before every new connection. When it returns
  * a new object, the certificates are replaced. If the node runs in its own thread (`isolate`), the function is polled
- * once a second instead of once per connection. While the function throws, new connections fail with its error. Open
- * connections and the node keep working.
+ * once a second instead of once per connection. If the function throws, new connections fail with that error until a
+ * later call succeeds. Open connections and the node keep working.
  */
 export type TlsSource = TlsOptions | (() => TlsOptions);
 
