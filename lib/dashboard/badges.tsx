@@ -9,7 +9,7 @@ export const STATUS_LABELS: Readonly<Record<Status, string>> = {
   learner: "◇ Learner",
   waiting: "○ Waiting",
   removed: "− Removed",
-  cutOff: "⊘ Cut off",
+  outOfTouch: "⊘ Out of touch",
   down: "✕ Down",
   unknown: "? No data",
 };

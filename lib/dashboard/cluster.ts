@@ -8,10 +8,11 @@ import { count, list, named, plainError } from "./words.js";
 
 /**
  * - `waiting`: the node has no data, and waits to found or join a cluster.
- * - `cutOff`: the node is running, but most peers can't reach it, or it is a deposed leader that thinks it still leads.
+ * - `outOfTouch`: the node seems alive, but most peers can't reach it, or it has missed the election of its successor.
+ *   A paused process and a broken network both look like this.
  */
 export type Status =
-  "leader" | "follower" | "candidate" | "learner" | "waiting" | "removed" | "cutOff" | "down" | "unknown";
+  "leader" | "follower" | "candidate" | "learner" | "waiting" | "removed" | "outOfTouch" | "down" | "unknown";
 
 export interface NodeView {
   readonly status: Status;
@@ -49,6 +50,8 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
   let reusable = unchangedFrames(history.changes, previous);
   const metrics = new Map<NodeId, RaftMetrics>();
   const links = new Map<NodeId, Link["type"]>();
+  // The nodes that were told of their removal. Their own configurations may still list them as members.
+  const removed = new Set<NodeId>();
   let view = NO_CLUSTER;
   const losses = history.changes.filter(({ item }) => item.type === "Disconnected");
   return history.changes.map((fact, i) => {
@@ -56,6 +59,8 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
     if (fact.metrics !== undefined) metrics.set(node, fact.metrics);
     if (isLink(item)) links.set(node, item.type);
     else if (links.get(node) === "Disconnected") links.delete(node);
+    if (item.type === "RemovedFromCluster") removed.add(node);
+    else if (metrics.get(node)?.leaderId !== null) removed.delete(node);
     const old = reusable[i];
     if (old !== undefined) {
       if (!hasNewWitness(history, old, metrics)) return (view = old);
@@ -78,7 +83,7 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
       if (links.has(id) && !soonLost.some((loss) => loss.node === id)) return true;
       return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
     });
-    view = nextView(view, metrics, new Map(witnesses), links);
+    view = nextView(view, metrics, new Map(witnesses), links, removed);
     return { timeMs, order, fact, ...view };
   });
 }
@@ -111,6 +116,7 @@ function nextView(
   metrics: ReadonlyMap<NodeId, RaftMetrics>,
   witnesses: ReadonlyMap<NodeId, RaftMetrics>,
   links: ReadonlyMap<NodeId, Link["type"]>,
+  removed: ReadonlySet<NodeId>,
 ): ClusterView {
   const reports = [...witnesses.values()].sort(
     (a, b) => b.term - a.term || b.membership.effectiveIndex - a.membership.effectiveIndex,
@@ -122,7 +128,8 @@ function nextView(
     configuration.voters.length > 0 ? Object.keys(configuration.nodes) : [...metrics.keys(), ...links.keys()];
   const ids = new Set([...witnesses.keys(), ...members, ...(claimed === null ? [] : [claimed])]);
 
-  const memberReports = reports.filter(({ nodeId }) => members.includes(nodeId));
+  const isMember = (id: NodeId): boolean => members.includes(id) && !removed.has(id);
+  const memberReports = reports.filter(({ nodeId }) => isMember(nodeId));
   const term = claim?.term ?? before.term;
   const nodes = new Map<NodeId, NodeView>();
   for (const id of [...ids].slice(0, MAX_NODES).sort()) {
@@ -133,10 +140,9 @@ function nextView(
       absenceOf(id, metrics.get(id), own !== undefined, memberReports) ??
       (memberReports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
     let status: Status = "unknown";
-    if (own !== undefined && !members.includes(id) && own.role !== "leader" && statusOf(own) !== "waiting")
-      status = "removed";
+    if (own !== undefined && !isMember(id) && own.role !== "leader" && statusOf(own) !== "waiting") status = "removed";
     else if (own !== undefined)
-      status = absence !== null || (own.role === "leader" && own.term < term) ? "cutOff" : statusOf(own);
+      status = absence !== null || (own.role === "leader" && own.term < term) ? "outOfTouch" : statusOf(own);
     else if (absence !== null) status = "down";
     else if (id === claimed && !isLost) status = "leader";
     nodes.set(id, { status, isWitness: own !== undefined, isLost, absence });

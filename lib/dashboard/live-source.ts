@@ -68,6 +68,8 @@ export class LiveSource implements Source {
   #problems = new Map<string, string>();
   /** The node that has served the page. */
   #home: NodeId | null = null;
+  /** The nodes whose latest events say that `#home` is not a member. */
+  readonly #removalWitnesses = new Set<NodeId>();
   #members: Discovery["members"] = {};
   #access: "none" | "read" | "admin" | null = null;
   #token: string | null;
@@ -195,6 +197,8 @@ export class LiveSource implements Source {
     // A removed member is followed until it stops, so that its last events are shown.
     for (const link of this.#links.values())
       if (!urls.has(link.node) && link.state instanceof Error) this.#unlink(link);
+    const advice = this.#adviceAfterRemoval();
+    if (advice !== null) problems.set("removed", advice);
     this.#setProblems(problems);
 
     if (answers.length > 0) this.#setAccess(answers.some(({ access }) => access === "admin") ? "admin" : "read");
@@ -210,6 +214,32 @@ export class LiveSource implements Source {
     if (this.#added === null || this.#hasLostNode) return false;
     const home = this.#answers().find(({ node }) => node === this.#home);
     return home?.members[this.#added] !== undefined && this.#problems.has(`policy ${this.#added}`);
+  }
+
+  /**
+   * Tells the visitor where to go if the page's own node was removed; null otherwise. Polling may never reveal the
+   * removal: the members now refuse this page's origin, and a removed follower still lists itself as a member.
+   */
+  #adviceAfterRemoval(): string | null {
+    if (this.#home === null || this.#removalWitnesses.size === 0) return null;
+    const others = [...this.#links.values()].filter(({ node }) => node !== this.#home);
+    if (others.length === 0 || !others.every(({ state }) => state instanceof Error)) return null;
+    const urls = others.map(({ url }) => `${url}/`).join(" or ");
+    return `${this.#home} was removed from the cluster, so the members no longer answer its page. To see all members, open ${urls}`;
+  }
+
+  #trackRemoval(node: NodeId, item: StreamItem): void {
+    if (this.#home === null) return;
+    let isRemoved: boolean;
+    if (node === this.#home) {
+      if (item.type !== "RemovedFromCluster" && item.type !== "NewLeader") return;
+      isRemoved = item.type === "RemovedFromCluster"; // a node that is added again learns of a leader
+    } else {
+      if (item.type !== "MembershipAppended" && item.type !== "MembershipReverted") return;
+      isRemoved = !Object.hasOwn(item.configuration.nodes, this.#home);
+    }
+    if (isRemoved) this.#removalWitnesses.add(node);
+    else this.#removalWitnesses.delete(node);
   }
 
   /** The last answers of the connected nodes. The answer with the most recent membership comes first. */
@@ -296,6 +326,7 @@ export class LiveSource implements Source {
           if (link.status?.type !== "connected") this.#announce(link);
           if (items.length === 0) return;
           this.#positions.set(node, id);
+          for (const item of items) this.#trackRemoval(node, item);
           this.#updates.next({ type: "items", node, items: items.filter(isNews) });
         }),
       );

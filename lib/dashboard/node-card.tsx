@@ -79,9 +79,10 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
   if (node.status === "waiting") yield "Has no data. Waits for the other founders, or for a leader.";
   else if (node.status === "removed") yield "Is no longer a member.";
   else if (node.status === "unknown") yield "Its events don't reveal its role.";
-  else if (own.role === "leader") yield cluster.leader === id ? "Orders all writes." : "Still believes that it leads.";
+  else if (own.role === "leader") yield cluster.leader === id ? "Orders all writes." : "Last reported that it leads.";
   else if (own.role === "candidate" || own.role === "preCandidate") yield "Hears no leader, and asks for votes.";
   else yield own.leaderId === null ? "Knows no leader." : `Follows ${named(own.leaderId)}.`;
+  if (node.status === "outOfTouch") yield "May be paused, overloaded or cut off.";
   const unreachable = Object.keys(own.unreachable);
   if (unreachable.length > 0) yield `Can't reach ${list(unreachable.map(named))}.`;
   if (own.electionsPaused) yield "Its elections are paused.";

@@ -72,7 +72,7 @@ describe("the account of a cluster", () => {
     cluster.emit("b", "RoleChanged", { reason: "electionTimeout" });
     cluster.elect("b", "c");
     expect(accountOf(cluster.events).incidents[0]).toContain("a, the leader, fell silent");
-    expect(accountOf(cluster.events).statuses).toEqual(["cutOff", "leader", "follower"]);
+    expect(accountOf(cluster.events).statuses).toEqual(["outOfTouch", "leader", "follower"]);
     cluster.timeMs += 3000;
     cluster.emit("a", "EventLoopStalled", { stalledMs: 4000, term: 1 });
     expect(accountOf(cluster.events).incidents).toEqual([
@@ -141,6 +141,15 @@ describe("the account of a cluster", () => {
     const { headline, incidents } = accountOf(cluster.events, "ab");
     expect(headline).toBe("Only removed nodes answer");
     expect(incidents.join()).not.toMatch(/leader|reach/);
+  });
+
+  it("shows a node as removed on its own word, until it has a leader again", () => {
+    const cluster = new ScriptedCluster();
+    cluster.emit("c", "LeaderLost", { previousLeaderId: "a" });
+    cluster.emit("c", "RemovedFromCluster");
+    expect(accountOf(cluster.events, "ab").headline).toBe("Only removed nodes answer");
+    cluster.emit("c", "NewLeader", { leaderId: "a" });
+    expect(accountOf(cluster.events).statuses).toEqual(["leader", "follower", "follower"]);
   });
 
   it("invents no cause if the events have none", () => {

@@ -112,6 +112,30 @@ test.each([
   expect(await updatesWithin(2000)).toMatchObject([{ type: "problem", text: null }]);
 });
 
+const REMOVAL = { type: "MembershipAppended", configuration: { nodes: { b: {} } } };
+const REVERSAL = { type: "MembershipReverted", configuration: { nodes: { a: {}, b: {} } } };
+
+test.each([
+  ["the node itself", "a", { type: "RemovedFromCluster" }, { type: "NewLeader" }, { b: "dead" }],
+  ["a member, while the node is dead", "b", REMOVAL, REVERSAL, { a: "dead", b: "dead" }],
+] as const)(
+  "a page points to a member if its node's removal is reported by %s",
+  async (_, nodeId, removal, undoing, faults) => {
+    const problemsAfter = async (event: object): Promise<Update[]> => {
+      streams.get(nodeId)?.write(`data: ${JSON.stringify({ ...event, nodeId })}\n\n`);
+      hosts = faults; // to a script, a member that refuses the page's origin looks dead
+      return (await updatesWithin(2000)).filter(({ type }) => type === "problem");
+    };
+    await open();
+    expect(await problemsAfter(removal)).toMatchObject([
+      { text: expect.stringMatching("^a was removed .* open http://b/$") },
+    ]);
+    hosts = {};
+    expect(await updatesWithin(2000)).toContainEqual({ type: "problem", key: "removed", text: null });
+    expect(await problemsAfter(undoing)).toEqual([]);
+  },
+);
+
 test("a page that was opened before the founding reloads once, when the members are known", async () => {
   const reload = jest.fn();
   hosts["a"] = { members: {} };

@@ -74,6 +74,17 @@ describeInBrowser("the page", (openTab) => {
     await sees(page, ".headline", "b leads");
   });
 
+  it("does not blame the network for a leader that has fallen silent", async () => {
+    const page = await visit();
+    const cluster = new ScriptedCluster();
+    cluster.timeMs += 5000;
+    cluster.elect("b", "c");
+    await open(page, cluster.lines);
+    await sees(page, "h1", "sent.jsonl");
+    expect(await page.textContent("[data-node=a] .badge")).toBe("⊘ Out of touch");
+    expect(await page.textContent("[data-node=a]")).toContain("May be paused, overloaded or cut off.");
+  });
+
   it("names broken input, and shows hostile text as text", async () => {
     const page = await visit();
     await open(page, "<html>");
