@@ -36,10 +36,18 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
 
   it("replaces a killed leader and shows it again in the past, by keyboard at 360 px", async () => {
     const page = await openTab({ viewport: { width: 360, height: 740 } });
+    // Only the test moves the clock. Otherwise a slow test could let A's leadership drop out of the history.
+    await page.clock.install({ time: 0 });
+    await page.clock.pauseAt(1_700_000_000_000);
+    const runUntil = async (selector: string): Promise<void> => {
+      do await page.clock.runFor(200);
+      while ((await page.locator(selector).count()) === 0);
+    };
     await page.goto(`${url}#nodes/7`);
+    await runUntil(".ring-node[data-role=leader][data-id=A]");
     await page.getByLabel("Speed").selectOption("real time");
     await page.getByRole("button", { name: "Kill A" }).press("Enter");
-    await page.locator(".ring-node[data-role=leader]:not([data-id=A])").waitFor();
+    await runUntil(".ring-node[data-role=leader]:not([data-id=A])");
     expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360);
 
     const slider = page.getByRole("slider", { name: "Time" });
