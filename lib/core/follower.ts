@@ -4,7 +4,7 @@ import { entriesChecksum, type Entry, type LogId, type LogIndex, type NodeId, OR
 import { setRemoved } from "./identity.js";
 import { invariant } from "./invariant.js";
 import { promiseOf, storePromise } from "./lease.js";
-import type { Append, Heartbeat } from "./messages.js";
+import type { Append, AppendReply, Heartbeat } from "./messages.js";
 import { becomeFollower, resetElectionTimer, setLeader } from "./roles.js";
 import { plainLogId, type RaftState } from "./state.js";
 import { isTransferringTo } from "./transfer.js";
@@ -201,7 +201,18 @@ export function replyToLeader(raft: RaftState): void {
   const promiseMs = promiseOf(raft.options);
   const space = raft.isStorageFull ? ({ full: true } as const) : null;
   if (following.isReplyOwed && isNews) {
-    raft.send(leaderId, { type: "appendReply", term, round, matched, willing, promiseMs, ...space });
+    // `send` fills in `history` and `incarnation`.
+    const reply: AppendReply = {
+      type: "appendReply",
+      term,
+      round,
+      matched,
+      willing,
+      promiseMs,
+      history: 0,
+      incarnation: 0,
+    };
+    raft.send(leaderId, space === null ? reply : { ...reply, ...space });
     following.acknowledged = matched;
     following.isReplyOwed = matched < following.matched;
   } else if (round > following.echoedRound) {

@@ -61,7 +61,12 @@ export const NOT_A_MEMBER =
   "the sender is not a member as far as this node knows, so it can't replace a working leader; " +
   "if the sender was removed, stop it";
 
-/** Writes the header of a message. Modifies the message in place, to avoid a copy on every send. */
+/**
+ * Writes the header of a message. Does not copy the message, because this runs for every message.
+ *
+ * Appends and their replies are created with a header of zeros, because V8 overwrites a field faster than it adds one.
+ * With one caller and nodes in memory, this gains about 5 %.
+ */
 export function address<T extends Addressable>(raft: RaftState, to: NodeId, message: T): T {
   const header: { -readonly [K in keyof MessageHeader]: MessageHeader[K] } = message;
   header.history = historyOf(raft);

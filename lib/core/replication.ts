@@ -139,7 +139,9 @@ function sendNext(raft: RaftState, leadership: LeaderState, peer: PeerProgress, 
 function sendAppend(raft: RaftState, leadership: LeaderState, peer: PeerProgress, entries: readonly Entry[]): void {
   const previous = plainLogId(raft.log.idAt(peer.next - 1));
   const round = leadership.rounds.current;
-  raft.send(peer.id, { type: "append", term: raft.term, round, previous, commit: raft.commitIndex, entries });
+  const { term, commitIndex: commit } = raft;
+  // `send` fills in `history` and `incarnation`.
+  raft.send(peer.id, { type: "append", term, round, previous, commit, entries, history: 0, incarnation: 0 });
   const through = previous.index + entries.length;
   const bytes = raft.log.bytesOf(entries);
   peer.sentCommit = Math.min(raft.commitIndex, through);

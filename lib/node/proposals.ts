@@ -128,11 +128,8 @@ export class ProposalTable {
       proposals = proposals.filter((proposal) => !proposal.isDone);
     }
     this.submitted.push(proposals);
-    const payloads: Uint8Array[] = [];
-    for (const proposal of proposals) {
-      proposal.stage = "submitted";
-      payloads.push(proposal.payload);
-    }
+    for (const proposal of proposals) proposal.stage = "submitted";
+    const payloads = proposals.map(({ payload }) => payload);
     return { type: "propose", payloads, hasRemoteCaller: proposals[0]?.isRemote === true, canForward: true };
   }
 

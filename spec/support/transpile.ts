@@ -85,8 +85,9 @@ function writeAtomically(file: string, text: string, modifiedAt = new Date()): v
 }
 
 function javaScriptFrom(source: string, text: string): string {
+  const tsconfigRaw = readFileSync(join(ROOT, "tsconfig.json"), "utf8");
   // Docstrings must go, because `importsOf` would find the imports in their examples.
-  const { code } = transformSync(text, { sourcefile: source, loader: "ts", target: "node20" });
+  const { code } = transformSync(text, { sourcefile: source, loader: "ts", target: "node20", tsconfigRaw });
   return code.replaceAll(/^ +\/\*\*\s[^]*?\*\//gm, "");
 }
 
