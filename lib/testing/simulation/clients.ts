@@ -335,7 +335,10 @@ export class RoamingClient {
         run.follow(
           "session command",
           run.node.propose(build(), { timeoutMs }),
-          ({ value }) => resolve(value as SessionResult<unknown>),
+          ({ value }) => {
+            unanswered = 0; // otherwise the timer would set `#mayBeInLog` during a later command
+            resolve(value as SessionResult<unknown>);
+          },
           (error) => {
             if (!isRefusal(error)) this.#mayBeInLog = true;
             if (!isRefusal(error) && !(error instanceof ProposalIndeterminateError)) cluster.fail(error);
