@@ -1,3 +1,5 @@
+import { availableParallelism } from "node:os";
+
 /**
  * `npm test` runs every `*.spec.ts` but the `*.long.spec.ts`: long random runs, mutants and chaos, which `npm run test:all` adds.
  * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/types/project.spec.ts` checks them once for all files.
@@ -7,7 +9,8 @@ export default {
   roots: ["<rootDir>/spec"],
   testMatch: ["**/*.spec.ts"],
   testPathIgnorePatterns: ["\\.long\\.spec\\.ts$"],
-  maxWorkers: "100%",
+  // Many tests wait for real timers and disks. The extra worker keeps the cores busy meanwhile.
+  maxWorkers: availableParallelism() + 1,
   // This ends a test that hangs. No test may need a limit of its own, because a busy machine can be slow without end.
   testTimeout: 600_000,
   // In Jest's sandbox, each use of a global is a slow lookup. This list saves about 15 % in tests that compute.
