@@ -1,10 +1,9 @@
 /** The dialogs in which a visitor signs in and changes the cluster. */
 import type { ComponentChildren, VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { ofNode } from "../core/entry.js";
 import type { NodeId } from "../index.js";
 import { Sentence } from "./badges.js";
-import type { ClusterView } from "./cluster.js";
+import { type ClusterView, ofNode } from "./cluster.js";
 import type { Action } from "./source.js";
 import { count, messageOf, named } from "./words.js";
 

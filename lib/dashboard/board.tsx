@@ -109,7 +109,8 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
     </section>
   );
 
-  // If there is a `Stage` (the playground's animation), it goes above the slider, and the summary moves below.
+  // The summary is normally above the slider. In the playground, the animation (`Stage`) takes that place, and the
+  // summary goes below the slider.
   return (
     <>
       {Stage ? <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} /> : summary}

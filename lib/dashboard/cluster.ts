@@ -1,5 +1,4 @@
 /** Joins the reports of the nodes into one view of the cluster: who leads, who is down, and whether all is well. */
-import { ofNode } from "../core/entry.js";
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../index.js";
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
@@ -306,4 +305,9 @@ function weaknessOf(
   if (own?.isOutdated === true) return `${named(id)} needs a newer version.`;
   if (own?.role === "leader" && own.term < term) return `${named(id)} has missed the latest election.`;
   return leader !== null && own?.role === "preCandidate" ? `${named(id)} does not hear the leader.` : null;
+}
+
+/** Looks up a node in a table. Ignores inherited properties, because an id may be a word like "constructor". */
+export function ofNode<T>(table: Readonly<Record<NodeId, T>> | undefined, id: NodeId): T | undefined {
+  return table !== undefined && Object.hasOwn(table, id) ? table[id] : undefined;
 }

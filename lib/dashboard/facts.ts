@@ -85,7 +85,7 @@ export function sentenceOf({ node, item, metrics }: Fact): string {
     case "CurrentState":
       return `the history of ${named(node)} resumes from a snapshot of its metrics`;
     case "EventsMissed":
-      return `the page missed ${count(item.to - item.from + 1, "event")} of ${named(node)}, which the node no longer had`;
+      return `the page missed ${count(item.to - item.from + 1, "event")} that ${named(node)} had already discarded`;
   }
 }
 

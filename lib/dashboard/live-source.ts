@@ -75,7 +75,10 @@ export class LiveSource implements Source {
   #token: string | null;
   /** The last member that the visitor has added. */
   #added: NodeId | null = null;
-  /** True once a connection was lost. A reload could then discard the only copy of a dead node's events. */
+  /**
+   * True once a connection was lost. From then on, adding a member does not reload the page, because the page may hold
+   * the only copy of a dead node's events.
+   */
   #hasLostNode = false;
 
   constructor(private readonly options: LiveSourceOptions) {
@@ -258,7 +261,7 @@ export class LiveSource implements Source {
       const names = members.flatMap(([id, each]) => (each === null ? id : [])).join(", ");
       return [
         "no address",
-        `The page can't follow all members, because no HTTP address is known for ${names}. In a new cluster, give each peer metadata: { http: "http://host:port/path" }. In this cluster, run this for each of them: rxraft member set-address <id> <Raft address> --http <URL>`,
+        `The page can't follow all members, because no HTTP address is known for ${names}. In a new cluster, give each peer metadata: { http: "http://host:port/path" }. To fix the running cluster, run the following for each member without an HTTP address: rxraft member set-address <id> <Raft address> --http <URL>`,
       ];
     }
     const own = new URL(this.options.url);
@@ -288,7 +291,7 @@ export class LiveSource implements Source {
       : `open ${living[0]?.url ?? url}/`;
     return [
       `policy ${node}`,
-      `The address of ${node} is newer than this page's security policy. To see the events of ${node}, ${advice}`,
+      `This page's security policy blocks ${node}, because its address was not known when the page loaded. To see the events of ${node}, ${advice}`,
     ];
   }
 

@@ -1,8 +1,7 @@
 import type { ComponentChildren, VNode } from "preact";
-import { ofNode } from "../core/entry.js";
 import type { NodeId, RaftMetrics } from "../index.js";
 import { Sentence, STATUS_LABELS } from "./badges.js";
-import type { ClusterView, NodeView } from "./cluster.js";
+import { type ClusterView, type NodeView, ofNode } from "./cluster.js";
 import { count, duration, GLOSSARY, list, named } from "./words.js";
 
 interface NodeCardProps {

@@ -89,7 +89,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
     setNotice(null);
     try {
       setNotice({ tone: "good", text: await source.perform(action) });
-      setDialog(null);
+      setDialog((current) => (current === "signIn" ? null : current));
     } catch (error) {
       // Normally the form shows the error. If the user has already closed the dialog, show a notice instead.
       if (!isLocked && document.querySelector("dialog") === null) setNotice({ tone: "error", text: messageOf(error) });
