@@ -178,7 +178,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   all: { flags: "--all", description: "every kind of event, not only the essential kinds" },
   since: {
     flags: "--since <moment>",
-    description: "start: also the past events that the nodes still keep; now: only new events (default: now)",
+    description: "now (default): show only new events; start: first replay the past events that the nodes still have",
     choices: ["start", "now"],
   },
   count: { flags: "--count <events>", description: "end after this many events", parse: integer(1, 1_000_000_000) },

@@ -4,7 +4,7 @@ import { entriesChecksum, type Entry, type LogId, type LogIndex, type NodeId, OR
 import { setRemoved } from "./identity.js";
 import { invariant } from "./invariant.js";
 import { promiseOf, storePromise } from "./lease.js";
-import type { Append, AppendReply, Heartbeat } from "./messages.js";
+import type { Append, AppendReply, Heartbeat, MessageHeader } from "./messages.js";
 import { becomeFollower, resetElectionTimer, setLeader } from "./roles.js";
 import { plainLogId, type RaftState } from "./state.js";
 import { isTransferringTo } from "./transfer.js";
@@ -202,7 +202,7 @@ export function replyToLeader(raft: RaftState): void {
   const space = raft.isStorageFull ? ({ full: true } as const) : null;
   if (following.isReplyOwed && isNews) {
     // `send` fills in `history` and `incarnation`.
-    const reply: AppendReply = {
+    const reply: AppendReply & MessageHeader = {
       type: "appendReply",
       term,
       round,

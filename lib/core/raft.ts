@@ -63,7 +63,8 @@ import { emptyOutbox, type HaltInput, type Input, type PersistedInput, type Turn
  * ```ts
  * const core = new RaftCore(options, restored, now);
  * const { write, messages, apply } = core.turn(now, [{ type: "propose", payloads }]);
- * // store `write`, send `messages`, apply `apply`; report the finished write and batch as inputs of later turns
+ * // Store `write`, send `messages`, and apply the batch in `apply`.
+ * // When the write or the batch is done, report that as an input to a later turn.
  * ```
  */
 export class RaftCore {

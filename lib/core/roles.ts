@@ -60,8 +60,8 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
 }
 
 /**
- * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`, because a leader's lease
- * may rely on this server not voting until then, and a candidate votes for itself.
+ * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`. Until then, a leader's
+ * lease may rely on this server not voting, and starting an election would mean voting for itself.
  */
 export function resetElectionTimer(raft: RaftState): void {
   const { electionTimeoutMinMs, electionTimeoutMaxMs } = raft.options;

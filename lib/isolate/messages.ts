@@ -128,7 +128,7 @@ export interface BacklogBounds {
   readonly holdBytes: number;
   /** At this size, the node stops with a fatal error. Otherwise it would run out of memory or lose events. */
   readonly failBytes: number;
-  /** If the application handles no message for this long, it is considered hung, and a leader transfers leadership. */
+  /** If the application handles no message for this long, it is considered hung, and this node gives up leadership. */
   readonly hungMs: number;
 }
 

@@ -207,6 +207,8 @@ export class WorkerNode {
   }
 
   /**
+   * Submits a proposal without copying its payload.
+   *
    * The payload is a view of a frame (a batch of messages from the `Channel`), so it keeps the whole frame in memory.
    * This wastes little: a frame mostly holds other payloads, which are freed at about the same time. Copying the
    * payload would take longer than the rest of this method.

@@ -27,7 +27,8 @@ type Verdict = AccessRole | null | undefined | false;
 
 /** The token syntax of RFC 6750 §2.1, plus a minimum length that makes tokens hard to guess. */
 export const TOKEN_PATTERN = /^[\w.~+/-]{16,}=*$/;
-export const TOKEN_RULE = "at least 16 letters, digits or characters of -._~+/, such as from `openssl rand -hex 16`";
+export const TOKEN_RULE =
+  "at least 16 characters (letters, digits or any of `-._~+/`), such as the output of `openssl rand -hex 16`";
 
 /**
  * Makes an `authorize` function that identifies clients by the header `Authorization: Bearer <token>`.
@@ -74,7 +75,10 @@ export function isHostPattern(value: unknown): boolean {
  */
 export class Access {
   readonly #allowedHosts: readonly string[];
-  /** Caches the last Host header that is allowed whatever the membership is, because most requests repeat it. */
+  /**
+   * The last Host header that named an IP address or matched `#allowedHosts`. Most requests repeat this header.
+   * The hosts of members are not cached, because the membership can change.
+   */
   #lastHost = "";
 
   constructor(

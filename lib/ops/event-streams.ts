@@ -42,8 +42,8 @@ const DRAINS_PER_TURN = 4;
  * range. A client that stops reading is disconnected.
  *
  * With `?metrics=true`, a client can track the node's metrics. It gets a `CurrentState` with the full metrics at the
- * start and after each gap, and updates them from the events that follow. It also gets a selection of older events,
- * which are set aside when the history drops them.
+ * start and after each gap, and updates them from the events that follow. When the history drops old events, it keeps
+ * the important ones in a summary. Such a client receives this summary too.
  */
 export class EventStreams {
   readonly #history: RecentEvents;

@@ -94,7 +94,7 @@ export const READINGS: readonly Reading[] = [
     messagesDropped: ["messages.dropped", "{message}", "Messages that did not fit into a queue."],
     subscriberErrors: ["subscriber.errors", "{error}", "Exceptions that the reporter has thrown."],
     entriesTruncated: ["log.truncated_entries", "{entry}", "Uncommitted entries that a leader has replaced."],
-    storageStalls: ["storage.stalls", "{stall}", "Reports of a disk write that takes too long."],
+    storageStalls: ["storage.stalls", "{stall}", "Disk writes that stalled."],
   }),
 ];
 

@@ -287,8 +287,8 @@ export const MUTANTS: readonly Mutant[] = [
     file: "lib/core/durability.ts",
     edits: [
       [
-        "    this.persistedIndex = Math.min(this.persistedIndex, index);\n    for (const write of this.#pending) write.through = Math.min(write.through, index);\n  }\n\n  /** Keeps",
-        "    this.persistedIndex = Math.min(this.persistedIndex, index);\n  }\n\n  /** Keeps",
+        "    this.persistedIndex = Math.min(this.persistedIndex, index);\n    for (const write of this.#pending) write.through = Math.min(write.through, index);",
+        "    this.persistedIndex = Math.min(this.persistedIndex, index);",
       ],
     ],
     circumstances: SLOW_DISKS,

@@ -54,7 +54,7 @@ describe("wrong options of openReplicated", () => {
     ["a missing reducer", {}, { reducer: undefined }, /reducer is undefined.*function/],
     ["a missing initial state", {}, { initial: undefined }, /initial is undefined/],
     ["a function as reporter", { reporter: () => undefined }, {}, /reporter is a function.*report\(\)/],
-    ["both dataDir and storage", { storage: new MemoryStorage() }, {}, /storage .*remove one/],
+    ["both dataDir and storage", { storage: new MemoryStorage() }, {}, /storage .*drop this option or `dataDir`/],
     ["a misspelt option", {}, { initialState: 0 }, /initialState .*did you mean initial\?/],
     ["a misspelt option of the node", { dataDri: "x" }, {}, /node.dataDri .*did you mean dataDir\?/],
     ["a misspelt policy", { snapshotPolicy: { entires: 1 } }, {}, /snapshotPolicy.entires .*entries\?/],

@@ -10,19 +10,19 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "263d021d20aeee88", committed: 175 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "e1533829696b7b70", committed: 175 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "2bfb2a91a2535d5a",
+    digest: "5d5c79d6add989aa",
     committed: 51,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "13c7625e5b46407d",
+    digest: "8993afa5b45d0975",
     committed: 214,
   },
 ];

@@ -426,7 +426,7 @@ function explain(error: NodeJS.ErrnoException): string {
     case "EADDRINUSE":
       return "the address is in use; stop the process that holds it, or choose another port";
     case "EADDRNOTAVAIL":
-      return "this machine has no such address; listen on one of its own, or on 0.0.0.0 (option `listen`), and check that `id` names this machine";
+      return "this machine has no such address; check that `id` is the id of the node on this machine; if so, set `listen` to a local address or 0.0.0.0";
     case "EACCES":
       return "permission denied; choose port 1024 or higher";
     case "EAI_AGAIN":
