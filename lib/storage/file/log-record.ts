@@ -53,8 +53,8 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  */
 export interface LogRecord {
   /**
-   * The index of the entry before the record's first entry. The record truncates the log after this index before it
-   * adds its own entries, if it has any.
+   * The index of the entry before the record's first entry. The record first removes all log entries after this index.
+   * Then it appends its own entries, if any.
    */
   readonly previousIndex: LogIndex;
   readonly entries: readonly Entry[];
