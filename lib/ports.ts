@@ -97,7 +97,7 @@ export interface StateMachine<C, R, Q = never, A = never> {
   /**
    * Adds data to a command before it is encoded. Runs only on the node that proposes the command. If a local setting
    * affects the state, add the setting to the command here, so that all nodes apply the same value. If `prepare`
-   * returns null or undefined, the node uses the original command.
+   * returns undefined, the node uses the original command.
    */
   prepare?(command: C): C;
   /** Answers a query from the current state without changing it. */
@@ -116,6 +116,14 @@ export interface StateMachine<C, R, Q = never, A = never> {
    * complete.
    */
   readonly notices?: Observable<MachineNotice>;
+}
+
+/** Returns the command that the node should encode. See {@link StateMachine.prepare}. */
+export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare">, command: C): C {
+  const prepared = machine.prepare?.(command);
+  // Null is a valid command, so `??` would be wrong here.
+  if (prepared === undefined) return command;
+  return prepared;
 }
 
 /** The owner of a store's data. Every `open` compares this identity with the identity on disk. */

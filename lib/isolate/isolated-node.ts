@@ -41,7 +41,7 @@ import type {
 } from "../node/raft-node.js";
 import { readTimeoutOf } from "../node/reads.js";
 import { takeFreshSnapshot } from "../node/snapshot-keeper.js";
-import { type Committed, type Storage, systemClock, type Transport } from "../ports.js";
+import { type Committed, prepareCommand, type Storage, systemClock, type Transport } from "../ports.js";
 import { SnapshotReaders } from "../storage/file/snapshots.js";
 import { type Pem, TcpTransport, type TlsOptions, type TlsSource } from "../transport/tcp.js";
 import { readTls } from "../transport/tcp/tls.js";
@@ -183,7 +183,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       this.assertRunning();
       signal?.throwIfAborted();
       const { commandCodec, stateMachine } = this.options;
-      const payload = commandCodec.encode(stateMachine.prepare === undefined ? command : stateMachine.prepare(command));
+      const payload = commandCodec.encode(prepareCommand(stateMachine, command));
       // Decode the payload now, so that an undecodable command fails here and never enters the log. The state machine
       // later applies this decoded copy.
       const copy = commandCodec.decode(payload);

@@ -16,6 +16,7 @@ import {
 import {
   type Clock,
   type Committed,
+  prepareCommand,
   type RecoveredState,
   type StateMachine,
   type Storage,
@@ -131,7 +132,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     try {
       const { commandCodec, stateMachine } = this.options;
-      const payload = commandCodec.encode(stateMachine.prepare === undefined ? command : stateMachine.prepare(command));
+      const payload = commandCodec.encode(prepareCommand(stateMachine, command));
       const proposal = new Proposal(payload, this.clock.now(), timeoutOf(options, this.requestTimeoutMs));
       proposal.traceparent = options.traceparent ?? null;
       this.submit(proposal, options.signal);

@@ -1,7 +1,14 @@
 import { type Observable, Subject } from "rxjs";
 import type { LogIndex, Term } from "../core/entry.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError, refuseUnknownOptions } from "../errors.js";
-import { type Codec, type Committed, isPromise, type MachineNotice, type StateMachine } from "../ports.js";
+import {
+  type Codec,
+  type Committed,
+  isPromise,
+  type MachineNotice,
+  prepareCommand,
+  type StateMachine,
+} from "../ports.js";
 import { applyToSchedules, isScheduleName, type ScheduleCommand, type ScheduleProgress } from "./schedule-table.js";
 import {
   ByteReader,
@@ -129,10 +136,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     if (!isSessionCommand(command)) return command;
     if (command.type === "openSession") return { ...command, ...limits };
     if (!("command" in command)) return command;
-    const prepared = {
-      ...command,
-      command: machine.prepare === undefined ? command.command : machine.prepare(command.command),
-    };
+    const prepared = { ...command, command: prepareCommand(machine, command.command) };
     return version === versionOf(prepared) ? prepared : { ...prepared, version };
   }
 

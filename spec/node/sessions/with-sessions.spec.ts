@@ -345,3 +345,10 @@ test("the application's prepare may turn a command into null", () => {
   });
   expect(machine.prepare(word(1, 1, "a"))).toMatchObject({ command: null });
 });
+
+test("the original command is kept if the application's prepare returns nothing", () => {
+  const machine = withSessions(Object.assign(new ListMachine(), { prepare: () => undefined as never }), {
+    resultCodec: msgpackCodec<number>(),
+  });
+  expect(machine.prepare(word(1, 1, "a"))).toEqual(word(1, 1, "a"));
+});
