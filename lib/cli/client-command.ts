@@ -45,7 +45,7 @@ export interface ClientContext extends ProcessContext {
   readonly cluster: ClusterClient;
 }
 
-/** Prints a result: `value` as one line of JSON with --json, otherwise the human-readable `text`. */
+/** With --json, prints `value` as one line of JSON. Otherwise prints the human-readable `text`. */
 export function print(context: ClientContext, value: unknown, text: () => string): void {
   if (context.flags.json === true) context.write(`${JSON.stringify(value)}\n`);
   else context.terminal.line(text());

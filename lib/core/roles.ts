@@ -60,8 +60,8 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
 }
 
 /**
- * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`. Until then, a leader's
- * lease may rely on this server not voting, and starting an election would mean voting for itself.
+ * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`. Until then, this server
+ * must not vote, even for itself, because a leader's lease may depend on that.
  */
 export function resetElectionTimer(raft: RaftState): void {
   const { electionTimeoutMinMs, electionTimeoutMaxMs } = raft.options;

@@ -134,5 +134,5 @@ export function checkedFold(before: RaftMetrics, item: Item): RaftMetrics {
   } catch (error) {
     cause = error;
   }
-  throw new Error(`its fields don't fit the kind ${item.type}`, { cause });
+  throw new Error(`its fields are not valid for the type ${item.type}`, { cause });
 }

@@ -101,7 +101,7 @@ export class LiveSource implements Source {
         return `${node} has stepped down.`;
       case "pause":
         await this.#ask(node, "/elections", { paused: true });
-        return `${node} leaves elections to the other voters.`;
+        return `${node} will not start elections.`;
       case "resume":
         await this.#ask(node, "/elections", { paused: false });
         return `${node} may start elections again.`;
@@ -197,7 +197,7 @@ export class LiveSource implements Source {
       if (link !== undefined && (obstacle !== null || link.url !== url)) this.#unlink(link);
       if (url !== null && obstacle === null && !this.#links.has(node)) this.#link(node, url);
     }
-    // A removed member is followed until it stops, so that its last events are shown.
+    // To show a removed member's last events, the page streams from it until the connection fails.
     for (const link of this.#links.values())
       if (!urls.has(link.node) && link.state instanceof Error) this.#unlink(link);
     const advice = this.#adviceAfterRemoval();

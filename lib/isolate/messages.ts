@@ -61,8 +61,8 @@ export type ToWorker =
   /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
   /**
-   * Answers a `machine` message (see `ToApplication`) whose operation was `reset` or `restore`. With request 0, reports
-   * that the state machine has failed to apply a batch.
+   * Answers a `machine` message (see `ToApplication`) whose operation was `reset` or `restore`. If `request` is 0, this
+   * message instead reports that the state machine failed to apply a batch.
    */
   | { readonly type: "machineDone"; readonly request: number; readonly error: EncodedError | null }
   | { readonly type: "notice"; readonly notice: MachineNotice }

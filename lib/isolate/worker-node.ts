@@ -31,8 +31,8 @@ type Limited = Pick<CallOptions, "signal">;
 /** How many times per `hungMs` this thread checks that the application still responds. */
 const HUNG_CHECKS = 15;
 /**
- * A state machine counts as fast if its last batch took less than this. A slower state machine may be falling behind,
- * so `#postBatch` never delays its batches.
+ * A state machine counts as fast if its last batch took less than this. `#postBatch` delays batches only for a fast
+ * state machine, because a slow one may already be falling behind.
  */
 const FAST_BATCH_MS = 1;
 

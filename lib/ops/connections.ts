@@ -29,8 +29,8 @@ interface Connection {
 
 /**
  * Tracks the open connections and their requests, and protects the server from two kinds of abuse:
- * - Clients that never read their responses use up memory. When this memory exceeds `maxUnreadBytes`, the connection
- *   with the oldest unread response is closed.
+ * - If a client never reads its responses, they pile up in memory. When unread responses and pipelined requests
+ *   together exceed `maxUnreadBytes`, the connection with the oldest unread response is closed.
  * - Clients that pipeline many requests and then disconnect waste parsing time. See `MAX_ABANDONED_PER_SECOND`.
  */
 export class Connections {

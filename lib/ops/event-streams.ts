@@ -43,7 +43,7 @@ const DRAINS_PER_TURN = 4;
  *
  * With `?metrics=true`, a client can track the node's metrics. It gets a `CurrentState` with the full metrics at the
  * start and after each gap, and updates them from the events that follow. When the history drops old events, it keeps
- * the important ones in a summary. Such a client receives this summary too.
+ * the important ones in a summary. A client that sets `?metrics=true` also receives this summary.
  */
 export class EventStreams {
   readonly #history: RecentEvents;
@@ -201,8 +201,9 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
 /**
  * Emits when the socket has drained. `count` is the number of times that the stream has filled the socket so far.
  *
- * With a fast client, `drain` fires before the event loop gets to run, so this function yields every few drains.
- * Without yielding, replaying the history to one client blocked a leader on a busy machine for 770 ms.
+ * With a fast client, `drain` fires before the event loop gets to run. So after every few drains, this function waits
+ * for `setImmediate` before it emits. Without yielding, replaying the history to one client blocked a leader on a busy
+ * machine for 770 ms.
  */
 function drained(outgoing: ServerResponse, count: number): Observable<unknown> {
   const drains = fromEvent(outgoing, "drain");

@@ -175,7 +175,7 @@ export class Cluster implements Surroundings {
         return `${id} does not lead now.`;
       case "pause":
         await this.server(id).call((node) => node.pauseElections());
-        return `${id} leaves elections to the other voters.`;
+        return `${id} will not start elections.`;
       case "resume":
         await this.server(id).call((node) => node.resumeElections());
         return `${id} takes part in elections again.`;

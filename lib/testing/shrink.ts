@@ -149,8 +149,8 @@ function turnsOf({ turns = 2000 }: { readonly turns?: number }): number {
 }
 
 /**
- * A simulation injects faults during its first `turns * nodes` turns. Returns the smallest value of `turns` for which
- * this period includes the failure.
+ * The option `turns` is per node: faults go on until all nodes together have taken `turns * nodes` turns. Returns the
+ * smallest value of `turns` for which this period includes the failure.
  */
 function turnsFor({ nodes = 5 }: { readonly nodes?: number }, { turn }: SimulationError): number {
   return Math.floor(turn / nodes) + 1;

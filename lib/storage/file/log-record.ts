@@ -42,7 +42,7 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  *                 u32  length of the block, in bytes: at most 64 KiB, unless it holds a single larger entry
  *                 u32  number of entries
  *
- * entry           u32  parity: the XOR of the entry's other 32-bit words; finds the damaged entry in a damaged block
+ * entry           u32  parity: the XOR of the entry's other 32-bit words; shows which entry of a block is damaged
  *                 u32  length of the payload, in bytes
  *                 u32  low 32 bits of the term
  *                 u32  high 16 bits of the term; the kind of the entry in the top byte

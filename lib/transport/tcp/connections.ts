@@ -348,7 +348,8 @@ export class Listener {
     const known = this.#links.get(greeting.from);
     if (refusal !== "") this.#refuse(socket, greeting, refusal);
     else if (known === undefined) this.#welcome(socket, greeting, rest);
-    else if (known.isProbed) this.#refuse(socket, greeting, "another connection under this id is being examined");
+    else if (known.isProbed)
+      this.#refuse(socket, greeting, "this node id is already connected; checking whether that connection is alive");
     else this.#resolveDuplicate(raw, known, socket, greeting, rest);
   }
 

@@ -71,7 +71,10 @@ describe("S79 a second connection with the same node id", () => {
     await probed;
     const rejection = first(a.rejections);
     const three = await greetRaw(a.address);
-    expect(await rejection).toEqual({ from: "peer", reason: "another connection under this id is being examined" });
+    expect(await rejection).toEqual({
+      from: "peer",
+      reason: "this node id is already connected; checking whether that connection is alive",
+    });
     one.destroy();
     for (const socket of [await two, three]) socket.destroy();
   });
