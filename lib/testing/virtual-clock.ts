@@ -71,17 +71,18 @@ export class VirtualClock implements Clock {
   /**
    * Moves the clock forward by `ms` milliseconds. Runs every callback that becomes due, and awaits `settled()` after
    * each.
-   * @throws {ConfigError} if `ms` is negative or not a number.
+   * @throws {ConfigError} if `ms` is not a finite number from 0.
    */
   async advance(ms: number): Promise<void> {
-    if (!(ms >= 0)) throw new ConfigError([{ option: "ms", value: ms, allowed: "a number from 0" }]);
+    if (!Number.isFinite(ms) || ms < 0)
+      throw new ConfigError([{ option: "ms", value: ms, allowed: "a finite number from 0" }]);
     const end = this.#now + ms;
     await settled();
     while (this.nextAt <= end) {
       this.runNext();
       await settled();
     }
-    this.#now = end;
+    this.#now = Math.max(this.#now, end); // a concurrent `advance` may have moved the clock further
   }
 
   #add(dueAt: number, callback: () => void): () => void {

@@ -79,6 +79,12 @@ describe("VirtualClock", () => {
   });
 });
 
-test.each([-5, NaN])("a virtual clock refuses to advance by %d ms", async (ms) => {
-  await expect(new VirtualClock().advance(ms)).rejects.toThrow("a number from 0");
+test.each([-5, NaN, Infinity, "5" as unknown as number])("a virtual clock refuses to advance by %d ms", async (ms) => {
+  await expect(new VirtualClock().advance(ms)).rejects.toThrow("a finite number from 0");
+});
+
+test("a virtual clock never moves backwards when two calls of advance overlap", async () => {
+  const clock = new VirtualClock();
+  await Promise.all([clock.advance(1000), clock.advance(10)]);
+  expect(clock.now()).toBe(1000);
 });
