@@ -169,7 +169,7 @@ export class ReplicatedStore<S, A> {
   /** Closes the client session if a leader is known, then stops the node. */
   async stop(): Promise<void> {
     if (this.node.metrics.value.leaderId !== null && this.node.metrics.value.runningState === "running") {
-      await this.session.close({ timeoutMs: CLOSE_TIMEOUT_MS }).catch(() => undefined); // the session expires by itself
+      await this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined); // the session expires by itself
     }
     await this.node.stop();
   }

@@ -66,8 +66,8 @@ export class RetryingProposer<C, R> {
 
   /**
    * @param build creates the command. Called for each attempt, so that every attempt carries the current time.
-   * @throws {TimeoutError} or the signal's reason if no attempt took effect.
-   * @throws {ProposalIndeterminateError} if an attempt may have taken effect.
+   * @throws {TimeoutError} at the deadline, or the signal's reason on abort. No attempt has taken effect then.
+   * @throws {ProposalIndeterminateError} instead of these two, if an attempt may have taken effect.
    * @throws the node's own error if retrying would not help.
    */
   propose(build: () => SessionCommand<C>, limits: Limits): Promise<Persisted<Applied<SessionResult<R>>>> {
@@ -358,7 +358,7 @@ export class ReopeningSession<C, R> {
       } catch (error) {
         if (error instanceof SessionExpiredError) this.forget(opening);
         else if (!(error instanceof TimeoutError)) throw error;
-        // `openSession` has its own time limit. If opening timed out but the command still has time, try again.
+        // Give up only at the command's own deadline. If only `openSession` has timed out, the loop tries again.
         else if (limits.deadline - clock.now() < 1) {
           const diagnosis = diagnoseMetrics(this.node.metrics.value, error);
           throw new TimeoutError("dispatch", limits.timeoutMs, { diagnosis });
@@ -367,11 +367,13 @@ export class ReopeningSession<C, R> {
     }
   }
 
-  /** Closes the session, if one is open. A later command opens a new one. */
-  async close(options: CallOptions = {}): Promise<void> {
-    const opening = this.current;
+  /** Closes the session. `timeoutMs` includes the wait for a session that is still opening. */
+  async close(timeoutMs: number): Promise<void> {
+    const { current, clock } = this;
+    if (current === null) return;
     this.current = null;
-    if (opening !== null) await (await opening).close(options);
+    const closed = current.then((session) => session.close({ timeoutMs }));
+    await within(closed, limitsFrom({}, timeoutMs, clock), clock, "close", this.diagnose);
   }
 
   /** Returns the current session, or opens a new one if there is none. */

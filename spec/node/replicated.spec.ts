@@ -78,6 +78,17 @@ describe("the replicated store", () => {
     expect(dispatched.value).toBe(5);
   });
 
+  test("stop does not wait for a session that the leader never opens", async () => {
+    const follower = followerOf(await leader());
+    await clock.advance(200);
+    network.intercept((_from, _to, message) => (message.type === "forwardRequest" ? "drop" : "deliver"));
+    const dispatched = outcomeOf(follower.dispatch(1));
+    await clock.settle();
+    const stopped = outcomeOf(follower.stop());
+    await clock.advance(500 + 2_000); // the limits for closing the session and for draining
+    expect([stopped.state, dispatched.state]).toEqual(["resolved", "rejected"]);
+  });
+
   test("state emits the current state, then each change", async () => {
     const leading = await leader();
     const follower = followerOf(leading);
