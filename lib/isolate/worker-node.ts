@@ -148,9 +148,9 @@ export class WorkerNode {
   }
 
   /**
-   * Transfers leadership if the application hangs, or is so far behind that this node refuses commands. Otherwise this
-   * thread would keep sending heartbeats, and the cluster would be stuck with a leader that can't run jobs or accept
-   * writes.
+   * Transfers leadership if the application hangs, or is so far behind that this node refuses commands. Without the
+   * transfer, this thread would keep sending heartbeats, and the cluster would be stuck with a leader that can't run
+   * jobs or accept writes.
    */
   #watchApplication(hungMs: number, isBehind: () => boolean): void {
     let silentChecks = 0;

@@ -34,7 +34,7 @@ export function diagnose(view: ClusterView): string {
     return `no leader, because a new cluster is founded only when all its peers are running; ${outage ?? wait}`;
   }
   if (!isMember(configuration, nodeId))
-    return "no leader, because this node is in no cluster; start all nodes of the option `peers` to found one, or add this node with changeMembership() on a member";
+    return "no leader, because this node is in no cluster; to create a cluster, start every node listed in `peers`; to join a cluster, call changeMembership() on one of its members";
   return `no leader is known; ${outage ?? `an election needs a majority of ${listed(voters)}; retry shortly`}`;
 }
 

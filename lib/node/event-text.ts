@@ -72,7 +72,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     "info",
     (e, node) => `${node} waits longer for its followers, because it was itself paused or busy for ${ms(e.sleptMs)}`,
   ],
-  ElectionsPaused: ["info", (_, node) => `${node} leaves elections to the other nodes until it is resumed`],
+  ElectionsPaused: ["info", (_, node) => `${node} is paused: it starts an election only if no other node wins one`],
   ElectionsResumed: ["info", (_, node) => `${node} may start elections again`],
   PreVoteStarted: ["debug", (_, node) => `${node} asks whether the other nodes would elect it`],
   PreVoteConcluded: [
@@ -88,7 +88,13 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   VoteRejected: ["debug", (e, node) => `${node} ${vote(false, e.preVote)} for ${e.to}${because(e.reason)}`],
   VoteReceived: ["debug", (e, node) => `${e.from} ${vote(e.granted, e.preVote)} for ${node}`],
   ElectionWon: ["info", (e, node) => `${node} won the election after ${ms(e.durationMs)}`],
-  ElectionLost: ["info", (e, node) => `${node} lost the election${because(e.reason)}`],
+  ElectionLost: [
+    "info",
+    (e, node) =>
+      e.reason === "requested"
+        ? `${node} abandoned the election, because it was asked to start a new one`
+        : `${node} lost the election${because(e.reason)}`,
+  ],
   TermAdvanced: [
     "debug",
     (e, node) => `${node} entered election term ${e.to}${because(e.cause === "message" ? "higherTerm" : e.cause)}`,
@@ -156,11 +162,12 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ],
 
   // — Membership —
-  MembershipAppended: ["debug", (e, node) => `${node} begins to work with ${members(e.configuration)}`],
+  MembershipAppended: ["debug", (e, node) => `${node} now uses the configuration with ${members(e.configuration)}`],
   MembershipCommitted: ["info", (e) => `the cluster has agreed on ${members(e.configuration)}`],
   MembershipReverted: [
     "warn",
-    (e, node) => `${node} returns to ${members(e.configuration)}, because the leader lacks the newer change`,
+    (e, node) =>
+      `${node} reverts to the configuration with ${members(e.configuration)}, because the newer one is not in the leader's log`,
   ],
   MembershipRejected: ["info", (e, node) => `${node} refused to change the members${becauseText(e.reason)}`],
   MemberLostData: ["error", (e) => e.message],
@@ -170,7 +177,10 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
 
   // — Replication —
   ReplicationStarted: ["debug", (e, node) => `${node} begins to copy its log to ${e.peer}`],
-  ReplicationStopped: ["debug", (e, node) => `${e.peer} gets no more entries from ${node}${because(e.reason)}`],
+  ReplicationStopped: [
+    "debug",
+    (e, node) => `${node} stops sending entries to ${e.peer}${becauseOfPeer(e.reason, node, e.peer)}`,
+  ],
   ReplicationStateChanged: ["debug", (e, node) => `${node} ${REPLICATION_STEPS[e.state]} ${e.peer}`],
   ReplicationProgressed: ["debug", (e, node) => `${node} knows that ${e.peer} has the log up to entry ${e.matched}`],
   PeerContacted: [
@@ -191,7 +201,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     (e, node) =>
       e.outcome === "acknowledged"
         ? `${e.peer} got a snapshot from ${node} in ${ms(e.ms)}`
-        : `${e.peer} did not get the snapshot from ${node}${because(e.outcome === "superseded" ? "resent" : e.outcome)}`,
+        : `${e.peer} did not get the snapshot from ${node}${becauseOfPeer(e.outcome === "superseded" ? "resent" : e.outcome, node, e.peer)}`,
   ],
   SnapshotReceived: [
     "debug",
@@ -200,7 +210,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   SnapshotInstalled: ["info", (e, node) => `${node} caught up to entry ${e.last.index} with the leader's snapshot`],
 
   // — Clients —
-  ProposalsAccepted: ["debug", (e, node) => `${some(e.count, "command")} of ${node} entered the leader's log`],
+  ProposalsAccepted: ["debug", (e, node) => `${some(e.count, "command")} proposed on ${node} entered the leader's log`],
   ProposalForwarded: [
     "debug",
     (e, node) => `${node} passed a command to the leader ${e.to}; it was ${e.outcome} after ${ms(e.ms)}`,
@@ -247,7 +257,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ],
   MessagesDropped: [
     "debug",
-    (e, node) => `${node} dropped ${some(e.count, "message")}, because its ${e.queue} queue was full`,
+    (e, node) => `${node} dropped ${some(e.count, "message")}, which did not fit into its ${e.queue} queue`,
   ],
   SubscriberFailed: [
     "error",
@@ -302,7 +312,7 @@ const REASONS = {
   indeterminate: "it can no longer learn the outcome",
   leaderAlive: "it still hears from a leader",
   leaderDiscovered: "it has heard from a leader",
-  leadershipLost: "the sender no longer leads",
+  leadershipLost: "it no longer leads",
   logBehind: "the candidate's log is behind its own",
   logMismatch: "they don't continue its log",
   manual: "it was asked to",
@@ -325,7 +335,7 @@ const REASONS = {
   superseded: "a new leader has committed other commands instead",
   timedOut: "the time ran out",
   timeout: "too few votes arrived in time",
-  transfer: "the leadership is being handed over",
+  transfer: "a handover of the leadership was requested",
   transferFailed: "the handover of the leadership failed",
   transferred: "the leadership was handed over",
   storageFull: "a disk is full",
@@ -336,6 +346,12 @@ const REASONS = {
 /** Accepts only keys of `REASONS`, so a new reason does not compile until it has a text there. */
 function because(reason: keyof typeof REASONS): string {
   return becauseText(reason);
+}
+
+/** Like `because`, for a sentence about a leader and its peer. There, "it" could mean either node. */
+function becauseOfPeer(reason: keyof typeof REASONS, leader: string, peer: string): string {
+  if (reason === "leadershipLost") return `, because ${leader} no longer leads`;
+  return because(reason).replace("because it ", `because ${peer} `);
 }
 
 /** Like `because`, but accepts any string, such as free text or a reason from a newer version of rxraft. */

@@ -39,9 +39,9 @@ export const STATUS_ROUTES: Routes = {
 };
 
 /**
- * Decides whether a node has caught up with the leader. The node's own commit index is no help: a follower that is far
- * behind has an equally old commit index. Instead, each check performs an empty linearizable read (thesis §6.4). The
- * node asks for the leader's commit index, and waits until it has applied the log up to that index.
+ * Decides whether a node has caught up with the leader. Each check performs an empty linearizable read (thesis §6.4):
+ * the node asks for the leader's commit index, and waits until it has applied the log up to that index. The node can't
+ * use its own commit index for this, because that index is out of date on a follower that is far behind.
  */
 export class Readiness {
   #isShuttingDown = false;
@@ -57,7 +57,7 @@ export class Readiness {
   async obstacle(): Promise<string | null> {
     const { runningState, leaderId, membership } = this.node.metrics.value;
     if (this.#isShuttingDown) return "the node is shutting down";
-    if (runningState !== "running") return `the node is ${runningState}`;
+    if (runningState !== "running") return `the node is not running (state: ${runningState})`;
     if (leaderId === null)
       return isMember(membership.effective, this.node.id)
         ? "no leader is known; an election needs a majority of the voters"

@@ -41,8 +41,8 @@ type State =
  *
  * `send` only queues a message. The queued messages are sent together when the node calls `flush()`, or at the latest
  * in the next microtask. Heartbeats, votes and replies are urgent: they overtake bulk messages, such as appends and
- * snapshots. They can even overtake a long message that is already partly sent. Urgent messages stay in order among
- * themselves, and so do bulk messages. A bulk message never overtakes an urgent message.
+ * snapshots. They can even overtake a long message that is already partly sent. On each connection, urgent messages stay
+ * in order among themselves, and so do bulk messages. A bulk message never overtakes an urgent message.
  *
  * Without `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
  * configuration mistakes, not against attackers.
@@ -144,8 +144,8 @@ export class TcpTransport implements Transport {
 
   send(to: NodeId, message: PeerMessage): void {
     if (this.#state.type !== "running") return;
-    // If our connection to the peer is down, fall back to the connection that the peer has opened to us. We may be
-    // dialing an outdated address, because a node that is catching up takes its addresses from old configurations.
+    // If our connection to the peer is down, fall back to the connection that the peer has opened to us. Our address
+    // for the peer may be outdated: while this node catches up, it takes addresses from old configurations.
     const dialer = this.#dialers.get(to);
     const connection = dialer?.isDown === false ? dialer : (this.#state.listener.linkFrom(to) ?? dialer);
     if (connection === undefined || connection.queue === null) return;

@@ -11,7 +11,7 @@ export const START_EMPTY =
   "If the other voters have a leader (rxraft status), move this node's data directory aside, " +
   "and start the node with an empty directory and without `peers` (rxraft serve --join --listen <its address>): the leader then sends it all data. " +
   "If they have no leader, start them first; if that is impossible, see rxraft help recover. " +
-  "Don't delete the directory, and don't replace it or any of its files with an older copy: this can lose acknowledged writes";
+  "Keep the damaged directory. Never start the node from an older copy of the directory or of any file in it: this can lose acknowledged writes";
 
 /** Returns the error for acknowledged data that can't be read back. */
 export function damage(

@@ -2,8 +2,8 @@
 import type { SimulatedCluster } from "../simulated-cluster.js";
 
 /**
- * Each simulated node runs a dummy job with `whileLeader`. This is how long to wait for the job to run steadily on a
- * leader, in election timeouts.
+ * How many election timeouts to wait until the dummy job runs steadily on a leader. Each simulated node registers this
+ * job with `whileLeader`.
  */
 const JOB_TIMEOUTS = 20;
 /** Replaces `JOB_TIMEOUTS` while the disks are slow. */
@@ -23,7 +23,7 @@ export async function expectRunningJob(cluster: SimulatedCluster): Promise<void>
   await cluster.runUntil(() => isSteady() || clock.now() > deadline);
   if (!isSteady())
     throw new Error(
-      `liveness: without faults no leader had a steady lease and a running job by ${deadline.toFixed(0)} ms`,
+      `liveness: all faults have ended, but at ${deadline.toFixed(0)} ms there is still no leader with a steady lease and a running job`,
     );
 }
 

@@ -21,8 +21,9 @@ export interface TcpTransportOptions {
   /**
    * The maximum size of a send queue. Each peer has two queues: one for urgent messages, such as heartbeats and votes,
    * and one for bulk messages, such as appends and snapshots. A message that does not fit into its queue is dropped and
-   * counted. An empty queue accepts a message of any size. The limit is capped at 1 MiB for a node that is not a known
-   * peer, such as a new server. Default 32 MiB.
+   * counted. An empty queue accepts a message of any size. Default 32 MiB.
+   *
+   * If the receiver is not a known peer, such as a new server, its queues hold at most 1 MiB each.
    */
   readonly maxQueueBytes?: number;
   /**

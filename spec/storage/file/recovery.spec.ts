@@ -283,7 +283,7 @@ describe("a log of several files is refused with a reason when one file", () => 
   async function expectRefusal(): Promise<void> {
     await expect(new FileStorage({ path: fixture.path }).open(IDENTITY)).rejects.toThrow(CorruptLogError);
     await expect(new FileStorage({ path: fixture.path }).open(IDENTITY)).rejects.toThrow(
-      /move this node's data directory aside, and start the node with an empty directory.*Don't delete the directory/,
+      /move this node's data directory aside, and start the node with an empty directory.*Keep the damaged directory/,
     );
   }
 
