@@ -5,7 +5,7 @@ import { availableParallelism } from "node:os";
  * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/types/project.spec.ts` checks them once for all files.
  */
 export default {
-  testEnvironment: "node",
+  testEnvironment: "<rootDir>/spec/support/environment.ts",
   roots: ["<rootDir>/spec"],
   testMatch: ["**/*.spec.ts"],
   testPathIgnorePatterns: ["\\.long\\.spec\\.ts$"],
