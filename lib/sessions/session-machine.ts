@@ -466,9 +466,13 @@ const FIELDS = {
 export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<SessionCommand<C>> {
   return {
     encode(command) {
+      // An entry that `decode` refuses would stop every node that applies it, again after each restart.
+      if (!isSessionCommand(command))
+        throw new EncodingError(
+          "the value is not a valid session command; pass an action to store.dispatch(), or a command to a session's propose()",
+        );
       const fields: readonly string[] = FIELDS[command.type];
-      const name = "name" in command ? new TextEncoder().encode(command.name) : null;
-      const payload = "command" in command ? inner.encode(command.command) : name;
+      const payload = payloadOf(command, inner);
       const headBytes = 1 + 8 * fields.length;
       const bytes = new Uint8Array(headBytes + (payload?.length ?? 0));
       const view = new DataView(bytes.buffer);
@@ -500,4 +504,21 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       return command as SessionCommand<C>;
     },
   };
+}
+
+/** Returns the bytes that follow the numeric fields; null if this type of command has none. */
+function payloadOf<C>(command: SessionCommand<C>, inner: Codec<C>): Uint8Array | null {
+  switch (command.type) {
+    case "command":
+    case "plain":
+      return inner.encode(command.command);
+    case "openSchedule":
+    case "startSlot":
+    case "finishSlot":
+      return new TextEncoder().encode(command.name);
+    case "openSession":
+    case "keepAlive":
+    case "closeSession":
+      return null;
+  }
 }

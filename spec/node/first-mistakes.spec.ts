@@ -94,6 +94,16 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
     await expectError(() => open({ isolate }), "RAFT_STORAGE", /is a file.*choose another/);
   });
 
+  it("F6: an action that is proposed to the node of a store is refused, and the store goes on", async () => {
+    const store = await open({ isolate });
+    await store.dispatch(1);
+    for (const action of [{ type: "closeSession", user: "ann" }, { type: "add" }, 1])
+      await expectError(() => store.node.propose(action as never), "RAFT_ENCODING", "store.dispatch()");
+    await store.dispatch(1);
+    await store.stop();
+    expect(store.state.value).toBe(2);
+  });
+
   it("F6: wrong calls get RaftErrors that name the mistake", async () => {
     const store = await open({ isolate });
     const { node } = store;

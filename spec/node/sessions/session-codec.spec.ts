@@ -33,6 +33,13 @@ describe("the codec of session commands", () => {
     );
   });
 
+  test.each([
+    { type: "openSession", wallTime: 0, name: "x" },
+    { type: "closeSession", wallTime: 0, session: 1, command: "x" },
+  ] as const)("decodes a command of the type $type that has a surplus field", (each) => {
+    expect(codec.decode(codec.encode(each)).type).toBe(each.type);
+  });
+
   test("returns a session command or throws an Error for any bytes", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 60 }), fc.integer({ min: 0, max: 6 }), (bytes, kind) => {
