@@ -14,7 +14,7 @@ import {
   switchMap,
   takeUntil,
 } from "rxjs";
-import { ConfigError, type ConfigProblem, JobError, unknownOptions } from "../errors.js";
+import { ConfigError, type ConfigProblem, JobError, ProposalIndeterminateError, unknownOptions } from "../errors.js";
 import { type ActiveLeadership, activeLeadership, type ObservedNode } from "../node/operators.js";
 import { MAX_TIMER_MS } from "../node/options.js";
 import { type Clock, systemClock } from "../ports.js";
@@ -222,10 +222,12 @@ function isThenable<T>(value: ObservableInput<T>): value is PromiseLike<T> {
 
 /**
  * True if `error` is just the signal's abort. `fetch` throws `signal.reason` itself, while Node.js modules throw an
- * `AbortError` with that reason as its `cause`.
+ * `AbortError` with that reason as its `cause`. An aborted `dispatch` or `propose` throws a
+ * `ProposalIndeterminateError` if its command may be in the log.
  */
 export function isAbort(error: unknown, signal: AbortSignal): boolean {
   if (!signal.aborted) return false;
+  if (error instanceof ProposalIndeterminateError) return error.reason === "aborted";
   const { name, cause } = (error ?? {}) as Partial<Error>;
   return error === signal.reason || (name === "AbortError" && cause === signal.reason);
 }

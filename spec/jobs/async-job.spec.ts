@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { setTimeout } from "node:timers/promises";
 import { defer, NEVER } from "rxjs";
-import { type JobContext, type JobOptions, whileLeader } from "../../lib/index.js";
+import { type JobContext, type JobOptions, ProposalIndeterminateError, whileLeader } from "../../lib/index.js";
 import { defined } from "../support/defined.js";
 import { body, deposedIn, electedIn } from "../support/events.js";
 import { FakeNode } from "../support/fake-node.js";
@@ -119,6 +119,18 @@ describe("whileLeader with an async job", () => {
     await elect(1);
     await Promise.all(jobs.map((each) => each.stop()));
     expect(errors).toEqual([]);
+  });
+
+  test.each([
+    ["aborted", 0],
+    ["timeout", 1],
+  ] as const)("after the abort, a write that ends as %s causes %i reports", async (reason, count) => {
+    const stopped = whileLeader(node, job, options);
+    await elect(1);
+    const stopping = stopped.stop();
+    lastRun().reject(new ProposalIndeterminateError(reason));
+    await stopping;
+    expect(errors).toHaveLength(count);
   });
 
   test("F10: a failure of the node aborts the job, and is reported instead of thrown", async () => {
