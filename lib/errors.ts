@@ -361,8 +361,10 @@ export class FatalError extends RaftError {
  * @param path for nested options, the name of the option that contains them.
  */
 export function unknownOptions(options: unknown, knownNames: readonly string[], path?: string): ConfigProblem[] {
-  if (typeof options !== "object" || options === null || Array.isArray(options))
-    return [{ option: path ?? "options", value: options, allowed: `an object with ${listOf(knownNames)}` }];
+  if (typeof options !== "object" || options === null || Array.isArray(options)) {
+    const value = typeof options === "string" ? "(hidden)" : options; // a text may be a token or a private key
+    return [{ option: path ?? "options", value, allowed: `an object with ${listOf(knownNames)}` }];
+  }
   return Object.keys(options)
     .filter((name) => !knownNames.includes(name))
     .slice(0, 20) // limits the work, because `options` may come from the network

@@ -86,7 +86,13 @@ function checkOptions(node: Partial<OpsNode> | undefined, options: unknown): voi
     if (value !== undefined && !isAllowed(value)) problems.push({ option, value, allowed });
   };
   const isFunction = (value: unknown): boolean => typeof value === "function";
-  check("authorize", "a function", isFunction);
+  const authorize = (options as OpsOptions | null)?.authorize;
+  if (authorize !== undefined && !isFunction(authorize))
+    problems.push({
+      option: "authorize",
+      value: "(hidden)",
+      allowed: "a function, such as bearerTokens({ admin: token })",
+    });
   check("onError", "a function", isFunction);
   check(
     "allowedHosts",

@@ -60,6 +60,7 @@ describe("wrong options of openReplicated", () => {
     ["a misspelt policy", { snapshotPolicy: { entires: 1 } }, {}, /snapshotPolicy.entires .*entries\?/],
     ["a misspelt session limit", {}, { sessions: { maxSession: 1 } }, /sessions.maxSession .*maxSessions\?/],
     ["a misspelt TLS option", { tls: { certificate: "" } }, {}, /tls.certificate .*cert\?/],
+    ["paths as TLS options", { tls: { ca: "ca.pem" } }, {}, /tls .*not the paths/],
     ["a misspelt setting of a peer", { peers: { a: { address: "h:1", prio: 1 } } }, {}, /a.prio .*priority\?/],
     ["dataDir beside node", {}, { dataDir: "x" }, /dataDir .*move it into `node`/],
     ["version inside node", { version: 1 }, {}, /node.version .*move it out/],

@@ -244,6 +244,9 @@ describe("options", () => {
     expect(() => opsHandler(node, { basePath: "raft", allowedHosts: ["a:1"] })).toThrow(/allowedHosts[^]*basePath/);
     expect(() => opsHandler({ node } as unknown as OpsNode)).toThrow("store.node");
     expect(() => bearerTokens({ admin: "secret" })).toThrow(/^(?![^]*secret)[^]*at least 16/);
+    expect(() => bearerTokens("secret" as never)).toThrow(/^(?![^]*secret)[^]*an object with read/);
+    expect(() => opsHandler(node, "secret" as never)).toThrow(/^(?![^]*secret)[^]*an object with authorize/);
+    expect(() => opsHandler(node, { authorize: "secret" as never })).toThrow(/^(?![^]*secret)[^]*bearerTokens/);
     expect(() => bearerTokens({ admin: TOKENS.read, read: TOKENS.read })).toThrow("no other role");
     expect(bearerTokens({ admin: undefined })({ headers: { authorization: "Bearer undefined" } })).toBeNull();
     ops = opsHandler(node);

@@ -117,14 +117,19 @@ export function tcpSettings(options: TcpTransportOptions): TcpSettings {
 function tlsProblems(source: TlsSource): ConfigProblem[] {
   try {
     const tls = readTls(source);
-    // If `tls` is a string, the error must not quote it: it may be the private key.
-    const problems = unknownOptions(typeof tls === "string" ? "…" : tls, ["ca", "cert", "key", "passphrase"], "tls");
+    const problems = unknownOptions(tls, ["ca", "cert", "key", "passphrase"], "tls");
     if (problems.length === 0) checkTls(tls);
     return problems;
   } catch (error) {
     const reason = messageOf(error);
     // Report the reason as `value`, because the real value contains the private key.
-    return [{ option: "tls", value: reason, allowed: "a matching ca, cert and key in PEM format" }];
+    return [
+      {
+        option: "tls",
+        value: reason,
+        allowed: "a matching ca, cert and key in PEM format, not the paths of their files",
+      },
+    ];
   }
 }
 
