@@ -381,6 +381,20 @@ export function refuseUnknownOptions(options: unknown, knownNames: readonly stri
   if (problems.length > 0) throw new ConfigError(problems);
 }
 
+/**
+ * Checks an argument or an option by one property that the caller needs.
+ * @throws {ConfigError} if `value` lacks this property.
+ */
+export function refuseWithout(property: string, option: string, value: unknown, allowed: string): void {
+  if (!(property in Object(value))) throw new ConfigError([{ option, value, allowed }]);
+}
+
+/** @throws {ConfigError} if `node` lacks this property of a node, for example because it is a store or a promise. */
+export function refuseNonNode(node: unknown, property: string): void {
+  const allowed = "a Raft node; await the call that opens it, and for a replicated store, pass `store.node`";
+  refuseWithout(property, "node", node, allowed);
+}
+
 /** Runs `check`. If it throws a ConfigError, adds the error's problems to `problems` and returns null. */
 export function collectProblems<T>(problems: ConfigProblem[], check: () => T): T | null {
   try {

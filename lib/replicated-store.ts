@@ -9,6 +9,7 @@ import {
   messageOf,
   NotLeaderError,
   OverloadedError,
+  refuseUnknownOptions,
   StoppedError,
   StorageError,
 } from "./errors.js";
@@ -147,8 +148,9 @@ export class ReplicatedStore<S, A> {
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
     const { machine, node, shown } = this;
-    return defer(() =>
-      node.committed({ ...options, from: options.from ?? shown.value.index + 1 }).pipe(
+    return defer(() => {
+      refuseUnknownOptions(options, ["from", "signal"]);
+      return node.committed({ ...options, from: options.from ?? shown.value.index + 1 }).pipe(
         filter(({ index, command }) => {
           if (index < machine.effectsKnownFrom)
             throw new StorageError(
@@ -162,8 +164,8 @@ export class ReplicatedStore<S, A> {
           term,
           action: (command as SessionCommand<A> & { readonly command: A }).command,
         })),
-      ),
-    );
+      );
+    });
   }
 
   /** Closes the client session if a leader is known, then stops the node. */

@@ -270,6 +270,8 @@ export function jobProblems(node: unknown, job: unknown, options: JobOptions): C
   if (typeof job !== "function") problems.push({ option: "job", value: job, allowed: "a function" });
   if (options.onError !== undefined && typeof options.onError !== "function")
     problems.push({ option: "onError", value: options.onError, allowed: "a function" });
+  if (options.clock !== undefined && !("schedule" in Object(options.clock)))
+    problems.push({ option: "clock", value: options.clock, allowed: "a Clock, such as the clock of a test cluster" });
   return [
     ...problems,
     ...outOfRange("retryDelayMs", options.retryDelayMs, 1, MAX_TIMER_MS),

@@ -133,11 +133,16 @@ export function timeoutOf(options: CallOptions, defaultMs: number, knownNames = 
   if (typeof options !== "object" || (options as unknown) === null) refuseUnknownOptions(options, knownNames);
   for (const name in options) if (!knownNames.includes(name)) refuseUnknownOptions(options, knownNames);
   const { timeoutMs, signal } = options;
-  if (signal !== undefined && typeof (signal as CallSignal | null)?.throwIfAborted !== "function")
-    throw new ConfigError([{ option: "signal", value: signal, allowed: "an AbortSignal, such as controller.signal" }]);
+  checkSignal(signal);
   if (timeoutMs === undefined) return defaultMs;
   if (typeof timeoutMs === "number" && timeoutMs > 0) return timeoutMs;
   throw new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: "a number above 0" }]);
+}
+
+/** @throws {ConfigError} if `signal` is given, but is not a signal. */
+export function checkSignal(signal: CallSignal | undefined): void {
+  if (signal !== undefined && typeof (signal as CallSignal | null)?.throwIfAborted !== "function")
+    throw new ConfigError([{ option: "signal", value: signal, allowed: "an AbortSignal, such as controller.signal" }]);
 }
 
 /**

@@ -2,6 +2,7 @@ import { Observable } from "rxjs";
 import type { Entry, LogIndex } from "../core/entry.js";
 import { ConfigError, refuseUnknownOptions } from "../errors.js";
 import type { Codec, Committed } from "../ports.js";
+import { checkSignal } from "./call.js";
 import type { CommittedOptions } from "./raft-node.js";
 
 /** The applied part of a node's log. */
@@ -31,6 +32,7 @@ export function committedEntries<C>(
   return new Observable((subscriber) => {
     refuseUnknownOptions(options, ["from", "signal"]);
     const { from = 1, signal } = options;
+    checkSignal(signal);
     if (!Number.isInteger(from) || from < 1)
       throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry, at least 1" }]);
     let next = from;

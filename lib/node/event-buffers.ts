@@ -12,7 +12,7 @@ import {
   type Subscription,
 } from "rxjs";
 import type { EventType, RaftEvent } from "../core/events.js";
-import { ConfigError, OverloadedError, refuseUnknownOptions } from "../errors.js";
+import { ConfigError, OverloadedError, refuseNonNode, refuseUnknownOptions } from "../errors.js";
 import { MetricsFold } from "./metrics-fold.js";
 import type { RaftMetrics } from "./metrics.js";
 import type { ObservedNode } from "./operators.js";
@@ -132,6 +132,7 @@ export function bufferEvents<E extends StreamItem, R>(
  * response.writeEvents(history.since(lastEventId)); // resumes a stream of server-sent events
  */
 export function recent(node: ObservedNode, capacity: number, options: RecentOptions = {}): RecentEvents {
+  refuseNonNode(node, "events");
   const limits = ["maxBytes", "maxSummaryBytes"] as const;
   refuseUnknownOptions(options, limits);
   for (const name of limits) if (options[name] !== undefined) checkedCapacity(options[name], name);

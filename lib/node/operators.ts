@@ -19,9 +19,19 @@ import {
 } from "rxjs";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
-import { ConfigError, StoppedError, TimeoutError, unknownOptions } from "../errors.js";
+import {
+  collectProblems,
+  ConfigError,
+  nearestName,
+  refuseNonNode,
+  StoppedError,
+  TimeoutError,
+  unknownOptions,
+} from "../errors.js";
 import type { CallSignal } from "../ports.js";
+import { checkSignal } from "./call.js";
 import { diagnoseMetrics } from "./diagnosis.js";
+import { EVENT_TYPES, isEventType } from "./event-text.js";
 import { reduceLeadership } from "./metrics-rules.js";
 import type { Leadership, MembershipMetrics, RaftMetrics } from "./metrics.js";
 import { MAX_TIMER_MS } from "./options.js";
@@ -36,6 +46,7 @@ export interface ObservedNode {
 /**
  * Passes only events of the given kinds, and narrows their type. The compiler reports a misspelt kind.
  *
+ * @throws {ConfigError} if a kind is unknown.
  * @example
  * node.events
  *   .pipe(ofType('NewLeader', 'MembershipCommitted'))
@@ -43,6 +54,12 @@ export interface ObservedNode {
  */
 export function ofType<K extends EventType>(...types: readonly [K, ...K[]]): OperatorFunction<RaftEvent, EventOf<K>> {
   const wanted: readonly string[] = types;
+  for (const value of types as readonly unknown[]) {
+    if (typeof value === "string" && isEventType(value)) continue;
+    const nearest = typeof value === "string" ? nearestName(value, EVENT_TYPES) : null;
+    const advice = nearest === null ? "pass each kind as an argument of its own" : `did you mean ${nearest}?`;
+    throw new ConfigError([{ option: "type", value, allowed: `a kind of event from EVENT_TYPES; ${advice}` }]);
+  }
   return filter((event): event is EventOf<K> & RaftEvent => wanted.includes(event.type));
 }
 
@@ -61,6 +78,7 @@ export interface KnownLeader {
  * leaderChanges(node).subscribe(({ leaderId, term }) => console.log(`term ${term}: ${leaderId ?? 'no leader'}`));
  */
 export function leaderChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownLeader> {
+  refuseNonNode(node, "metrics");
   return node.metrics.pipe(
     distinctUntilChanged((a, b) => a.leaderId === b.leaderId && a.term === b.term),
     map(({ leaderId, term }) => ({ leaderId, term })),
@@ -82,6 +100,7 @@ export interface KnownRole {
  * roleChanges(node).subscribe(({ role, term }) => console.log(`${role} since term ${term}`));
  */
 export function roleChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownRole> {
+  refuseNonNode(node, "metrics");
   return node.metrics.pipe(
     distinctUntilChanged(isSameRole),
     map(({ role, term }) => ({ role, term })),
@@ -101,6 +120,7 @@ function isSameRole(a: RaftMetrics, b: RaftMetrics): boolean {
  * membershipChanges(node).subscribe(({ effective }) => console.log('voters:', effective.voters.join(', ')));
  */
 export function membershipChanges(node: Pick<ObservedNode, "metrics">): Observable<MembershipMetrics> {
+  refuseNonNode(node, "metrics");
   return node.metrics.pipe(
     map(({ membership }) => membership),
     distinctUntilChanged(),
@@ -122,7 +142,7 @@ export interface WaitOptions {
  * @throws the signal's reason if the signal aborts, or if it was aborted before the call.
  * @throws {StoppedError} if the node stops first, and the node's FatalError if it fails first.
  * @throws the exception of the predicate, if it throws.
- * @throws {ConfigError} if `timeoutMs` is out of range.
+ * @throws {ConfigError} if an argument is wrong.
  *
  * @example
  * await waitFor(node, ({ leaderId }) => leaderId !== null, { timeoutMs: 5000 });
@@ -133,6 +153,10 @@ export function waitFor(
   options: WaitOptions = {},
 ): Promise<RaftMetrics> {
   const problems = unknownOptions(options, ["timeoutMs", "signal"]);
+  collectProblems(problems, () => refuseNonNode(node, "metrics"));
+  collectProblems(problems, () => checkSignal((options as WaitOptions | null)?.signal));
+  if (typeof predicate !== "function")
+    problems.push({ option: "predicate", value: predicate, allowed: "a function (metrics) => boolean" });
   if (problems.length > 0) return Promise.reject(new ConfigError(problems));
   const { timeoutMs, signal } = options;
   if (timeoutMs !== undefined && !(timeoutMs >= 0 && timeoutMs <= MAX_TIMER_MS))

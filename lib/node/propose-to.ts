@@ -1,6 +1,6 @@
 import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
 import { Queue } from "../core/queue.js";
-import { ConfigError, type ConfigProblem, OverloadedError, refuseUnknownOptions } from "../errors.js";
+import { ConfigError, type ConfigProblem, OverloadedError, refuseNonNode, refuseUnknownOptions } from "../errors.js";
 import type { Applied, RaftNode } from "./raft-node.js";
 
 /** The object that proposes the commands: a node, or a client session if each command must take effect exactly once. */
@@ -56,6 +56,7 @@ export function proposeTo<C, R>(
   proposer: Proposer<C, R>,
   options: ProposeToOptions = {},
 ): OperatorFunction<C, Proposed<C, R> | Applied<R>> {
+  refuseNonNode(proposer, "propose");
   refuseUnknownOptions(options, ["concurrency", "maxQueued", "timeoutMs", "onError"]);
   const settings = checked(options);
   return (source) =>

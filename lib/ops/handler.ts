@@ -1,4 +1,4 @@
-import { ConfigError, textOf, unknownOptions } from "../errors.js";
+import { collectProblems, ConfigError, refuseNonNode, textOf, unknownOptions } from "../errors.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
@@ -77,10 +77,9 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
   });
 }
 
-function checkOptions(node: Partial<OpsNode> | undefined, options: unknown): void {
+function checkOptions(node: unknown, options: unknown): void {
   const problems = unknownOptions(options, ["authorize", "allowedHosts", "basePath", "registry", "limits", "onError"]);
-  if (node?.metrics === undefined || node.takeSnapshot === undefined)
-    problems.push({ option: "node", value: node, allowed: "a Raft node; for a replicated store, pass `store.node`" });
+  collectProblems(problems, () => refuseNonNode(node, "takeSnapshot"));
   const check = (option: keyof OpsOptions, allowed: string, isAllowed: (value: unknown) => boolean): void => {
     const value = (options as OpsOptions | null)?.[option];
     if (value !== undefined && !isAllowed(value)) problems.push({ option, value, allowed });

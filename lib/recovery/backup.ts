@@ -4,7 +4,7 @@ import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
 import type { LogId } from "../core/entry.js";
-import { StorageError } from "../errors.js";
+import { messageOf, refuseNonNode, StorageError } from "../errors.js";
 import type { ExportedSnapshot, RaftNode, ReadOptions } from "../node/raft-node.js";
 import { syncDirectory } from "../storage/file/directory.js";
 
@@ -34,14 +34,24 @@ export interface BackupInfo {
  * Saves the state of a running node to a file. The backup contains every write that was acknowledged before the call.
  * With `consistency: 'stale'`, it contains only the entries that this node has applied, and needs no leader. An
  * existing file is replaced only by a complete backup.
- * @throws the errors of `node.exportSnapshot()` and of the file system.
+ * @throws the errors of `node.exportSnapshot()`.
+ * @throws {StorageError} if the file can't be written.
  */
-export function saveBackup(
+export async function saveBackup(
   node: Pick<RaftNode<never, unknown>, "exportSnapshot">,
   file: string,
   options: ReadOptions = {},
 ): Promise<BackupInfo> {
-  return writeBackup(file, async () => encodeBackup(await node.exportSnapshot(options)));
+  refuseNonNode(node, "exportSnapshot");
+  return writeBackup(file, async () => encodeBackup(await node.exportSnapshot(options))).catch((error: unknown) => {
+    throw fileError(error, `can't write ${file}; check its directory, the permissions and the free space`);
+  });
+}
+
+/** Turns an error of the file system into a StorageError. Returns other errors unchanged. */
+function fileError(error: unknown, message: string): unknown {
+  if (!("syscall" in Object(error))) return error;
+  return new StorageError("backup", `${message} (${messageOf(error)})`, { cause: error });
 }
 
 /** The bytes of a backup file. */
@@ -81,7 +91,7 @@ export async function writeBackup(file: string, take: () => Promise<AsyncIterabl
 
 /**
  * Reads a whole backup and verifies its checksum.
- * @throws {StorageError} if the file is not a backup, or is damaged.
+ * @throws {StorageError} if the file can't be read, is not a backup, or is damaged.
  */
 export async function checkBackup(file: string): Promise<BackupInfo> {
   return (await openBackup(file)).info;
@@ -94,7 +104,9 @@ export async function checkBackup(file: string): Promise<BackupInfo> {
 export async function openBackup(
   file: string,
 ): Promise<{ readonly info: BackupInfo; readonly state: AsyncIterable<Uint8Array> }> {
-  const start = await buffer(createReadStream(file, { end: MAX_HEADER_BYTES - 1 }));
+  const start = await buffer(createReadStream(file, { end: MAX_HEADER_BYTES - 1 })).catch((error: unknown) => {
+    throw fileError(error, `can't read ${file}; check the path and the permissions`);
+  });
   const header = start.subarray(0, start.indexOf("\n") + 1);
   const info = parseHeader(file, header.toString());
   for await (const _ of readState(file, header, info.bytes));

@@ -3,6 +3,7 @@ import {
   OverloadedError,
   ProposalIndeterminateError,
   ProposalRejectedError,
+  refuseNonNode,
   SessionExpiredError,
   StoppedError,
   TimeoutError,
@@ -66,6 +67,7 @@ export async function openSession<C, R>(
   node: SessionNode<C, R>,
   options: OpenSessionOptions = {},
 ): Promise<ClientSession<C, R>> {
+  refuseNonNode(node, "propose");
   const {
     clock = systemClock,
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,

@@ -345,8 +345,8 @@ export class ReopeningSession<C, R> {
    */
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     const { clock } = this;
-    const { signal } = options;
     const limits = limitsFrom(options, this.requestTimeoutMs, clock);
+    const { signal } = limits;
     for (;;) {
       const release = this.waiting.reserve(command);
       const opening = this.session();

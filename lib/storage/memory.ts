@@ -2,7 +2,7 @@ import { concatBytes } from "../codec/decoder.js";
 import { type Entry, entryBytes, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
-import { CorruptLogError, StorageError } from "../errors.js";
+import { CorruptLogError, refuseWithout, StorageError } from "../errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { MemoryDisk, type MemoryOperation, type MemorySnapshot } from "./memory-disk.js";
 
@@ -22,7 +22,9 @@ const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 export class MemoryStorage implements Storage {
   #state: "new" | "open" | "closed" = "new";
 
-  constructor(readonly disk: MemoryDisk = new MemoryDisk()) {}
+  constructor(readonly disk: MemoryDisk = new MemoryDisk()) {
+    refuseWithout("attach", "disk", disk, "a MemoryDisk");
+  }
 
   async open(identity: StorageIdentity): Promise<RecoveredState> {
     if (this.#state !== "new")

@@ -22,7 +22,7 @@ import {
 import { Subscription } from "rxjs";
 import type { EventOf, RaftEvent } from "../core/events.js";
 import { Queue } from "../core/queue.js";
-import { ConfigError, RaftError, refuseUnknownOptions, textOf } from "../errors.js";
+import { ConfigError, RaftError, refuseNonNode, refuseUnknownOptions, refuseWithout, textOf } from "../errors.js";
 import type { RaftMetrics } from "../node/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { BUCKET_SECONDS, type MeasuredNode, type Reading, READINGS, recordDurations } from "./instruments.js";
@@ -44,8 +44,11 @@ export interface RecordMetricsOptions {
  * @throws {ConfigError} if an option is unknown.
  */
 export function recordMetrics(node: MeasuredNode, options: RecordMetricsOptions = {}): Subscription {
+  refuseNonNode(node, "events");
   refuseUnknownOptions(options, ["meterProvider", "attributes"]);
-  const meter = (options.meterProvider ?? metrics).getMeter("rxraft");
+  const provider = options.meterProvider ?? metrics;
+  refuseWithout("getMeter", "meterProvider", provider, "a MeterProvider of OpenTelemetry");
+  const meter = provider.getMeter("rxraft");
   const attributes = { ...options.attributes, "rxraft.node.id": node.id };
   const readings = new Map(
     READINGS.map((reading) => {
@@ -116,10 +119,13 @@ export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" 
  * @throws {ConfigError} if an option is unknown, or if the node is traced already.
  */
 export function traceProposals<C, R>(node: TracedNode<C, R>, options: TraceProposalsOptions = {}): Subscription {
+  refuseNonNode(node, "propose");
   refuseUnknownOptions(options, ["tracerProvider", "attributes"]);
   if (IS_TRACED in node.propose)
     throw new ConfigError([{ option: "node", value: node.id, allowed: "a node that is not traced yet" }]);
-  const tracer = (options.tracerProvider ?? trace).getTracer("rxraft");
+  const provider = options.tracerProvider ?? trace;
+  refuseWithout("getTracer", "tracerProvider", provider, "a TracerProvider of OpenTelemetry");
+  const tracer = provider.getTracer("rxraft");
   const attributes = { ...options.attributes, "rxraft.node.id": node.id };
   const propose = node.propose.bind(node);
   const traced: typeof propose = async (command, call = {}) => {

@@ -5,7 +5,7 @@
  */
 import { Counter, Gauge, Histogram, register, type Registry, type RegistryContentType } from "prom-client";
 import { Subscription } from "rxjs";
-import { ConfigError, refuseUnknownOptions } from "../errors.js";
+import { ConfigError, refuseNonNode, refuseUnknownOptions, refuseWithout } from "../errors.js";
 import {
   BUCKET_SECONDS,
   HISTOGRAMS,
@@ -40,9 +40,11 @@ export interface PrometheusOptions {
  * registerMetrics(store.node, { registry });
  */
 export function registerMetrics(node: MeasuredNode, options: PrometheusOptions = {}): Subscription {
-  if ("registerMetric" in options) refuse("options", "a registry", "an object such as { registry }");
+  refuseNonNode(node, "events");
+  if ("registerMetric" in Object(options)) refuse("options", "a registry", "an object such as { registry }");
   refuseUnknownOptions(options, ["registry", "labels"]);
   const { registry = register, labels = {} } = options;
+  refuseWithout("getSingleMetric", "registry", registry, "a Registry of prom-client");
   const names = Object.keys(labels).sort();
   if (names.some((name) => !/^[a-z]\w*$/i.test(name) || OWN_LABELS.includes(name)))
     refuse("labels", labels, `names of letters, digits and "_", other than ${OWN_LABELS.join(", ")}`);

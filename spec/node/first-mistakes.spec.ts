@@ -3,18 +3,30 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Registry } from "prom-client";
+import { firstValueFrom } from "rxjs";
 import {
   bufferEvents,
+  leaderChanges,
+  membershipChanges,
   MemoryDisk,
   MemoryNetwork,
   MemoryStorage,
+  ofType,
   openReplicated,
   openSession,
   proposeTo,
   RaftError,
+  recent,
+  roleChanges,
   waitFor,
+  whileLeader,
 } from "../../lib/index.js";
+import { checkBackup, saveBackup } from "../../lib/recovery/index.js";
 import { FileStorage } from "../../lib/storage/file.js";
+import { recordMetrics, traceProposals } from "../../lib/telemetry/opentelemetry.js";
+import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import { openTestStores } from "../../lib/testing/index.js";
 import { TcpTransport } from "../../lib/transport/tcp.js";
 
 let directory: string;
@@ -128,6 +140,57 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
     await store.stop();
     await expectError(() => store.dispatch(1), "RAFT_STOPPED", "open a new one");
     await expectError(() => store.read(), "RAFT_STOPPED", "open a new one");
+  });
+});
+
+describe("wrong arguments", () => {
+  const openCluster = () => openTestStores({ ids: ["a"], reducer: (sum, by: number) => sum + by, initial: 0 });
+  let cluster: Awaited<ReturnType<typeof openCluster>>;
+  beforeAll(async () => (cluster = await openCluster()));
+  afterAll(() => cluster.close());
+
+  it.each<[string, (node: never) => unknown]>([
+    ["registerMetrics", (node) => registerMetrics(node, { registry: new Registry() })],
+    ["recordMetrics", recordMetrics],
+    ["traceProposals", traceProposals],
+    ["waitFor", (node) => waitFor(node, () => true)],
+    ["leaderChanges", leaderChanges],
+    ["roleChanges", roleChanges],
+    ["membershipChanges", membershipChanges],
+    ["recent", (node) => recent(node, 1)],
+    ["openSession", openSession],
+    ["proposeTo", proposeTo],
+    ["saveBackup", (node) => saveBackup(node, join(directory, "backup"))],
+  ])("F6: %s refuses a store or a promise in place of the node", async (_name, call) => {
+    await expectError(() => call(cluster.member("a") as never), "RAFT_CONFIG", "pass `store.node`");
+    await expectError(() => call(cluster.leader() as never), "RAFT_CONFIG", "await the call");
+  });
+
+  it("F6: a value of the wrong kind gets a ConfigError that names it", async () => {
+    const store = cluster.member("a");
+    const { node } = store;
+    const wrong = {} as never;
+    for (const [call, message] of [
+      [() => registerMetrics(node, { registry: wrong }), "registry is an object"],
+      [() => recordMetrics(node, { meterProvider: wrong }), "meterProvider is an object"],
+      [() => traceProposals(node, { tracerProvider: wrong }), "tracerProvider is an object"],
+      [() => waitFor(node, wrong), "predicate is an object"],
+      [() => waitFor(node, () => true, { signal: wrong }), "controller.signal"],
+      [() => firstValueFrom(store.actions({ signal: wrong })), "controller.signal"],
+      [() => firstValueFrom(store.actions(1 as never)), "options is 1"],
+      [() => store.dispatch(1, null as never), "options is null"],
+      [() => whileLeader(node, () => [], { clock: wrong }), "clock is an object"],
+      [() => new MemoryStorage(wrong), "a MemoryDisk"],
+      [() => ofType("NewLeadr" as never), "did you mean NewLeader?"],
+      [() => ofType(["NewLeader"] as never), "an argument of its own"],
+    ] as const)
+      await expectError(call, "RAFT_CONFIG", message);
+  });
+
+  it("F6: a wrong path of a backup is a StorageError", async () => {
+    const file = join(directory, "missing", "backup");
+    await expectError(() => saveBackup(cluster.member("a").node, file), "RAFT_STORAGE", /can't write.*ENOENT/);
+    await expectError(() => checkBackup(file), "RAFT_STORAGE", /can't read.*ENOENT/);
   });
 });
 
