@@ -128,7 +128,10 @@ export function bufferEvents<E extends StreamItem, R>(
  *
  * @example
  * const history = recent(node, 1000);
- * history.subscribe((item) => (item.type === 'CurrentState' ? draw(item.metrics) : update(item)));
+ * history.subscribe({
+ *   next: (item) => (item.type === 'CurrentState' ? draw(item.metrics) : update(item)),
+ *   error: console.error,
+ * });
  * response.writeEvents(history.since(lastEventId)); // resumes a stream of server-sent events
  */
 export function recent(node: ObservedNode, capacity: number, options: RecentOptions = {}): RecentEvents {

@@ -244,7 +244,10 @@ export function reduceMetrics(metrics: RaftMetrics, event: RaftEvent): RaftMetri
  * Emits the metrics after each event of a live or recorded stream: `scan(reduceMetrics)`.
  *
  * @example
- * recorded.pipe(toMetrics(), last()).subscribe((metrics) => console.log(metrics.committed.index));
+ * recorded.pipe(toMetrics(), last()).subscribe({
+ *   next: (metrics) => console.log(metrics.committed.index),
+ *   error: console.error,
+ * });
  */
 export function toMetrics(seed: RaftMetrics = initialMetrics()): OperatorFunction<RaftEvent, RaftMetrics> {
   return scan(reduceMetrics, seed);

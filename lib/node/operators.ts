@@ -50,7 +50,10 @@ export interface ObservedNode {
  * @example
  * node.events
  *   .pipe(ofType('NewLeader', 'MembershipCommitted'))
- *   .subscribe((event) => console.log(event.type === 'NewLeader' ? event.leaderId : event.configuration.voters));
+ *   .subscribe({
+ *     next: (event) => console.log(event.type === 'NewLeader' ? event.leaderId : event.configuration.voters),
+ *     error: console.error,
+ *   });
  */
 export function ofType<K extends EventType>(...types: readonly [K, ...K[]]): OperatorFunction<RaftEvent, EventOf<K>> {
   const wanted: readonly string[] = types;
@@ -75,7 +78,10 @@ export interface KnownLeader {
  * Completes when the node stops, and errors if the node fails.
  *
  * @example
- * leaderChanges(node).subscribe(({ leaderId, term }) => console.log(`term ${term}: ${leaderId ?? 'no leader'}`));
+ * leaderChanges(node).subscribe({
+ *   next: ({ leaderId, term }) => console.log(`term ${term}: ${leaderId ?? 'no leader'}`),
+ *   error: console.error,
+ * });
  */
 export function leaderChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownLeader> {
   refuseNonNode(node, "metrics");
@@ -97,7 +103,10 @@ export interface KnownRole {
  * `ofType('RoleChanged')`. Completes when the node stops, and errors if the node fails.
  *
  * @example
- * roleChanges(node).subscribe(({ role, term }) => console.log(`${role} since term ${term}`));
+ * roleChanges(node).subscribe({
+ *   next: ({ role, term }) => console.log(`${role} since term ${term}`),
+ *   error: console.error,
+ * });
  */
 export function roleChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownRole> {
   refuseNonNode(node, "metrics");
@@ -117,7 +126,10 @@ function isSameRole(a: RaftMetrics, b: RaftMetrics): boolean {
  * and errors if the node fails.
  *
  * @example
- * membershipChanges(node).subscribe(({ effective }) => console.log('voters:', effective.voters.join(', ')));
+ * membershipChanges(node).subscribe({
+ *   next: ({ effective }) => console.log('voters:', effective.voters.join(', ')),
+ *   error: console.error,
+ * });
  */
 export function membershipChanges(node: Pick<ObservedNode, "metrics">): Observable<MembershipMetrics> {
   refuseNonNode(node, "metrics");

@@ -42,7 +42,10 @@ export type Proposed<C, R> =
  *
  * @throws {ConfigError} if `concurrency`, `maxQueued` or `onError` is invalid.
  * @example
- * from(readings).pipe(proposeTo(node, { concurrency: 16 })).subscribe(({ index, value }) => console.log(index, value));
+ * from(readings).pipe(proposeTo(node, { concurrency: 16 })).subscribe({
+ *   next: ({ index, value }) => console.log(index, value),
+ *   error: console.error,
+ * });
  */
 export function proposeTo<C, R>(
   proposer: Proposer<C, R>,

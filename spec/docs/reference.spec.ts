@@ -1,4 +1,4 @@
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { CLIENT_COMMANDS } from "../../lib/cli/program.js";
 import { EXIT } from "../../lib/cli/terminal.js";
@@ -149,4 +149,17 @@ describe("the reference", () => {
       expect(ESSENTIAL_EVENTS).toContain(kind);
     }
   });
+});
+
+it("F10: every example that subscribes has an error handler, so that a failed node does not end the process", () => {
+  const sourcesIn = (folder: string): string[] =>
+    readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" })
+      .filter((path) => path.endsWith(".ts"))
+      .map((path) => readFileSync(join(ROOT, folder, path), "utf8"));
+  const comments = sourcesIn("lib").flatMap((source) => source.match(/@example[^]*?\*\//g) ?? []);
+  const calls = [allText, ...sourcesIn("examples"), ...comments].flatMap(
+    (text) => text.match(/\.subscribe\([^]*?\);$/gm) ?? [],
+  );
+  expect(calls.length).toBeGreaterThan(0);
+  expect(calls.filter((call) => !call.includes("error:"))).toEqual([]);
 });
