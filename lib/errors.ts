@@ -361,8 +361,10 @@ export class FatalError extends RaftError {
  * @param path for nested options, the name of the option that contains them.
  */
 export function unknownOptions(options: unknown, knownNames: readonly string[], path?: string): ConfigProblem[] {
-  if (typeof options !== "object" || options === null || Array.isArray(options))
-    return [{ option: path ?? "options", value: options, allowed: `an object with ${listOf(knownNames)}` }];
+  if (typeof options !== "object" || options === null || Array.isArray(options)) {
+    const value = typeof options === "string" ? "(hidden)" : options; // a text may be a token or a private key
+    return [{ option: path ?? "options", value, allowed: `an object with ${listOf(knownNames)}` }];
+  }
   return Object.keys(options)
     .filter((name) => !knownNames.includes(name))
     .slice(0, 20) // limits the work, because `options` may come from the network
@@ -377,6 +379,20 @@ export function unknownOptions(options: unknown, knownNames: readonly string[], 
 export function refuseUnknownOptions(options: unknown, knownNames: readonly string[], path?: string): void {
   const problems = unknownOptions(options, knownNames, path);
   if (problems.length > 0) throw new ConfigError(problems);
+}
+
+/**
+ * Checks an argument or an option by one property that the caller needs.
+ * @throws {ConfigError} if `value` lacks this property.
+ */
+export function refuseWithout(property: string, option: string, value: unknown, allowed: string): void {
+  if (!(property in Object(value))) throw new ConfigError([{ option, value, allowed }]);
+}
+
+/** @throws {ConfigError} if `node` lacks this property of a node, for example because it is a store or a promise. */
+export function refuseNonNode(node: unknown, property: string): void {
+  const allowed = "a Raft node; await the call that opens it, and for a replicated store, pass `store.node`";
+  refuseWithout(property, "node", node, allowed);
 }
 
 /** Runs `check`. If it throws a ConfigError, adds the error's problems to `problems` and returns null. */

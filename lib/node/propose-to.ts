@@ -1,6 +1,6 @@
 import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
 import { Queue } from "../core/queue.js";
-import { ConfigError, type ConfigProblem, OverloadedError, refuseUnknownOptions } from "../errors.js";
+import { ConfigError, type ConfigProblem, OverloadedError, refuseNonNode, refuseUnknownOptions } from "../errors.js";
 import type { Applied, RaftNode } from "./raft-node.js";
 
 /** The object that proposes the commands: a node, or a client session if each command must take effect exactly once. */
@@ -42,7 +42,10 @@ export type Proposed<C, R> =
  *
  * @throws {ConfigError} if `concurrency`, `maxQueued` or `onError` is invalid.
  * @example
- * from(readings).pipe(proposeTo(node, { concurrency: 16 })).subscribe(({ index, value }) => console.log(index, value));
+ * from(readings).pipe(proposeTo(node, { concurrency: 16 })).subscribe({
+ *   next: ({ index, value }) => console.log(index, value),
+ *   error: console.error,
+ * });
  */
 export function proposeTo<C, R>(
   proposer: Proposer<C, R>,
@@ -56,6 +59,7 @@ export function proposeTo<C, R>(
   proposer: Proposer<C, R>,
   options: ProposeToOptions = {},
 ): OperatorFunction<C, Proposed<C, R> | Applied<R>> {
+  refuseNonNode(proposer, "propose");
   refuseUnknownOptions(options, ["concurrency", "maxQueued", "timeoutMs", "onError"]);
   const settings = checked(options);
   return (source) =>
