@@ -358,13 +358,15 @@ export class LiveSource implements Source {
   #noteAnswer(link: Link, answer: Discovery, sentAtMs: number): void {
     requireNode(link, answer.node);
     // The node read its clock at some point between the request and the response, so the true offset lies in a range.
-    // Keep the current estimate if it is in that range, so that a slow response can't spoil a good estimate. The extra
-    // 1 ms allows for rounding.
+    // The extra 1 ms allows for rounding.
     const leastMs = answer.wallTime - this.now() - 1;
     const mostMs = answer.wallTime - sentAtMs + 1;
-    const isOffsetWrong = link.clockOffsetMs < leastMs || link.clockOffsetMs > mostMs;
-    if (isOffsetWrong) link.clockOffsetMs = Math.round((leastMs + mostMs) / 2);
-    if (isOffsetWrong && link.status?.type === "connected") this.#announce(link);
+    // A slow response gives a wide range, whose middle may be seconds off. So move the estimate only as far as needed,
+    // unless it misses the range by more than the range's width.
+    const nearestMs = Math.min(mostMs, Math.max(leastMs, link.clockOffsetMs));
+    const errorMs = Math.abs(nearestMs - link.clockOffsetMs);
+    link.clockOffsetMs = errorMs > mostMs - leastMs ? Math.round((leastMs + mostMs) / 2) : nearestMs;
+    if (errorMs > 0 && link.status?.type === "connected") this.#announce(link);
     link.state = answer;
     this.#reconcile();
   }

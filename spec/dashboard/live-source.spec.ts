@@ -100,6 +100,20 @@ test("a node's clock is measured at the start, and again after a jump", async ()
   expect(await updatesWithin(3000)).toEqual([{ type: "connected", node: "b", clockOffsetMs: 0 }]);
 });
 
+test("a slow answer of a paused node does not spoil the measurement of its clock", async () => {
+  let delayMs = 0;
+  let offsetMs = 60_000;
+  jest.mocked(fetch).mockImplementation(async (url, init) => {
+    if (delayMs > 0) await new Promise((resolve) => setTimeout(resolve, delayMs));
+    hosts["b"] = { wallTime: Date.now() + offsetMs };
+    return answer(new URL(url as string), init ?? {});
+  });
+  await open();
+  delayMs = 4000;
+  offsetMs += 20;
+  expect(await updatesWithin(5500)).toEqual([{ type: "connected", node: "b", clockOffsetMs: 60_019 }]);
+});
+
 test.each([
   [null, "metadata: { http"],
   ["http://[fd00::1]", "can't list"],
