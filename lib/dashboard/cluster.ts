@@ -40,6 +40,11 @@ export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0
 
 /** When a node dies, the page is expected to notice at most this long after the node's peers do. */
 const NOTICE_MS = 10_000;
+/** After a pause of at least this length, a node needs at most this long to notice that its connections are closed. */
+const WAKING_MS = 1000;
+
+/** The peers that each node has lost on waking from a pause. They have probably closed the connections to it. */
+type LostInPause = ReadonlyMap<NodeId, ReadonlySet<NodeId>>;
 
 /**
  * Returns a frame for each element of `history.changes`.
@@ -51,6 +56,8 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
   const links = new Map<NodeId, Link["type"]>();
   // The nodes that were told of their removal. Their own configurations may still list them as members.
   const removed = new Set<NodeId>();
+  const wokeAtMs = new Map<NodeId, number>();
+  const lostInPause = new Map<NodeId, Set<NodeId>>();
   let view = NO_CLUSTER;
   const losses = history.changes.filter(({ item }) => item.type === "Disconnected");
   return history.changes.map((fact, i) => {
@@ -60,6 +67,12 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
     else if (links.get(node) === "Disconnected") links.delete(node);
     if (item.type === "RemovedFromCluster") removed.add(node);
     else if (metrics.get(node)?.leaderId !== null) removed.delete(node);
+    if (item.type === "EventLoopStalled" && item.stalledMs >= WAKING_MS) wokeAtMs.set(node, timeMs);
+    if (item.type === "PeerUnreachable") {
+      const lost = lostInPause.get(node) ?? new Set();
+      if (timeMs - (wokeAtMs.get(node) ?? -Infinity) <= WAKING_MS) lostInPause.set(node, lost.add(item.peer));
+      else lost.delete(item.peer);
+    }
     const old = reusable[i];
     if (old !== undefined) {
       if (!hasNewWitness(history, old, metrics)) return (view = old);
@@ -82,7 +95,7 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
       if (links.has(id) && !soonLost.some((loss) => loss.node === id)) return true;
       return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
     });
-    view = nextView(view, metrics, new Map(witnesses), links, removed);
+    view = nextView(view, metrics, new Map(witnesses), links, removed, lostInPause);
     return { timeMs, order, fact, ...view };
   });
 }
@@ -116,6 +129,7 @@ function nextView(
   witnesses: ReadonlyMap<NodeId, RaftMetrics>,
   links: ReadonlyMap<NodeId, Link["type"]>,
   removed: ReadonlySet<NodeId>,
+  lostInPause: LostInPause,
 ): ClusterView {
   const reports = [...witnesses.values()].sort(
     (a, b) => b.term - a.term || b.membership.effectiveIndex - a.membership.effectiveIndex,
@@ -136,7 +150,7 @@ function nextView(
     const isLost = own === undefined && links.get(id) === "Disconnected";
     // If no member reports at this moment, assume that an absent node is still absent.
     const absence =
-      absenceOf(id, metrics.get(id), own !== undefined, memberReports) ??
+      absenceOf(id, metrics.get(id), own !== undefined, memberReports, lostInPause) ??
       (memberReports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
     let status: Status = "unknown";
     if (own !== undefined && !isMember(id) && own.role !== "leader" && statusOf(own) !== "waiting") status = "removed";
@@ -186,12 +200,17 @@ function absenceOf(
   own: RaftMetrics | undefined,
   isWitness: boolean,
   reports: readonly RaftMetrics[],
+  lostInPause: LostInPause,
 ): string | null {
   if (own?.runningState === "stopped") return "stopped";
   if (own?.runningState === "failed") return `stopped by an error (${plainError(own.fatalError ?? "unknown")})`;
   const errors = reports.flatMap(({ unreachable }) => ofNode(unreachable, id) ?? []);
   const [error] = errors;
   if (error === undefined || (isWitness && errors.length <= (reports.length - 1) / 2)) return null;
+  // If only nodes that were paused miss this node, believe the other nodes.
+  const awake = reports.filter(({ nodeId }) => lostInPause.get(nodeId)?.has(id) !== true);
+  const hasDoubter = errors.length < reports.length;
+  if (hasDoubter && awake.every(({ unreachable }) => ofNode(unreachable, id) === undefined)) return null;
   return `unreachable (${plainError(error)})`;
 }
 

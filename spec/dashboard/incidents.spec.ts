@@ -80,6 +80,22 @@ describe("the account of a cluster", () => {
     ]);
   });
 
+  it("does not blame the peers for the connections that a node finds closed when it wakes", () => {
+    const cluster = new ScriptedCluster();
+    cluster.timeMs += 5000;
+    cluster.emit("b", "PeerUnreachable", { peer: "c" });
+    cluster.timeMs += 1000;
+    cluster.emit("c", "EventLoopStalled", { stalledMs: 4000 });
+    cluster.emit("b", "PeerRecovered", { peer: "c" });
+    for (const peer of "ab") cluster.emit("c", "PeerUnreachable", { peer, error: "write EPIPE" });
+    cluster.emit("b", "LogCompacted"); // b is still alive
+    const withoutA = () => accountOf(cluster.events.filter(({ nodeId }) => nodeId !== "a"));
+    expect(withoutA().statuses).toEqual(["leader", "follower", "follower"]);
+    expect(withoutA().incidents.join()).not.toMatch(/\b[ab]\b/);
+    cluster.emit("b", "PeerUnreachable", { peer: "a" });
+    expect(withoutA().statuses).toEqual(["down", "follower", "follower"]);
+  });
+
   it("counts an outage from the last heartbeat", () => {
     const cluster = new ScriptedCluster();
     cluster.timeMs += 5000;
