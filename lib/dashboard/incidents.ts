@@ -21,7 +21,7 @@ export interface Reign {
   end?: Frame;
 }
 
-/** The frames already reported as the reason why a reign ended. Each maps to the time when that reign ended. */
+/** The frames already reported as the cause of an incident. Each maps to the time of that incident. */
 type Told = Map<Frame, number>;
 
 /** Events count as evidence of the same cause if they are at most this far apart. */
@@ -125,13 +125,7 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   const loss = find(near, "LeadershipLost", (e) => e.nodeId === leader && e.term >= start.term)?.reason;
   const fatal = find(near, "FatalErrorRaised", (e) => e.nodeId === leader);
   const absence = end.nodes.get(leader)?.absence ?? "";
-  const stall = evidence.find(
-    ({ timeMs, fact: { node, item } }) =>
-      node === leader &&
-      item.type === "EventLoopStalled" &&
-      timeMs - item.stalledMs <= end.timeMs &&
-      timeMs >= end.timeMs,
-  );
+  const stall = stallAt(evidence, leader, end.timeMs);
   const timeout = find(near, "RoleChanged", (e) => e.reason === "electionTimeout");
   const intent = INTENDED_LOSSES.get(loss ?? "");
   let cause = UNKNOWN_CAUSE;
@@ -170,6 +164,14 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   };
 }
 
+/** The frame in which the node reports a pause that includes `atMs`. */
+function stallAt(frames: readonly Frame[], id: NodeId, atMs: number): Frame | undefined {
+  return frames.find(
+    ({ timeMs, fact: { node, item } }) =>
+      node === id && item.type === "EventLoopStalled" && timeMs - item.stalledMs <= atMs && timeMs >= atMs,
+  );
+}
+
 /** How long the leader had been silent when its reign ended, in ms; null if the events don't show this. */
 function silenceBefore(
   { start, end }: Required<Reign>,
@@ -206,7 +208,7 @@ function victory({ leader, start }: Reign): string {
 /** Yields an incident when a member goes away or comes back. */
 function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
   const away = new Map<NodeId, { sinceMs: number | null; hasRestarted: boolean }>();
-  for (const frame of frames) {
+  for (const [i, frame] of frames.entries()) {
     const { node, item } = frame.fact;
     for (const [id, { absence, status }] of frame.nodes) {
       if (status === "removed") continue;
@@ -219,7 +221,14 @@ function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
           frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
         away.set(id, { sinceMs: isNews ? (told.get(frame) ?? frame.timeMs) : null, hasRestarted: false });
         if (!isNews || told.has(frame)) continue;
-        if (absence === "stopped") yield incident(frame, "info", `${named(id)} was shut down.`);
+        const stall = stallAt(frames.slice(i, i + MAX_EVIDENCE), id, frame.timeMs);
+        if (stall?.fact.item.type === "EventLoopStalled") {
+          const { stalledMs } = stall.fact.item;
+          told.set(stall, frame.timeMs);
+          away.set(id, { sinceMs: stall.timeMs - stalledMs, hasRestarted: false });
+          const cause = `it was blocked or paused for ${duration(stalledMs)}`;
+          yield incident(frame, "warn", `${named(id)} became unreachable, because ${cause}.`);
+        } else if (absence === "stopped") yield incident(frame, "info", `${named(id)} was shut down.`);
         else
           yield incident(
             frame,

@@ -96,6 +96,20 @@ describe("the account of a cluster", () => {
     expect(withoutA().statuses).toEqual(["down", "follower", "follower"]);
   });
 
+  it("tells why a paused follower was unreachable", () => {
+    const cluster = new ScriptedCluster();
+    cluster.timeMs += 5000;
+    for (const node of "ab") cluster.emit(node, "PeerUnreachable", { peer: "c", error: "ETIMEDOUT" });
+    cluster.timeMs += 1000;
+    cluster.emit("c", "EventLoopStalled", { stalledMs: 4264 });
+    cluster.timeMs += 100;
+    for (const node of "ab") cluster.emit(node, "PeerRecovered", { peer: "c" });
+    expect(accountOf(cluster.events).incidents).toEqual([
+      "c became unreachable, because it was blocked or paused for 4.3 s.",
+      "c is reachable again after 4.4 s.",
+    ]);
+  });
+
   it("counts an outage from the last heartbeat", () => {
     const cluster = new ScriptedCluster();
     cluster.timeMs += 5000;
