@@ -253,6 +253,14 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
   });
   if (leader !== null && metrics.get(leader)?.isStorageFull === true)
     return report("error", `Node ${named(leader)} leads, but refuses writes`, "Free some space.");
+  const isNew = [...metrics.values()].every(({ committed, lastLog }) => committed.index === 0 && lastLog.index <= 2);
+  const isComplete = [...nodes.values()].every(({ absence }) => absence === null);
+  if (leader !== null && isNew && isComplete && having("waiting").length > 0)
+    return {
+      tone: "info",
+      headline: `Starting: node ${named(leader)} leads`,
+      detail: "The cluster is new. It takes writes once a majority has the leader's first entries.",
+    };
   const spare = spareVoters(configuration, (id) => failureOf(id, cluster, metrics) === null);
   if (spare < 0)
     return spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0

@@ -219,6 +219,8 @@ describe("the account of a cluster", () => {
       headline: "No cluster yet",
       statuses: ["waiting", "waiting", "waiting"],
     });
+    const firstVictory = seen.findIndex(({ type }) => type === "NewLeader");
+    expect(accountOf(seen.slice(0, firstVictory + 1)).headline).toBe(`Starting: node ${first.id} leads`);
     expect(accountOf(seen).statuses[second === "a" ? 0 : 1]).toBe("removed");
     expect(accountOf(seen).incidents).toEqual([
       expect.stringContaining(`${first.id} handed the leadership to ${second}, as planned.`),
