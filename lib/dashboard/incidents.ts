@@ -124,7 +124,9 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
 
   const loss = find(near, "LeadershipLost", (e) => e.nodeId === leader && e.term >= start.term)?.reason;
   const fatal = find(near, "FatalErrorRaised", (e) => e.nodeId === leader);
-  const absence = end.nodes.get(leader)?.absence ?? "";
+  // Simultaneous events of different nodes have no order, so also look at the last frame of that instant.
+  const instant = near.findLast(({ timeMs }) => timeMs === end.timeMs);
+  const absence = end.nodes.get(leader)?.absence ?? instant?.nodes.get(leader)?.absence ?? "";
   const stall = stallAt(evidence, leader, end.timeMs);
   const timeout = find(near, "RoleChanged", (e) => e.reason === "electionTimeout");
   const intent = INTENDED_LOSSES.get(loss ?? "");

@@ -148,10 +148,14 @@ export class Server {
     const fail = (error: unknown): void => {
       if (isAlive()) this.kill(`it failed: ${textOf(error)}`);
     };
-    updates.next({ type: "connected", node: id, clockOffsetMs: 0 });
-    node.events
-      .pipe(takeUntil(this.#killed))
-      .subscribe({ next: (event) => updates.next({ type: "items", node: id, items: [event] }), error: fail });
+    node.events.pipe(takeUntil(this.#killed)).subscribe({
+      next: (event) => {
+        updates.next({ type: "items", node: id, items: [event] });
+        // Connect after the first event, as with a real node. Otherwise the page would revive the previous run.
+        if (event.seq === 1) updates.next({ type: "connected", node: id, clockOffsetMs: 0 });
+      },
+      error: fail,
+    });
     node.start().catch(fail);
     return node;
   }

@@ -1,3 +1,7 @@
+import { framesOf } from "../../lib/dashboard/cluster.js";
+import { History } from "../../lib/dashboard/history.js";
+import { incidentsOf } from "../../lib/dashboard/incidents.js";
+import { partsOf } from "../../lib/dashboard/words.js";
 import type { RaftEvent } from "../../lib/index.js";
 import { Player } from "../../lib/playground/player.js";
 import { STORIES } from "../../lib/playground/stories.js";
@@ -119,6 +123,22 @@ describe.each(STORIES)("the story $id", ({ id, steps }) => {
     const textOf = (event: RaftEvent) => JSON.stringify({ ...event, wallTime: 0 });
     expect(linked.events.map(textOf)).toEqual(events.map(textOf));
   });
+});
+
+it("the dashboard tells each crash of figure 8 once, although another node restarts at the same instant", async () => {
+  const player = new Player("figure-8/6");
+  const history = new History();
+  player.updates.subscribe((update) => {
+    const add = history.add.bind(history);
+    if (update.type === "items") for (const item of update.items) add(update.node, item, player.now());
+    if (update.type === "connected") add(update.node, { type: "Connected", clockOffsetMs: 0 }, player.now());
+    if (update.type === "disconnected") add(update.node, { type: "Disconnected", reason: "" }, player.now());
+  });
+  await player.start();
+  const failures = incidentsOf(framesOf(history)).filter(({ tone }) => tone !== "good");
+  expect(failures.map(({ text }) => partsOf(text).join("").split(" (")[0])).toEqual(
+    ["A", "E", "A"].map((id) => `${id}, the leader, became unreachable`),
+  );
 });
 
 it("figure 8 ends differently if entry 4 reaches a majority: E can't win, and x=1 stays", async () => {
