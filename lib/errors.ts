@@ -337,7 +337,9 @@ export class TransferError extends RaftError {
     readonly outcome: "refused" | "aborted" | "timedOut",
     readonly reason: string,
   ) {
-    super(`leadership was not transferred (${reason === "" ? outcome : reason})`);
+    const fallback =
+      outcome === "timedOut" ? "the target did not take over in time; check that it is up and has caught up" : outcome;
+    super(`leadership was not transferred (${reason === "" ? fallback : reason})`);
   }
 }
 

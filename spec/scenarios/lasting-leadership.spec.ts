@@ -56,7 +56,10 @@ describe("a failed transfer", () => {
     await cluster.node("a").propose("x");
     const transfer = outcomeOf(cluster.node("a").transferLeadership("b"));
     await cluster.advance(2 * TIMEOUT_MS);
-    expect(transfer.error).toMatchObject({ outcome: "timedOut" });
+    expect(transfer.error).toMatchObject({
+      outcome: "timedOut",
+      message: expect.stringContaining("not take over in time"),
+    });
     expect(jobs).toEqual({ running: new Map([["a", 2]]), starts: 1, mostAtOnce: 1 });
     cluster.disk("b").releaseSync();
     await cluster.stop();
