@@ -63,7 +63,7 @@ function Chart({ title, names, data, format, timeMs }: ChartProps): VNode {
       sizes.disconnect();
       chart.destroy();
     };
-  }, []);
+  }, [innerWidth]); // the font size depends on the width of the window, and a chart keeps its first font
   useLayoutEffect(() => plot.current?.setData(data), [timesMs]);
   useLayoutEffect(() => {
     const [firstMs = 0] = timesMs;

@@ -28,6 +28,7 @@ export function Lanes({ frames, span: { fromMs, toMs }, timeMs, onSeek }: LanesP
   const lengthMs = Math.max(1, Math.ceil(toMs - fromMs));
   const percent = (ms: number): number => Math.min(100, Math.max(0, (100 * (ms - fromMs)) / lengthMs));
   const seek = (offsetMs: number): void => onSeek(offsetMs >= lengthMs ? null : fromMs + Math.max(0, offsetMs));
+  const tick = lengthMs < 5000 ? exactClock : clock; // whole seconds would repeat in a short span
   const all = useMemo(() => lanesOf(frames), [frames]);
   const lanes = all
     .map(([id, stretches]) => ({ id, stretches: visible(stretches, { fromMs, toMs }) }))
@@ -74,7 +75,7 @@ export function Lanes({ frames, span: { fromMs, toMs }, timeMs, onSeek }: LanesP
       </div>
       <div class="ticks muted" aria-hidden="true">
         {[0, 1, 2, 3, 4].map((i) => (
-          <span>{clock(fromMs + (i * lengthMs) / 4)}</span>
+          <span>{tick(fromMs + (i * lengthMs) / 4)}</span>
         ))}
       </div>
     </div>

@@ -5,7 +5,7 @@ import { roleName } from "./ring.js";
 import type { EntryView, NodeView } from "./scene.js";
 
 const MIN_COLUMNS = 6;
-const COLUMN_EM = 4.1;
+const COLUMN_EM = 4.4;
 /** The number of colours for terms in `stage.css`. */
 const TERM_COLOURS = 5;
 

@@ -34,6 +34,17 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
     expect(requests).toEqual([]);
   });
 
+  it.each([360, 1440])("cuts no label and repeats no time at %i px", async (width) => {
+    const page = await openTab({ viewport: { width, height: 900 }, reducedMotion: "reduce" });
+    await page.goto(`${url}#figure-8/2`);
+    const label = page.locator(".logs-entry b", { hasText: "empty" }).first();
+    expect(await label.evaluate((element) => element.scrollWidth - element.clientWidth)).toBe(0);
+    const heading = page.getByRole("heading", { name: "Logs" });
+    expect(await heading.evaluate((element) => element.clientHeight)).toBeLessThan(30);
+    await page.getByLabel("Span").selectOption("2 seconds");
+    expect(new Set(await page.locator(".ticks span").allTextContents()).size).toBe(5);
+  });
+
   it("replaces a killed leader and shows it again in the past, by keyboard at 360 px", async () => {
     const page = await openTab({ viewport: { width: 360, height: 740 } });
     // Only the test moves the clock. Otherwise a slow test could let A's leadership drop out of the history.
