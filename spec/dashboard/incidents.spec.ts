@@ -80,6 +80,36 @@ describe("the account of a cluster", () => {
     ]);
   });
 
+  it("does not blame the peers for the connections that a node finds closed when it wakes", () => {
+    const cluster = new ScriptedCluster();
+    cluster.timeMs += 5000;
+    cluster.emit("b", "PeerUnreachable", { peer: "c" });
+    cluster.timeMs += 1000;
+    cluster.emit("c", "EventLoopStalled", { stalledMs: 4000 });
+    cluster.emit("b", "PeerRecovered", { peer: "c" });
+    for (const peer of "ab") cluster.emit("c", "PeerUnreachable", { peer, error: "write EPIPE" });
+    cluster.emit("b", "LogCompacted"); // b is still alive
+    const withoutA = () => accountOf(cluster.events.filter(({ nodeId }) => nodeId !== "a"));
+    expect(withoutA().statuses).toEqual(["leader", "follower", "follower"]);
+    expect(withoutA().incidents.join()).not.toMatch(/\b[ab]\b/);
+    cluster.emit("b", "PeerUnreachable", { peer: "a" });
+    expect(withoutA().statuses).toEqual(["down", "follower", "follower"]);
+  });
+
+  it("tells why a paused follower was unreachable", () => {
+    const cluster = new ScriptedCluster();
+    cluster.timeMs += 5000;
+    for (const node of "ab") cluster.emit(node, "PeerUnreachable", { peer: "c", error: "ETIMEDOUT" });
+    cluster.timeMs += 1000;
+    cluster.emit("c", "EventLoopStalled", { stalledMs: 4264 });
+    cluster.timeMs += 100;
+    for (const node of "ab") cluster.emit(node, "PeerRecovered", { peer: "c" });
+    expect(accountOf(cluster.events).incidents).toEqual([
+      "c became unreachable, because it was blocked or paused for 4.3 s.",
+      "c is reachable again after 4.4 s.",
+    ]);
+  });
+
   it("counts an outage from the last heartbeat", () => {
     const cluster = new ScriptedCluster();
     cluster.timeMs += 5000;
@@ -189,6 +219,8 @@ describe("the account of a cluster", () => {
       headline: "No cluster yet",
       statuses: ["waiting", "waiting", "waiting"],
     });
+    const firstVictory = seen.findIndex(({ type }) => type === "NewLeader");
+    expect(accountOf(seen.slice(0, firstVictory + 1)).headline).toBe(`Starting: node ${first.id} leads`);
     expect(accountOf(seen).statuses[second === "a" ? 0 : 1]).toBe("removed");
     expect(accountOf(seen).incidents).toEqual([
       expect.stringContaining(`${first.id} handed the leadership to ${second}, as planned.`),
