@@ -92,7 +92,10 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
  *
  * The machine checks every command, because commands may come from an older or hostile peer. A malformed command gets
  * the result `refused` on every node. The machine does not throw, because an exception would stop the node. Queries are
- * checked, too. Do not modify the values in answers: they belong to the store.
+ * checked, too.
+ *
+ * The store keeps the value of a `put` without copying it, because the codec gives each decoded value its own memory.
+ * Do not modify the values in commands and answers.
  */
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer> {
   #entries = new SortedMap<Stored>();
@@ -162,7 +165,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
       this.#entries.delete(command.key);
       return { type: "deleted", existed: current !== undefined };
     }
-    const stored = { value: new Uint8Array(command.value), revision: index };
+    const stored = { value: command.value, revision: index };
     this.#entries.set(command.key, stored);
     this.#bytes += sizeOf(command.key, stored);
     return { type: "stored", revision: index, created: current === undefined };

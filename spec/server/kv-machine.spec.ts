@@ -1,3 +1,4 @@
+import { msgpackCodec } from "rxraft";
 import {
   KV_LIMITS,
   type KvAnswer,
@@ -176,10 +177,11 @@ describe("KvMachine", () => {
     expect(await stats(machine)).toEqual(await stats(new KvMachine()));
   });
 
-  it.each([4, 300])("keeps its own copy of a value of %i bytes that shares its buffer with others", async (length) => {
-    const shared = new Uint8Array(1000).fill(7);
-    const { machine } = setup({ type: "put", key: "a", value: shared.subarray(500, 500 + length) });
-    shared.fill(0);
+  it.each([4, 300])("keeps a value of %i bytes when the bytes of its command are reused", async (length) => {
+    const codec = msgpackCodec<KvCommand>();
+    const payload = codec.encode({ type: "put", key: "a", value: new Uint8Array(length).fill(7) });
+    const { machine } = setup(codec.decode(payload));
+    payload.fill(0);
     expect(await machine.query({ type: "get", key: "a" })).toMatchObject({
       entry: { value: new Uint8Array(length).fill(7) },
     });
