@@ -311,6 +311,11 @@ class SequenceWindow {
   /** Settled sequence numbers above `ackedThrough`. */
   private readonly settled = new Set<number>();
   private readonly waiting = new Set<WaitingSequence>();
+  /**
+   * Yields the oldest element of `waiting`. A new iterator would first scan past the deleted elements, which doubles the
+   * cost of a command if 100,000 commands wait.
+   */
+  private readonly oldest = this.waiting.values();
   private onIdle: (() => void) | null = null;
 
   constructor(
@@ -349,8 +354,9 @@ class SequenceWindow {
   settle(sequence: number): void {
     this.settled.add(sequence);
     while (this.settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
-    for (const place of this.waiting) {
-      if (!this.isFree) break;
+    // An iterator that has reached its end stays there, so call `next` only if a command waits.
+    while (this.isFree && this.waiting.size > 0) {
+      const place = this.oldest.next().value as WaitingSequence;
       this.waiting.delete(place);
       place.grant(this.next++);
     }
