@@ -12,7 +12,7 @@ import { missingQueryError, NO_QUERY } from "../node/reads.js";
 import { SlotMap } from "../node/slot-map.js";
 import { MACHINE_PACE_BYTES, paced } from "../node/snapshot-bytes.js";
 import { type CallSignal, type Codec, type Committed, isPromise, type StateMachine, systemClock } from "../ports.js";
-import type { ApplyRun, ByteStreams, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
+import type { ApplyRun, ByteStreams, EncodedError, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
 
 /**
  * The kind of a call. If the node's thread ends without an answer, the kind determines which error the call rejects
@@ -139,6 +139,7 @@ export class Answers<C, R, Q, A> {
   }
 
   handle(answer: Answer): void {
+    if (answer.type === "refused") return this.refuse(answer.ids, answer.error);
     if (answer.type === "readable" && answer.freshAt > this.freshAt) {
       this.freshAt = answer.freshAt;
       this.freshWallTime = systemClock.wallTime() - (systemClock.now() - answer.freshAt);
@@ -154,13 +155,22 @@ export class Answers<C, R, Q, A> {
         }
         case "answered":
           return call.resolve(answer.value);
-        case "refused":
-          return call.reject(this.errors.decode(answer.error, call.signal?.reason));
         default:
           return answer satisfies never;
       }
     } catch (error) {
       call.reject(error); // the query threw
+    }
+  }
+
+  /** Calls share their error unless their abort reasons differ, because creating an error costs more than a call. */
+  private refuse(ids: readonly number[], encoded: EncodedError): void {
+    const byReason = new Map<unknown, unknown>();
+    for (const id of ids) {
+      const call = this.calls.get(id);
+      const reason: unknown = call?.signal?.reason;
+      if (!byReason.has(reason)) byReason.set(reason, this.errors.decode(encoded, reason));
+      call?.reject(byReason.get(reason));
     }
   }
 }

@@ -238,6 +238,7 @@ const KIND = {
   entries: 8,
   /** A W3C `traceparent` string, followed by the proposal that it traces. */
   traced: 9,
+  abort: 10,
 } as const;
 
 export function pack(writer: BatchWriter, message: Message): void {
@@ -254,6 +255,8 @@ export function pack(writer: BatchWriter, message: Message): void {
       begin(writer, KIND.read, message.id, message.timeoutMs, message.maxStalenessMs);
       writer.byte(message.isAbortable ? 1 : 0);
       return writer.byte(CONSISTENCIES.indexOf(message.consistency));
+    case "abort":
+      return begin(writer, KIND.abort, message.id);
     case "applied":
       return begin(writer, KIND.applied, message.count, message.blockedMs);
     case "chunk":
@@ -307,6 +310,8 @@ export function unpack(reader: BatchReader): Message {
         isAbortable: reader.byte() === 1,
         consistency: CONSISTENCIES[reader.byte()] ?? "linearizable",
       };
+    case KIND.abort:
+      return { type: "abort", id: reader.number() };
     case KIND.applied:
       return { type: "applied", count: reader.number(), blockedMs: reader.number() };
     case KIND.chunk:

@@ -88,7 +88,7 @@ export type ToApplication =
    */
   | { readonly type: "readable"; readonly id: number; readonly freshAt: number }
   | { readonly type: "answered"; readonly id: number; readonly value: unknown }
-  | { readonly type: "refused"; readonly id: number; readonly error: EncodedError }
+  | { readonly type: "refused"; readonly ids: readonly number[]; readonly error: EncodedError }
   | { readonly type: "apply"; readonly runs: readonly ApplyRun[] }
   /**
    * Calls a method of the state machine. The answer has the same `request`. The bytes of a snapshot travel in a stream
@@ -144,7 +144,7 @@ export interface WorkerSetup {
 }
 
 /** An error, or any other thrown value, as data that can be sent to another thread. */
-interface EncodedError {
+export interface EncodedError {
   readonly name: string;
   readonly message: string;
   readonly stack: string;

@@ -2,7 +2,7 @@ import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import { Queue } from "../core/queue.js";
-import { OverloadedError, ProposalIndeterminateError } from "../errors.js";
+import { OverloadedError, ProposalIndeterminateError, RaftError } from "../errors.js";
 import { BLOCKED_MS } from "../node/applier.js";
 import { Interruption } from "../node/call.js";
 import { createNode } from "../node/create-node.js";
@@ -49,7 +49,7 @@ export class WorkerNode {
   readonly #own = new OwnProposals((id, error) => {
     this.#callers -= 1;
     if (error === null) this.#aborters.delete(id);
-    else queueMicrotask(() => this.#refuse(id, error)); // let the current turn post its events first
+    else this.#refuse(id, error);
   });
   /** The callbacks of the unanswered pings, oldest first. Each `pong` calls the oldest. */
   readonly #pings = new Queue<() => void>();
@@ -60,6 +60,8 @@ export class WorkerNode {
   #tls: TlsOptions | string;
   /** The signals that abort the application's unanswered calls, by call id. */
   readonly #aborters = new Map<number, Interruption>();
+  /** The refusals that are not posted yet, oldest first. */
+  #refusals: { readonly ids: number[]; readonly error: unknown }[] = [];
 
   constructor(port: FramePort, { options, dataDir, listen, tls, bounds, timeOrigin }: WorkerSetup) {
     const post = (message: ToApplication): void => this.#post(message);
@@ -271,9 +273,22 @@ export class WorkerNode {
     this.#node[method](args[0] as LogIndex);
   }
 
+  /**
+   * Refuses a call, after the current turn has posted its events. Consecutive calls with equal errors share a message.
+   * With a message for each call, 100,000 timeouts would block this thread for 4 s.
+   */
   #refuse(id: number, error: unknown): void {
     this.#aborters.delete(id);
-    this.#post({ type: "refused", id, error: this.#errors.encode(error) });
+    const last = this.#refusals.at(-1);
+    if (last === undefined) queueMicrotask(() => this.#postRefusals());
+    if (last !== undefined && areEqualErrors(last.error, error)) last.ids.push(id);
+    else this.#refusals.push({ ids: [id], error });
+  }
+
+  #postRefusals(): void {
+    for (const { ids, error } of this.#refusals)
+      this.#post({ type: "refused", ids, error: this.#errors.encode(error) });
+    this.#refusals = [];
   }
 
   #signalOf({ id, isAbortable }: { readonly id: number; readonly isAbortable: boolean }): Limited {
@@ -295,6 +310,14 @@ export class WorkerNode {
     this.#post({ type: "failed", error: this.#errors.encode(fault) });
     this.#stop();
   }
+}
+
+/** True if a caller could tell the two errors apart only by their stack traces. */
+function areEqualErrors(one: unknown, other: unknown): boolean {
+  if (one === other) return true;
+  if (!(one instanceof RaftError && other instanceof RaftError)) return false;
+  if (one.message !== other.message || one.cause !== other.cause) return false;
+  return (Object.keys(one) as (keyof RaftError)[]).every((field) => one[field] === other[field]);
 }
 
 /** Returns a clock whose `now` agrees with `performance.now` in the application's thread. */

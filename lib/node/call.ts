@@ -105,15 +105,14 @@ export abstract class ClientCall<T> extends PendingCall<T> {
   isRemote = false;
 
   /**
-   * Rejects the call early. The error says that the call had no effect. `Proposal` overrides this method, because its
-   * command may still take effect.
+   * Returns the error for a call that ends early. The error says that the call had no effect. `Proposal` overrides this
+   * method, because its command may still take effect.
    * @param cause the reason of the abort signal, or the error that made the node fail.
    * @param diagnosis says why the call has timed out.
    */
-  interrupt(reason: InterruptReason, cause?: unknown, diagnosis?: string): void {
-    if (reason === "timeout") this.reject(new TimeoutError(this.operation, this.timeoutMs, { diagnosis }));
-    else if (reason === "aborted") this.reject(cause);
-    else this.reject(new StoppedError(reason === "stopped" ? "stopped" : "failed"));
+  errorFor(reason: InterruptReason, cause?: unknown, diagnosis?: string): unknown {
+    if (reason === "timeout") return new TimeoutError(this.operation, this.timeoutMs, { diagnosis });
+    return reason === "aborted" ? cause : new StoppedError(reason === "stopped" ? "stopped" : "failed");
   }
 }
 

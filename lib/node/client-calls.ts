@@ -62,6 +62,11 @@ export class ClientCalls {
    */
   private readonly recent = new Queue<AppliedRange>();
   private recentBytes = 0;
+  /**
+   * The errors of the calls that were interrupted since the last turn. Equal calls share their error, because creating
+   * 100,000 errors would block the thread for a second.
+   */
+  private readonly interruptions = new Map<string, { readonly cause: unknown; readonly error: unknown }>();
 
   constructor(
     private readonly node: NodeContext,
@@ -159,6 +164,7 @@ export class ClientCalls {
   /** Processes the core's decisions about proposals and reads. Called in each turn, after the core has run. */
   settle(output: TurnOutput): void {
     if (!this.node.core.isLeader) this.lastRemoteIndex = 0;
+    if (this.interruptions.size > 0) this.interruptions.clear();
     this.forwarder.followLeader();
     this.forwarder.sendWindow(); // timed-out calls may have freed room for more requests
     this.noteRestored();
@@ -249,22 +255,27 @@ export class ClientCalls {
    */
   private settleBatch(outcome: ProposalOutcome): void {
     const refused = this.proposals.settle(outcome);
-    for (const proposal of refused) this.handleRefused(proposal, outcome.refusal);
-    if (outcome.refusal !== "notLeader") return;
+    const [first] = refused;
+    if (first === undefined) return;
+    const error = this.refusalError(first, outcome.refusal);
+    if (error !== null) return refused.forEach((proposal) => proposal.reject(error));
+    for (const proposal of refused) this.forward(proposal);
     const { core, loop } = this.node;
     const count = refused.filter(({ isDone }) => isDone).length;
     if (count > 0)
       loop.report({ type: "ProposalRejected", term: core.term, count, reason: "notLeader", leaderHint: core.leaderId });
   }
 
-  /** Handles a proposal that the core refused. If this node does not lead, forwards the proposal to the leader. */
-  private handleRefused(proposal: Proposal, refusal: ProposalOutcome["refusal"]): void {
+  /** Returns the error for a batch that the core refused; null if the batch must be forwarded to the leader. */
+  private refusalError(first: Proposal, refusal: ProposalOutcome["refusal"]): Error | null {
     if (refusal === "overloaded")
-      return proposal.reject(new OverloadedError("maxUncommittedBytes", this.options.core.maxUncommittedBytes));
-    if (refusal === "storageFull") return proposal.reject(this.storageFullError(proposal));
-    if (refusal === "stopping") return proposal.reject(new StoppedError("stopping"));
-    if (refusal === "transferring")
-      return proposal.reject(new ProposalRejectedError("leadership is being transferred"));
+      return new OverloadedError("maxUncommittedBytes", this.options.core.maxUncommittedBytes);
+    if (refusal === "storageFull") return this.storageFullError(first);
+    if (refusal === "stopping") return new StoppedError("stopping");
+    return refusal === "transferring" ? new ProposalRejectedError("leadership is being transferred") : null;
+  }
+
+  private forward(proposal: Proposal): void {
     try {
       // Check that the command decodes before forwarding it. A leader in a worker thread has no codec to check it with.
       this.node.commandCodec.decode(proposal.payload);
@@ -394,8 +405,15 @@ export class ClientCalls {
     let dropped = 0;
     for (const call of calls) {
       if (call.isDone) continue;
-      if (call instanceof Proposal && call.stage === "appended") dropped += 1;
-      call.interrupt(reason, cause, diagnosis);
+      const stage = call instanceof Proposal ? call.stage : call.operation;
+      if (stage === "appended") dropped += 1;
+      const key = `${reason} ${stage} ${call.timeoutMs}`;
+      let known = this.interruptions.get(key);
+      if (known === undefined || known.cause !== cause) {
+        known = { cause, error: call.errorFor(reason, cause, diagnosis) };
+        this.interruptions.set(key, known);
+      }
+      call.reject(known.error);
     }
     this.interrupted.next();
     if (dropped === 0) return;

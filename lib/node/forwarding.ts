@@ -94,8 +94,8 @@ export class ForwardedAdminCall extends ClientCall<Uint8Array> {
     super(startedAt, timeoutMs);
   }
 
-  override interrupt(reason: InterruptReason): void {
-    this.reject(new ProposalIndeterminateError(reason));
+  override errorFor(reason: InterruptReason): unknown {
+    return new ProposalIndeterminateError(reason);
   }
 }
 
@@ -252,13 +252,10 @@ export class Forwarder {
   }
 
   private abandon(isGone: (forwarded: ForwardedCall) => boolean): void {
-    for (const { call, sentAt } of this.pending.values().filter(isGone)) {
-      call.reject(
-        sentAt !== null && call.operation !== "read"
-          ? new ProposalIndeterminateError("connectionLost")
-          : new NotLeaderError(null, null),
-      );
-    }
+    const indeterminate = new ProposalIndeterminateError("connectionLost");
+    const withoutEffect = new NotLeaderError(null, null);
+    for (const { call, sentAt } of this.pending.values().filter(isGone))
+      call.reject(sentAt !== null && call.operation !== "read" ? indeterminate : withoutEffect);
   }
 
   /** Creates an error of the class that `code` stands for. */

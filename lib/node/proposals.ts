@@ -33,13 +33,10 @@ export class Proposal extends ClientCall<Applied<unknown>> {
     this.stage = "appended";
   }
 
-  /**
-   * Rejects the call early. If the command has left the queue, it may still take effect. Then the error is a
-   * ProposalIndeterminateError.
-   */
-  override interrupt(reason: InterruptReason, cause?: unknown, diagnosis?: string): void {
-    if (this.stage === "queued") super.interrupt(reason, cause, diagnosis);
-    else this.reject(new ProposalIndeterminateError(reason, cause === undefined ? { diagnosis } : { cause }));
+  /** If the command has left the queue, it may still take effect. Then the error is a ProposalIndeterminateError. */
+  override errorFor(reason: InterruptReason, cause?: unknown, diagnosis?: string): unknown {
+    if (this.stage === "queued") return super.errorFor(reason, cause, diagnosis);
+    return new ProposalIndeterminateError(reason, cause === undefined ? { diagnosis } : { cause });
   }
 }
 
@@ -170,6 +167,7 @@ export class ProposalTable {
     let oldestStart = now;
     let committed = 0;
     let superseded = 0;
+    let refusal: Error | undefined;
     for (let batch = this.appended.first; batch !== undefined; batch = this.appended.first) {
       const { first, term, proposals } = batch;
       const decided = term < last.term ? proposals.length : Math.min(proposals.length, last.index + 1 - first);
@@ -183,11 +181,11 @@ export class ProposalTable {
           proposal.resolve({ index, term, value: results[index - from] });
         } else {
           superseded += 1;
-          proposal.reject(new ProposalRejectedError("another leader committed different entries"));
+          proposal.reject((refusal ??= new ProposalRejectedError("another leader committed different entries")));
         }
       }
       if (decided < proposals.length) break;
-      if (first < from) this.abandon(proposals, "resultLost");
+      if (first < from) this.abandon(proposals, () => new ProposalIndeterminateError("resultLost"));
       this.release(proposals);
       this.appended.shift();
     }
@@ -202,8 +200,10 @@ export class ProposalTable {
    * snapshot has replaced their entries.
    */
   abandonThrough(index: LogIndex, reason: ProposalIndeterminateError["reason"]): void {
+    let error: Error | undefined;
     for (const { first, proposals } of this.appended)
-      if (first <= index) this.abandon(proposals.slice(0, index + 1 - first), reason);
+      if (first <= index)
+        this.abandon(proposals.slice(0, index + 1 - first), () => (error ??= new ProposalIndeterminateError(reason)));
     this.forgetDone();
   }
 
@@ -224,10 +224,11 @@ export class ProposalTable {
     for (const { proposals } of this.appended) yield* proposals;
   }
 
-  private abandon(proposals: readonly Proposal[], reason: ProposalIndeterminateError["reason"]): void {
+  private abandon(proposals: readonly Proposal[], errorOf: () => Error): void {
     const pending = proposals.filter((proposal) => !proposal.isDone);
     if (pending.length === 0) return;
-    for (const proposal of pending) proposal.reject(new ProposalIndeterminateError(reason));
+    const error = errorOf();
+    for (const proposal of pending) proposal.reject(error);
     const { core, loop } = this.node;
     loop.report({ type: "ProposalsDropped", term: core.term, count: pending.length, reason: "indeterminate" });
   }

@@ -104,7 +104,8 @@ export class ReadTable {
 
   /** Rejects the reads that wait for entries to be applied. */
   rejectConfirmed(errorOf: () => Error): void {
-    for (const { read } of this.confirmed.splice(0)) read.reject(errorOf());
+    let error: Error | undefined;
+    for (const { read } of this.confirmed.splice(0)) read.reject((error ??= errorOf()));
   }
 
   /** Answers each read whose index has been applied. Answers none while a snapshot is being restored. */

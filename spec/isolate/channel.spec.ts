@@ -80,6 +80,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     consistency: fc.constantFrom("linearizable", "lease", "stale"),
     maxStalenessMs: number,
   }),
+  fc.record({ type: of("abort"), id: number }),
   fc.record({ type: of("applied"), count: fc.nat(), blockedMs: number }),
   fc.record({ type: of("chunk"), stream: number, data: bytes }),
   fc.record({

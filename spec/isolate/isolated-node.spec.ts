@@ -164,6 +164,17 @@ describe("a node in a thread of its own", () => {
     expect(await filling).toEqual(Array.from({ length: 5 }, () => indeterminate));
   });
 
+  it("D9: sends one error for the calls that are aborted together, and each caller gets its own reason", async () => {
+    const { node, machine } = await nodes.leaderAlone();
+    machine.apply = () => new Promise(() => undefined);
+    const controllers = [new AbortController(), new AbortController()];
+    const calls = controllers.flatMap(({ signal }) => ["x", "y", "z"].map((word) => node.propose(word, { signal })));
+    await waitFor(node, ({ pendingProposals }) => pendingProposals === 6);
+    controllers.forEach((controller, at) => controller.abort(at));
+    const errors = await Promise.all(calls.map((call) => call.catch((error: unknown) => error)));
+    expect([...new Set(errors)]).toMatchObject([{ cause: 0 }, { cause: 1 }]);
+  });
+
   it("refuses a command above maxCommandBytes", async () => {
     const { node } = await nodes.leaderAlone({ maxCommandBytes: 100 });
     await expect(node.propose("x".repeat(200))).rejects.toBeInstanceOf(CommandTooLargeError);

@@ -65,7 +65,7 @@ describe("ProposalTable", () => {
 
   test("a proposal that ended while it was queued is not passed to the core", () => {
     const [first] = add(2);
-    first?.interrupt("aborted", "enough");
+    first?.reject(first.errorFor("aborted", "enough"));
     expect(beginTurn()).toEqual([1]);
     expect(table.count).toBe(1);
     return expect(first?.promise).rejects.toBe("enough");
@@ -147,7 +147,7 @@ describe("ProposalTable", () => {
     const proposals = add(10);
     beginTurn();
     table.settle({ accepted: 10, firstIndex: 5, term: 2, refusal: null });
-    for (const proposal of proposals) proposal.interrupt("timeout");
+    for (const proposal of proposals) proposal.reject(proposal.errorFor("timeout"));
     table.forgetDone();
     expect(table.count).toBe(0);
     return expect(Promise.all(proposals.map(({ promise }) => promise))).rejects.toThrow("may or may not take effect");
@@ -158,7 +158,7 @@ describe("ProposalTable", () => {
     beginTurn();
     table.settle({ accepted: 2, firstIndex: 5, term: 2, refusal: null });
     const outcomes = proposals.map(({ promise }) => outcomeOf(promise));
-    proposals[0]?.interrupt("aborted");
+    proposals[0]?.reject(proposals[0].errorFor("aborted"));
     apply(entries(5, 2, 2));
     expect(await settled(outcomes)).toEqual(["ProposalIndeterminateError", { index: 6, term: 2, value: "r6" }]);
     expect(reported).toMatchObject([{ type: "ProposalsCommitted", count: 1 }]);
@@ -177,7 +177,7 @@ describe("ProposalTable", () => {
       table.settle({ accepted: 1, firstIndex: 5, term: 2, refusal: null });
       proposals.push(...add(1));
       const outcomes = proposals.map(({ promise }) => outcomeOf(promise));
-      for (const proposal of table.values()) proposal.interrupt(reason, cause);
+      for (const proposal of table.values()) proposal.reject(proposal.errorFor(reason, cause));
       expect(await settled(outcomes)).toEqual(["ProposalIndeterminateError", name]);
       expect(outcomes[0]?.error).toMatchObject({ reason, cause });
     },

@@ -200,6 +200,52 @@ describe("memory", () => {
   });
 });
 
+describe("D9: calls that end together share their error, because creating an error takes longer than a call", () => {
+  const words = ["x", "y", "z"];
+  const errorsOf = async (calls: Promise<unknown>[]): Promise<unknown[]> => {
+    const outcomes = calls.map(outcomeOf);
+    await cluster.until(() => outcomes.every(({ state }) => state === "rejected"));
+    return [...new Set(outcomes.map(({ error }) => error))];
+  };
+
+  test("after a timeout, unless the errors say different things", async () => {
+    await open();
+    delayBatches(leader, () => sleep(1_000));
+    const proposals = words.map((word) => leader.node.propose(word, { timeoutMs: 100 }));
+    await cluster.settle();
+    const reads = words.map((word) => leader.node.read(word, { timeoutMs: 100 }));
+    expect(await errorsOf([...proposals, ...reads])).toMatchObject([
+      { name: "ProposalIndeterminateError" },
+      { name: "TimeoutError" },
+    ]);
+  });
+
+  test("after an abort, unless the reasons differ", async () => {
+    await open();
+    delayBatches(leader, () => sleep(1_000));
+    const controllers = [new AbortController(), new AbortController()];
+    const calls = controllers.flatMap(({ signal }) => words.map((word) => leader.node.propose(word, { signal })));
+    await cluster.settle();
+    controllers.forEach((controller, at) => controller.abort(at));
+    expect(await errorsOf(calls)).toMatchObject([{ cause: 0 }, { cause: 1 }]);
+  });
+
+  test("after a refusal", async () => {
+    await open({ maxUncommittedBytes: 1 });
+    const [, ...refused] = ["accepted", ...words].map((word) => leader.node.propose(word));
+    expect(await errorsOf(refused)).toMatchObject([{ name: "OverloadedError" }]);
+  });
+
+  test("after the loss of the leader", async () => {
+    await open();
+    cluster.network.intercept((_from, _to, { type }) => (type === "forwardRequest" ? "drop" : "deliver"));
+    const calls = words.map((word) => follower.node.propose(word));
+    await cluster.settle();
+    cluster.crash(leader.id);
+    expect(await errorsOf(calls)).toMatchObject([{ reason: "connectionLost" }]);
+  });
+});
+
 describe("a slow state machine", () => {
   /** Proposes 1,000 commands at once. Returns how long each call of `apply` blocked the thread. */
   async function burst(msOf: (batch: readonly Committed<string>[]) => number): Promise<number[]> {
