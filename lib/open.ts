@@ -182,5 +182,6 @@ export async function openReplicated<S, A>(
     ? started(createRaftNode(nodeOptions), announce)
     : openRaftNode(nodeOptions, announce));
   const { maxPendingBytes } = memoryShares(options.node);
-  return new ReplicatedStore({ node, reduced, machine, clock, requestTimeoutMs, maxPendingBytes, maxPendingReads });
+  const limits = { requestTimeoutMs, maxPendingBytes, maxPendingReads };
+  return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, clock, ...limits });
 }

@@ -36,6 +36,7 @@ interface ReplicatedStoreParts<S, A> {
   readonly reduced: ReplicatedMachine<S, A>;
   /** The state machine of the node: `reduced` with client sessions. */
   readonly machine: Pick<SessionMachine<A, Reduced, void, S>, "hasEffect" | "effectsKnownFrom">;
+  readonly actionCodec: Codec<A>;
   /** The node's clock. */
   readonly clock?: Clock | undefined;
   readonly requestTimeoutMs?: number | undefined;
@@ -75,11 +76,13 @@ export class ReplicatedStore<S, A> {
   private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
   private readonly session: ReopeningSession<A, Reduced>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
+  private readonly actionCodec: Codec<A>;
 
   constructor({
     node,
     reduced,
     machine,
+    actionCodec,
     clock = systemClock,
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,
     maxPendingBytes,
@@ -88,6 +91,7 @@ export class ReplicatedStore<S, A> {
     node.read = waitingRead(node, clock, { requestTimeoutMs, maxPendingReads });
     this.node = node;
     this.machine = machine;
+    this.actionCodec = actionCodec;
     this.session = new ReopeningSession(node, { clock, requestTimeoutMs, maxPendingBytes });
     const shown = new BehaviorSubject(reduced.current.value);
     // The node resets the state machine before it restores a snapshot. The filter hides this reset, because subscribers
@@ -122,7 +126,9 @@ export class ReplicatedStore<S, A> {
    * rejects with the signal's abort reason.
    */
   async dispatch(action: A, options: CallOptions = {}): Promise<Omit<Applied<void>, "value">> {
-    const { index, term, value } = await this.session.propose(action, options);
+    // The session encodes the action later, and again for each retry. The caller may have changed its object by then.
+    const copy = this.actionCodec.decode(this.actionCodec.encode(action));
+    const { index, term, value } = await this.session.propose(copy, options);
     if (!value.ok) throw new ActionRefusedError(value.message);
     return { index, term };
   }

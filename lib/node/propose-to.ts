@@ -39,6 +39,7 @@ export type Proposed<C, R> =
  * RxJS has no backpressure, so commands that arrive too fast wait in a queue of at most `maxQueued`. If the source
  * errors, the stream errors at once. If the source completes, the stream completes after the last result. If the stream
  * ends early, it drops the queued commands and aborts the pending proposals. An aborted proposal may still take effect.
+ * The queue holds the commands themselves, so the source must not change a command that it has emitted.
  *
  * @throws {ConfigError} if `concurrency`, `maxQueued` or `onError` is invalid.
  * @example

@@ -170,7 +170,7 @@ export class ClientSession<C, R> {
   /**
    * Replicates a command, which takes effect exactly once. Retries after changes of leader, lost connections and
    * timeouts, until the call's time limit (default `requestTimeoutMs`). The command may have to wait for earlier
-   * commands first (see `maxWaiting`).
+   * commands first (see `maxWaiting`). Each attempt encodes the command anew, so don't change it until the call ends.
    *
    * @throws {SessionExpiredError} the command has no effect. Open a new session.
    * @throws {ProposalIndeterminateError} the outcome is unknown. The command takes effect once or not at all.

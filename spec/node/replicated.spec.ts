@@ -247,3 +247,14 @@ test("D11: actions that wait for the first leader are limited in bytes", async (
   expect(outcomes.map(({ state }) => state)).toEqual(["pending", "pending", "rejected"]);
   expect(outcomes[2]?.error).toMatchObject({ name: "OverloadedError", resource: "maxPendingBytes" });
 });
+
+test("an action that its caller changes after `dispatch` is replicated unchanged", async () => {
+  const node = { id: "a", peers: { a: "" }, storage: new MemoryStorage(), transport: new MemoryNetwork().transport() };
+  const reducer = (state: number[], action: { value: number }) => [...state, action.value];
+  const store = await openReplicated({ node, reducer, initial: [] });
+  const action = { value: 1 };
+  const first = store.dispatch(action);
+  action.value = 2;
+  await Promise.all([first, store.dispatch(action)]).finally(() => store.stop());
+  expect(store.state.value).toEqual([1, 2]);
+});
