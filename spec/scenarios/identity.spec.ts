@@ -80,6 +80,20 @@ describe("S80 a member that restarts with an empty disk", () => {
     expect(proposal.error).toMatchObject({ name: "NotLeaderError" });
   });
 
+  test("drops a read index when it forgets its cluster, because the index means nothing in another cluster", async () => {
+    await found();
+    cluster.network.intercept((_from, to, { type }) => (to === "b" && type === "append" ? "drop" : "deliver"));
+    cluster.empty("b");
+    await cluster.start("b");
+    await cluster.until(() => cluster.node("b").metrics.value.leaderId === "a");
+    const read = outcomeOf(cluster.node("b").read(""));
+    await cluster.advance(100);
+    expect(read.state).toBe("pending");
+    cluster.network.isolate("b");
+    await cluster.advance(5_000);
+    expect(read.error).toMatchObject({ name: "NotLeaderError" });
+  });
+
   test("acknowledges nothing", async () => {
     await found();
     cluster.crash("c");

@@ -142,6 +142,14 @@ describe("a client session", () => {
     expect(node.commands()).toEqual(["x#1 ack 0", "x#1 ack 0", "x#1 ack 0", "x#1 ack 0"]);
   });
 
+  test("opens and closes, although the node is overloaded at first", async () => {
+    const propose = jest.spyOn(node, "propose").mockRejectedValueOnce(new OverloadedError("maxPendingBytes", 1));
+    const [session] = await Promise.all([open(), clock.advance(100)]);
+    propose.mockRejectedValueOnce(new OverloadedError("maxPendingBytes", 1));
+    await Promise.all([session.close(), clock.advance(100)]);
+    expect(node.proposed.map(({ type }) => type)).toEqual(["openSession", "closeSession"]);
+  });
+
   test("tries again at once when there is a new leader", async () => {
     const session = await open();
     node.leads("a", 1);
