@@ -1,9 +1,10 @@
-import type { Entry } from "../core/entry.js";
+import type { Entry, LogIndex } from "../core/entry.js";
 import type { ApplyEffect } from "../core/turn.js";
-import { OutdatedError } from "../errors.js";
-import { type Committed, isPromise, type StateMachine } from "../ports.js";
+import { OutdatedError, StorageError } from "../errors.js";
+import { type Committed, isPromise, type StateMachine, type Storage } from "../ports.js";
 import type { NodeContext } from "./engine.js";
 import type { AppliedRange } from "./proposals.js";
+import { closeChunks } from "./snapshot-bytes.js";
 import { MAX_BUSY_MS } from "./turn-loop.js";
 
 /**
@@ -88,7 +89,7 @@ export class Applier {
     let heldSince = clock.now();
     let loaded = entries ?? [];
     for (let next = from; next <= to;) {
-      if (next > (loaded.at(-1)?.index ?? 0)) loaded = await storage.read(next, to, this.maxApplyBytes);
+      if (next > (loaded.at(-1)?.index ?? 0)) loaded = await readEntries(storage, next, to, this.maxApplyBytes);
       if (this.isClosed) return;
       const start = next - (loaded[0]?.index ?? 0);
       const slice = loaded.slice(start, start + this.slices.length);
@@ -154,6 +155,13 @@ class SliceLength {
   }
 }
 
+/** Like `storage.read`, but rejects if a faulty storage omits the first entry. The caller would ask again forever. */
+export async function readEntries(storage: Storage, from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
+  const entries = await storage.read(from, to, maxBytes);
+  if (entries[0]?.index === from) return entries;
+  throw new StorageError("read", `storage did not return entry ${from}; test the storage with \`storageSuite\``);
+}
+
 /** Restores the state machine from a snapshot. Returns the error if the snapshot needs a newer version; else null. */
 export async function restoreMachine(
   stateMachine: Pick<StateMachine<never, unknown>, "restore">,
@@ -166,9 +174,7 @@ export async function restoreMachine(
     if (!(error instanceof OutdatedError)) throw error; // the node fails, and its storage closes the snapshot
     outdated = error;
   }
-  // Close the snapshot if the state machine left it open. `return()` alone skips the cleanup of an unstarted generator.
-  await chunks.next();
-  await chunks.return();
+  await closeChunks(chunks); // the state machine may have left the snapshot open
   return outdated;
 }
 

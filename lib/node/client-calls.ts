@@ -209,6 +209,16 @@ export class ClientCalls {
     );
   }
 
+  /**
+   * Called while a write is stalled. The leader sends this follower no entries beyond its window, so this method
+   * rejects the reads that have waited for their entries for `storageStallMs`.
+   */
+  refuseStalledReads(now: number): void {
+    const { appliedIndex, commitIndex } = this.node.core;
+    if (appliedIndex < commitIndex) return;
+    this.reads.rejectConfirmed(() => this.behindError("its disk is stalled"), now - this.node.limits.storageStallMs);
+  }
+
   handleForwarded(from: NodeId, message: ForwardRequest | ForwardReply): void {
     if (this.node.core.isForeign(message)) return;
     if (message.type === "forwardReply") this.forwarder.handleReply(from, message);
@@ -315,9 +325,13 @@ export class ClientCalls {
   }
 
   private installingError(): NotLeaderError {
+    return this.behindError("is installing a snapshot");
+  }
+
+  private behindError(reason: string): NotLeaderError {
     const { leaderId, leaderAddress } = notLeaderError(this.node.core);
     const advice = `ask ${leaderId ?? "another node"}, or retry later`;
-    return new NotLeaderError(leaderId, leaderAddress, `this node is behind and is installing a snapshot; ${advice}`);
+    return new NotLeaderError(leaderId, leaderAddress, `this node is behind and ${reason}; ${advice}`);
   }
 
   /** Handles a call that another node has forwarded to this node, and sends the outcome back. */

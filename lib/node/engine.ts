@@ -8,7 +8,7 @@ import type { DurableWrite, Input, LogRead, TurnOutput } from "../core/turn.js";
 import { OutdatedError, StorageError } from "../errors.js";
 import type { Clock, Codec, Inbound, StateMachine, Storage, Transport } from "../ports.js";
 import type { AdminCalls } from "./admin-calls.js";
-import { Applier } from "./applier.js";
+import { Applier, readEntries } from "./applier.js";
 import { ClientCalls } from "./client-calls.js";
 import type { NodeEvents } from "./event-publisher.js";
 import type { NodeLimits, ResolvedOptions } from "./options.js";
@@ -181,7 +181,7 @@ export class Engine {
         "committed",
         `entry ${from} is compacted into a snapshot; the log begins at ${core.compactedIndex + 1}`,
       );
-    return core.entries(from, core.appliedIndex, maxBytes) ?? storage.read(from, core.appliedIndex, maxBytes);
+    return core.entries(from, core.appliedIndex, maxBytes) ?? readEntries(storage, from, core.appliedIndex, maxBytes);
   }
 
   /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */
@@ -234,6 +234,7 @@ export class Engine {
     }
     this.reportStalls(now);
     if (core.isStorageFull && (this.writes.isStalled || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
+    else if (this.writes.isStalled) this.calls.refuseStalledReads(now);
     if (core.isLeader && (this.isOutdated || this.isDiskInTheWay(output))) this.handOver(now);
   }
 
@@ -256,7 +257,7 @@ export class Engine {
   /** Reads old entries from storage, because the leader must send them to a peer that is behind. */
   private readLog({ peer, from, to, maxBytes }: LogRead): void {
     const { core, storage } = this.options;
-    storage.read(from, to, maxBytes).then(
+    readEntries(storage, from, to, maxBytes).then(
       (entries) => this.loop.enqueue({ type: "entriesRead", peer, entries }),
       (error: unknown) => {
         // If the log was compacted during the read, an empty result tells the core to send a snapshot instead.

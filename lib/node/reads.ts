@@ -102,10 +102,11 @@ export class ReadTable {
     if (index <= this.node.core.appliedIndex) this.serveConfirmed();
   }
 
-  /** Rejects the reads that wait for entries to be applied. */
-  rejectConfirmed(errorOf: () => Error): void {
+  /** Rejects the reads that wait for entries to be applied, if they began before `startedBefore`. */
+  rejectConfirmed(errorOf: () => Error, startedBefore = Infinity): void {
     let error: Error | undefined;
-    for (const { read } of this.confirmed.splice(0)) read.reject((error ??= errorOf()));
+    for (const { read } of this.confirmed) if (read.startedAt < startedBefore) read.reject((error ??= errorOf()));
+    this.forgetDone();
   }
 
   /** Answers each read whose index has been applied. Answers none while a snapshot is being restored. */

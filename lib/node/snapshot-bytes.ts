@@ -34,6 +34,12 @@ export async function* paced(
   }
 }
 
+/** Closes a stream that may be unread. `return()` alone skips the cleanup of an unstarted generator. */
+export async function closeChunks(chunks: AsyncGenerator<Uint8Array, void>): Promise<void> {
+  await chunks.next();
+  await chunks.return();
+}
+
 /**
  * A queue of bytes between one writer and one reader. The reader iterates over the queue. The queue has no limit of its
  * own, so the writer must check `length`.

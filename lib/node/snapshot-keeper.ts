@@ -6,7 +6,7 @@ import type { NodeContext } from "./engine.js";
 import type { SnapshotPolicy } from "./options.js";
 import type { RaftNode, ReadOptions } from "./raft-node.js";
 import { NO_QUERY } from "./reads.js";
-import { checkStorage, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
+import { checkStorage, closeChunks, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 
 /** The polling interval while a snapshot waits for the state machine or the disk. */
 const RETRY_MS = 1;
@@ -150,16 +150,19 @@ export class SnapshotKeeper {
     this.entries = 0;
     this.bytes = 0;
     loop.report({ type: "SnapshotStarted", term: core.term, trigger, last });
+    let chunks: AsyncGenerator<Uint8Array, void> | undefined;
     try {
       const meta = { last, configuration, configurationIndex: index };
-      const chunks = this.untilDurable(paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES), last.index);
-      const saved = await storage.saveSnapshot(meta, chunks, { replaceLog: false });
+      chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
+      const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last.index), { replaceLog: false });
       // A newer snapshot from the leader was saved in the meantime. `SnapshotReceiver` tells the core about it.
       if (saved.last.index !== last.index) return saved;
       loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms: clock.now() - startedAt });
       if (policy !== null) loop.enqueue({ type: "compact", through: this.compactionIndex(last.index, policy) });
       return saved;
     } catch (error) {
+      // Storage may fail before it reads a chunk. In another thread, the open stream would keep the old state forever.
+      if (chunks !== undefined) closeChunks(chunks).catch(() => undefined);
       loop.report({
         type: "SnapshotFailed",
         term: core.term,

@@ -123,7 +123,7 @@ export class SnapshotSender {
 
   /**
    * Sends chunks until the transfer is over or must continue from a different offset. Returns false if the peer no
-   * longer replies.
+   * longer replies, or if a faulty storage ends the snapshot too early.
    */
   private async sendChunks(transfer: SnapshotTransfer, source: SnapshotSource): Promise<boolean> {
     const { attempt } = transfer;
@@ -139,6 +139,7 @@ export class SnapshotSender {
       if (!isOnCourse()) return true;
       this.sendChunk(transfer, meta, data);
     }
+    if (isOnCourse() && transfer.sent < meta.bytes) return false;
     while (isOnCourse()) if (!(await this.waitForReply(transfer))) return false;
     return true;
   }

@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { rmSync } from "node:fs";
+import { renameSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import type { Worker } from "node:worker_threads";
 import { lastValueFrom } from "rxjs";
@@ -85,6 +85,25 @@ describe("faults of a node in a thread of its own", () => {
     await expect(node.takeSnapshot()).rejects.toBe(cause);
     expect(events).toContainEqual(expect.objectContaining({ type: "SnapshotFailed", error: "no snapshot today" }));
     expect((await node.propose("y")).value).toBe(2);
+  });
+
+  it("if the storage fails before it reads a snapshot, the state machine's stream is closed", async () => {
+    const { node, machine } = await nodes.leaderAlone();
+    const closed = new Promise<void>((resolve) => {
+      machine.snapshot = async function* () {
+        try {
+          for (;;) yield new Uint8Array(1 << 16);
+        } finally {
+          resolve();
+        }
+      };
+    });
+    await node.propose("x");
+    const directory = nodes.directoryOf("a");
+    renameSync(directory, `${directory}-away`);
+    await expect(node.takeSnapshot()).rejects.toBeInstanceOf(StorageError);
+    renameSync(`${directory}-away`, directory);
+    await expect(closed).resolves.toBeUndefined();
   });
 
   it("if the thread dies, leadership ends, the streams error, every call is answered, and stop() resolves", async () => {

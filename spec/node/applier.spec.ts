@@ -177,6 +177,13 @@ describe("Applier", () => {
     await clock.settle();
     expect(faults).toEqual(["apply: not to be read"]);
   });
+
+  test("a storage that returns no entries stops the node, and is not asked again", async () => {
+    const read = jest.fn().mockResolvedValueOnce([]).mockRejectedValue(new Error("asked again"));
+    applier(double, read).apply({ from: 3, to: 3, entries: null });
+    await clock.settle();
+    expect(faults).toEqual([expect.stringContaining("storage did not return entry 3")]);
+  });
 });
 
 describe("a node whose state machine fails", () => {

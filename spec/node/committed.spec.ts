@@ -204,6 +204,13 @@ describe("node.committed", () => {
     await cluster.stop();
   });
 
+  test("errors with a StorageError if the storage returns no entries, and doesn't ask again", async () => {
+    const cluster = await withWords(3, { logCacheBytes: 1 });
+    const { node, options } = cluster.run("a");
+    jest.spyOn(options.storage, "read").mockResolvedValueOnce([]).mockRejectedValue(new Error("asked again"));
+    await expect(firstValueFrom(node.committed())).rejects.toThrow("storage did not return entry 1");
+  });
+
   test("errors with a StoppedError when the node is not running", async () => {
     const cluster = new MemoryCluster({ ids: ["a"] });
     const { node } = cluster.create("a");

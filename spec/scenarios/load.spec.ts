@@ -132,6 +132,21 @@ describe("snapshots under steady load", () => {
   });
 });
 
+test("D13: a follower whose disk hangs refuses the reads that wait too long for entries, and names the leader", async () => {
+  await open({ maxInflightMessages: 1 });
+  await cluster.advance(200);
+  cluster.disk(follower.id).holdSync();
+  for (const word of ["one", "two"]) await leader.node.propose(word);
+  const early = outcomeOf(follower.node.read(""));
+  await cluster.advance(800);
+  const late = outcomeOf(follower.node.read(""));
+  await cluster.advance(400);
+  cluster.disk(follower.id).releaseSync();
+  await cluster.advance(200);
+  const refusal = { name: "NotLeaderError", leaderId: leader.id, message: expect.stringContaining("disk") };
+  expect([early, late]).toMatchObject([{ error: refusal }, { value: ["one", "two"] }]);
+});
+
 describe("memory", () => {
   const maxMemoryBytes = 1 << 20;
   const LARGE = "x".repeat(100_000); // two fit into a quarter of `maxMemoryBytes`

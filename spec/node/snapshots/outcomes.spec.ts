@@ -1,3 +1,4 @@
+import { defined } from "../../support/defined.js";
 import { CHUNK, SnapshotFixture } from "../../support/snapshot-fixture.js";
 
 /** A transfer fails after this time without a reply (`electionTimeoutMaxMs` · (1 + 2 + 4 + 8 + 16)). */
@@ -49,6 +50,18 @@ describe("every snapshot transfer causes one SnapshotSent, whose outcome is", ()
     await fixture.join();
     await cluster.until(() => leader.ended !== null);
     expect(sent()).toEqual([["d", "failed"]]);
+  });
+
+  test.each(["older than the log", "shorter than it says"])("`failed` if the snapshot is %s", async (fault) => {
+    const { storage } = fixture.leader.options;
+    const { meta } = defined(await storage.readSnapshot());
+    const last = fault === "older than the log" ? { index: 1, term: 1 } : meta.last;
+    const chunks = (async function* () {})();
+    jest.spyOn(storage, "readSnapshot").mockResolvedValueOnce({ meta: { ...meta, last }, chunks });
+    await fixture.join();
+    await fixture.arrival();
+    await fixture.cluster.settle();
+    expect(fixture.outcomes).toEqual(["failed", "acknowledged"]);
   });
 
   test("`superseded` if a newer snapshot is sent instead", async () => {
