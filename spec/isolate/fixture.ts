@@ -68,7 +68,10 @@ export class IsolatedNodes {
     const led = await Promise.any(
       made.map(({ node }) => waitFor(node, ({ leadership }) => leadership?.established === true)),
     ).finally(() => clearInterval(again));
-    await Promise.all(made.map(({ node }) => waitFor(node, ({ leaderId }) => leaderId === led.nodeId)));
+    // A founder may hear of the leader before it has the first entry. Until then it is a learner.
+    await Promise.all(
+      made.map(({ node }) => waitFor(node, ({ leaderId, role }) => leaderId === led.nodeId && role !== "learner")),
+    );
     return made.sort(
       (one, other) => Number(other.node.id === led.nodeId) - Number(one.node.id === led.nodeId),
     ) as unknown as readonly [Isolated, Isolated, Isolated];
