@@ -132,6 +132,21 @@ describe("snapshots under steady load", () => {
   });
 });
 
+test("D13: a follower whose disk hangs refuses the reads that wait too long for entries, and names the leader", async () => {
+  await open({ maxInflightMessages: 1 });
+  await cluster.advance(200);
+  cluster.disk(follower.id).holdSync();
+  for (const word of ["one", "two"]) await leader.node.propose(word);
+  const early = outcomeOf(follower.node.read(""));
+  await cluster.advance(800);
+  const late = outcomeOf(follower.node.read(""));
+  await cluster.advance(400);
+  cluster.disk(follower.id).releaseSync();
+  await cluster.advance(200);
+  const refusal = { name: "NotLeaderError", leaderId: leader.id, message: expect.stringContaining("disk") };
+  expect([early, late]).toMatchObject([{ error: refusal }, { value: ["one", "two"] }]);
+});
+
 describe("memory", () => {
   const maxMemoryBytes = 1 << 20;
   const LARGE = "x".repeat(100_000); // two fit into a quarter of `maxMemoryBytes`
@@ -197,6 +212,52 @@ describe("memory", () => {
     await expect(run.node.propose(LARGE)).rejects.toThrow("the limit of 262144 is reached (maxPendingBytes)");
     await cluster.advance(1_000);
     await expect(run.node.proposeBatch([LARGE, LARGE])).resolves.toHaveLength(2);
+  });
+});
+
+describe("D9: calls that end together share their error, because creating an error takes longer than a call", () => {
+  const words = ["x", "y", "z"];
+  const errorsOf = async (calls: Promise<unknown>[]): Promise<unknown[]> => {
+    const outcomes = calls.map(outcomeOf);
+    await cluster.until(() => outcomes.every(({ state }) => state === "rejected"));
+    return [...new Set(outcomes.map(({ error }) => error))];
+  };
+
+  test("after a timeout, unless the errors say different things", async () => {
+    await open();
+    delayBatches(leader, () => sleep(1_000));
+    const proposals = words.map((word) => leader.node.propose(word, { timeoutMs: 100 }));
+    await cluster.settle();
+    const reads = words.map((word) => leader.node.read(word, { timeoutMs: 100 }));
+    expect(await errorsOf([...proposals, ...reads])).toMatchObject([
+      { name: "ProposalIndeterminateError" },
+      { name: "TimeoutError" },
+    ]);
+  });
+
+  test("after an abort, unless the reasons differ", async () => {
+    await open();
+    delayBatches(leader, () => sleep(1_000));
+    const controllers = [new AbortController(), new AbortController()];
+    const calls = controllers.flatMap(({ signal }) => words.map((word) => leader.node.propose(word, { signal })));
+    await cluster.settle();
+    controllers.forEach((controller, at) => controller.abort(at));
+    expect(await errorsOf(calls)).toMatchObject([{ cause: 0 }, { cause: 1 }]);
+  });
+
+  test("after a refusal", async () => {
+    await open({ maxUncommittedBytes: 1 });
+    const [, ...refused] = ["accepted", ...words].map((word) => leader.node.propose(word));
+    expect(await errorsOf(refused)).toMatchObject([{ name: "OverloadedError" }]);
+  });
+
+  test("after the loss of the leader", async () => {
+    await open();
+    cluster.network.intercept((_from, _to, { type }) => (type === "forwardRequest" ? "drop" : "deliver"));
+    const calls = words.map((word) => follower.node.propose(word));
+    await cluster.settle();
+    cluster.crash(leader.id);
+    expect(await errorsOf(calls)).toMatchObject([{ reason: "connectionLost" }]);
   });
 });
 
