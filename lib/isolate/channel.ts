@@ -1,5 +1,6 @@
 import { deserialize, serialize } from "node:v8";
 import type { RaftEventBody } from "../core/events.js";
+import { Queue } from "../core/queue.js";
 import type { ApplyRun, Message } from "./messages.js";
 
 /** The methods of `Worker`, `parentPort` and `MessagePort` that a channel uses. */
@@ -118,6 +119,40 @@ export class Channel<In extends Message, Out extends Message> {
   #begin(): void {
     this.#writer.number(0);
   }
+}
+
+/** A paced port pauses each time it has delivered this many bytes. */
+const PACE_BYTES = 2 * FRAME_BYTES;
+
+/**
+ * Wraps the port of the node's thread, so that timers and I/O can run during a burst of frames. Node.js delivers all
+ * waiting frames without a pause. A burst of 100,000 proposals would then delay heartbeats by about a second. The
+ * application's limits on pending calls also limit the frames that wait here.
+ */
+export function pacedPort(port: FramePort): FramePort {
+  return {
+    postMessage: (frame, transfer) => port.postMessage(frame, transfer),
+    on(event, listener) {
+      const waiting = new Queue<ArrayBuffer>();
+      let deliveredBytes = 0;
+      const deliver = (): void => {
+        while (deliveredBytes < PACE_BYTES && waiting.length > 0) {
+          const frame = waiting.shift() as ArrayBuffer;
+          deliveredBytes += frame.byteLength;
+          if (deliveredBytes >= PACE_BYTES) setImmediate(resume);
+          listener(frame);
+        }
+      };
+      const resume = (): void => {
+        deliveredBytes = 0;
+        deliver();
+      };
+      port.on(event, (frame) => {
+        waiting.push(frame);
+        deliver();
+      });
+    },
+  };
 }
 
 const FIRST_BYTES = 64 << 10;

@@ -13,7 +13,7 @@ import type { CallOptions, LocalNode } from "../node/raft-node.js";
 import { bytesCodec, type Clock, type Committed, systemClock } from "../ports.js";
 import { FileStorage } from "../storage/file.js";
 import { TcpTransport, type TlsOptions } from "../transport/tcp.js";
-import { Channel, type FramePort } from "./channel.js";
+import { Channel, type FramePort, pacedPort } from "./channel.js";
 import {
   ABORTED,
   type ApplyRun,
@@ -66,7 +66,7 @@ export class WorkerNode {
   constructor(port: FramePort, { options, dataDir, listen, tls, bounds, timeOrigin }: WorkerSetup) {
     const post = (message: ToApplication): void => this.#post(message);
     this.#clock = clockSince(timeOrigin);
-    this.#channel = new Channel(port, (message) => this.#handle(message));
+    this.#channel = new Channel(pacedPort(port), (message) => this.#handle(message));
     this.#tls = tls ?? "TLS is off";
     this.#machine = new MachineProxy({
       post,

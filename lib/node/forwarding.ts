@@ -46,10 +46,10 @@ interface ForwardedCall {
  */
 const WINDOW_BYTES = 8 << 20;
 /**
- * Each request uses this much of `WINDOW_BYTES` in addition to its payload. This overhead limits the number of requests
- * in flight, so that a burst of tiny commands can't tie up the leader.
+ * Each request uses this much of `WINDOW_BYTES` in addition to its payload. So at most 1,024 requests are in flight,
+ * and a burst of tiny commands can't tie up the leader. With 4,096, a burst of 100,000 commands caused elections.
  */
-const REQUEST_BYTES = 2 << 10;
+const REQUEST_BYTES = 8 << 10;
 
 /**
  * A command that another node has forwarded to this leader. The leader replies as soon as the command is appended to

@@ -1,6 +1,14 @@
 import fc from "fast-check";
 import { MessageChannel } from "node:worker_threads";
-import { BatchReader, BatchWriter, Channel, type FramePort, pack, unpack } from "../../lib/isolate/channel.js";
+import {
+  BatchReader,
+  BatchWriter,
+  Channel,
+  type FramePort,
+  pacedPort,
+  pack,
+  unpack,
+} from "../../lib/isolate/channel.js";
 import type { Message } from "../../lib/isolate/messages.js";
 
 describe("a channel between threads", () => {
@@ -50,6 +58,22 @@ describe("a channel between threads", () => {
     expect(Math.max(...frames)).toBeLessThan(70_000);
     await settled(() => arrived.length === 1011);
     there.close();
+  });
+
+  it("lets the event loop run during a burst if the port is paced, and keeps the order", async () => {
+    const arrived: number[] = [];
+    const here = new Channel<Message, Message>(ports.port1, () => undefined);
+    new Channel<Message, Message>(pacedPort(ports.port2), (message) =>
+      arrived.push((message as { stream: number }).stream),
+    );
+    const streams = Array.from({ length: 2000 }, (_, stream) => stream);
+    for (const stream of streams) here.post({ type: "chunk", stream, data: payload });
+    while (arrived.length < streams.length) {
+      const before = arrived.length;
+      await new Promise((resolve) => setImmediate(resolve));
+      expect(arrived.length - before).toBeLessThan(500);
+    }
+    expect(arrived).toEqual(streams);
   });
 
   it("knows how many bytes the other thread has not processed, and sends nothing after `close`", async () => {
