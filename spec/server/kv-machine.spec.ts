@@ -1,4 +1,4 @@
-import { msgpackCodec } from "rxraft";
+import { msgpackCodec } from "../../lib/index.js";
 import {
   KV_LIMITS,
   type KvAnswer,
