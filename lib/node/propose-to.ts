@@ -1,6 +1,8 @@
 import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
 import { Queue } from "../core/queue.js";
 import { ConfigError, type ConfigProblem, OverloadedError, refuseNonNode, refuseUnknownOptions } from "../errors.js";
+import { DEFAULT_LIMITS } from "./options.js";
+import { PendingBytes } from "./pending-bytes.js";
 import type { Applied, RaftNode } from "./raft-node.js";
 
 /** The object that proposes the commands: a node, or a client session if each command must take effect exactly once. */
@@ -14,6 +16,11 @@ export interface ProposeToOptions {
    * stream with an OverloadedError. Use `Infinity` for a finite source. Default 100 000.
    */
   readonly maxQueued?: number;
+  /**
+   * Like `maxQueued`, for the estimated total size of the queued commands. Default 64 MiB, or `Infinity` if `maxQueued`
+   * is `Infinity`.
+   */
+  readonly maxQueuedBytes?: number;
   /**
    * The time limit of each proposal, ms. The time in the queue does not count. Default: the time limit of the proposer.
    */
@@ -36,12 +43,12 @@ export type Proposed<C, R> =
  *     source        ─a─b─c────────────
  *     proposeTo     ─────A─B─C────────
  *
- * RxJS has no backpressure, so commands that arrive too fast wait in a queue of at most `maxQueued`. If the source
+ * RxJS has no backpressure, so commands that arrive too fast wait in a queue of limited size. If the source
  * errors, the stream errors at once. If the source completes, the stream completes after the last result. If the stream
  * ends early, it drops the queued commands and aborts the pending proposals. An aborted proposal may still take effect.
  * The queue holds the commands themselves, so the source must not change a command that it has emitted.
  *
- * @throws {ConfigError} if `concurrency`, `maxQueued` or `onError` is invalid.
+ * @throws {ConfigError} if an option is invalid.
  * @example
  * from(readings).pipe(proposeTo(node, { concurrency: 16 })).subscribe({
  *   next: ({ index, value }) => console.log(index, value),
@@ -61,7 +68,7 @@ export function proposeTo<C, R>(
   options: ProposeToOptions = {},
 ): OperatorFunction<C, Proposed<C, R> | Applied<R>> {
   refuseNonNode(proposer, "propose");
-  refuseUnknownOptions(options, ["concurrency", "maxQueued", "timeoutMs", "onError"]);
+  refuseUnknownOptions(options, ["concurrency", "maxQueued", "maxQueuedBytes", "timeoutMs", "onError"]);
   const settings = checked(options);
   return (source) =>
     new Observable((subscriber) => {
@@ -90,7 +97,8 @@ interface Slot<C, R> {
 /** The commands of one subscription, in order. The first `concurrency` of them are proposed, the rest wait. */
 class ProposalLine<C, R> {
   private readonly outstanding = new Queue<Slot<C, R>>();
-  private queue = new Queue<C>();
+  private queue = new Queue<{ readonly command: C; readonly release: () => void }>();
+  private readonly queuedBytes: PendingBytes;
   private isAdvancing = false;
   private hasEnded = false;
   private hasFailed = false;
@@ -100,14 +108,20 @@ class ProposalLine<C, R> {
     private readonly proposer: Proposer<C, R>,
     private readonly settings: Settings,
     private readonly subscriber: Subscriber<Proposed<C, R> | Applied<R>>,
-  ) {}
+  ) {
+    this.queuedBytes = new PendingBytes(settings.maxQueuedBytes, "maxQueuedBytes");
+  }
 
   push(command: C): void {
     if (this.isOver || this.hasFailed) return;
     const { concurrency, maxQueued } = this.settings;
     if (this.outstanding.length + this.queue.length >= concurrency + maxQueued)
       return this.subscriber.error(new OverloadedError("the queue of proposeTo", maxQueued));
-    this.queue.push(command);
+    try {
+      this.queue.push({ command, release: this.queuedBytes.reserve(command) });
+    } catch (error) {
+      return this.subscriber.error(error);
+    }
     this.advance();
   }
 
@@ -151,8 +165,11 @@ class ProposalLine<C, R> {
   }
 
   private proposeNext(): boolean {
-    if (this.hasFailed || this.queue.length === 0 || this.outstanding.length >= this.settings.concurrency) return false;
-    const command = this.queue.shift() as C; // the queue is not empty, as checked above
+    if (this.hasFailed || this.outstanding.length >= this.settings.concurrency) return false;
+    const queued = this.queue.shift();
+    if (queued === undefined) return false;
+    const { command, release } = queued;
+    release();
     const slot: Slot<C, R> = { outcome: null, controller: new AbortController() };
     this.outstanding.push(slot);
     const { timeoutMs } = this.settings;
@@ -181,14 +198,17 @@ class ProposalLine<C, R> {
   }
 }
 
-function checked({ concurrency = 64, maxQueued = 100_000, onError = "throw", timeoutMs }: ProposeToOptions): Settings {
+function checked(options: ProposeToOptions): Settings {
+  const { concurrency = 64, maxQueued = 100_000, onError = "throw", timeoutMs } = options;
+  const { maxQueuedBytes = maxQueued === Infinity ? Infinity : DEFAULT_LIMITS.maxPendingBytes } = options;
   const problems: ConfigProblem[] = [];
   if (!(Number.isSafeInteger(concurrency) && concurrency >= 1))
     problems.push({ option: "concurrency", value: concurrency, allowed: "a whole number of at least 1" });
-  if (!(maxQueued === Infinity || (Number.isSafeInteger(maxQueued) && maxQueued >= 0)))
-    problems.push({ option: "maxQueued", value: maxQueued, allowed: "a whole number of at least 0, or Infinity" });
+  for (const [option, value] of Object.entries({ maxQueued, maxQueuedBytes }))
+    if (!(value === Infinity || (Number.isSafeInteger(value) && value >= 0)))
+      problems.push({ option, value, allowed: "a whole number of at least 0, or Infinity" });
   if (!["throw", "emit"].includes(onError))
     problems.push({ option: "onError", value: onError, allowed: '"throw" or "emit"' });
   if (problems.length > 0) throw new ConfigError(problems);
-  return { concurrency, maxQueued, onError, ...(timeoutMs === undefined ? {} : { timeoutMs }) };
+  return { concurrency, maxQueued, maxQueuedBytes, onError, ...(timeoutMs === undefined ? {} : { timeoutMs }) };
 }

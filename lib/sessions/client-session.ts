@@ -10,12 +10,12 @@ import {
 } from "../errors.js";
 import { CALL_OPTIONS } from "../node/call.js";
 import { DEFAULT_LIMITS } from "../node/options.js";
+import { PendingBytes } from "../node/pending-bytes.js";
 import type { Applied, CallOptions } from "../node/raft-node.js";
 import { type Clock, systemClock } from "../ports.js";
 import {
   type Limits,
   limitsFrom,
-  PendingBytes,
   type Persisted,
   RetryingProposer,
   type SessionNode,

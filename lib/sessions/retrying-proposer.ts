@@ -11,7 +11,7 @@ import {
 } from "../errors.js";
 import { Interruption, listen, timeoutOf } from "../node/call.js";
 import { diagnoseMetrics } from "../node/diagnosis.js";
-import { DEFAULT_LIMITS } from "../node/options.js";
+import { PendingBytes } from "../node/pending-bytes.js";
 import type { Applied, CallOptions, RaftNode, ServerMetrics } from "../node/raft-node.js";
 import type { CallSignal, Clock } from "../ports.js";
 import { type ClientSession, openSession, type OpenSessionOptions } from "./client-session.js";
@@ -270,46 +270,6 @@ export function within<T>(
       (error: unknown) => settle(() => reject(error as Error)),
     );
   });
-}
-
-/** Limits the total size of the commands that a session holds. A command always fits if no others are held. */
-export class PendingBytes {
-  private bytes = 0;
-
-  constructor(private readonly limit: number = DEFAULT_LIMITS.maxPendingBytes) {}
-
-  /**
-   * Reserves space for the command, and returns a function that releases the space.
-   * @throws {OverloadedError} if the command doesn't fit.
-   */
-  reserve(command: unknown): () => void {
-    const bytes = estimateBytes(command);
-    if (this.bytes > 0 && this.bytes + bytes > this.limit) throw new OverloadedError("maxPendingBytes", this.limit);
-    this.bytes += bytes;
-    return () => void (this.bytes -= bytes);
-  }
-}
-
-/** A session holds commands before they are encoded, so it can only estimate their size. */
-function estimateBytes(command: unknown): number {
-  const objects = new Set<object>();
-  let bytes = 0;
-  const count = (value: unknown): void => {
-    bytes += 8;
-    if (typeof value === "string") bytes += value.length;
-    else if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) bytes += value.byteLength;
-    else if (typeof value === "object" && value !== null) objects.add(value);
-  };
-  count(command);
-  // `count` adds nested objects to the set during the iteration, so this loop visits them too.
-  for (const object of objects)
-    if (Array.isArray(object) || object instanceof Map || object instanceof Set) for (const item of object) count(item);
-    else
-      for (const [key, value] of Object.entries(object)) {
-        bytes += key.length;
-        count(value);
-      }
-  return bytes;
 }
 
 /**

@@ -154,6 +154,18 @@ describe("proposeTo", () => {
     expect(depth.most).toBe(1);
   });
 
+  test("the stream ends with an error if the queued commands exceed `maxQueuedBytes`", () => {
+    const source = new Subject<string>();
+    const errors: unknown[] = [];
+    source
+      .pipe(proposeTo({ propose: () => new Promise<never>(() => undefined) }, { concurrency: 2, maxQueuedBytes: 2500 }))
+      .subscribe({ error: (error: unknown) => errors.push(error) });
+    for (let sent = 0; sent < 4; sent += 1) source.next("x".repeat(1000)); // two are in flight, and two are queued
+    expect(errors).toEqual([]);
+    source.next("x".repeat(1000));
+    expect(errors).toEqual([new OverloadedError("maxQueuedBytes", 2500)]);
+  });
+
   test("commands that a subscriber pushes count towards `maxQueued` too", () => {
     const commands = new Subject<string>();
     const results = recorded(
@@ -197,6 +209,7 @@ describe("proposeTo", () => {
       { concurrency: 1.5 },
       { maxQueued: -1 },
       { maxQueued: NaN },
+      { maxQueuedBytes: -1 },
       { onError: "skip" as never },
     ])
       expect(() => proposeTo(proposer, options)).toThrow(ConfigError);
