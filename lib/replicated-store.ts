@@ -117,7 +117,8 @@ export class ReplicatedStore<S, A> {
    * leaders fail meanwhile, because the store uses a client session. If a leader fails, concurrent actions may be
    * applied out of order. If the order matters, await each `dispatch` before the next one.
    *
-   * @throws {ActionRefusedError} if the reducer threw, changed the old state, or returned no valid state.
+   * @throws {ActionRefusedError} if the reducer threw or returned no valid state. Without a `stateCodec`, also if the
+   * reducer changed the old state.
    * @throws {OutdatedError} if this node has an older `version` than the cluster needs: the action has no effect.
    * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
@@ -149,14 +150,16 @@ export class ReplicatedStore<S, A> {
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
    * Without `from`, emits only actions that `state` does not contain yet. Actions that the reducer refused are
    * included. The observable is cold. It completes when the node stops, and errors when the node fails. It errors with
-   * `StorageError` if the next entry is compacted away or too old. Age matters because a retried action can appear in
-   * the log twice, and the node remembers such duplicates only for recent entries.
+   * `StorageError` if the next entry is compacted away, or if the node can no longer tell whether this entry is a
+   * retry. The node remembers at least the last 4,096 commands that it has skipped, such as retries.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
     const { machine, node, shown } = this;
     return defer(() => {
       refuseUnknownOptions(options, ["from", "signal"]);
-      return node.committed({ ...options, from: options.from ?? shown.value.index + 1 }).pipe(
+      // Entries without an action don't advance `shown`, and may already be compacted.
+      const { from = Math.max(shown.value.index, node.metrics.value.applied.index) + 1 } = options;
+      return node.committed({ ...options, from }).pipe(
         filter(({ index, command }) => {
           if (index < machine.effectsKnownFrom)
             throw new StorageError(
@@ -201,7 +204,13 @@ function waitingRead<S, A>(
   return async (query, options = {}) => {
     const value: unknown = query;
     if (typeof value === "object" && value !== null)
-      throw new ConfigError([{ option: "query", value, allowed: "none; pass options to store.read(options)" }]);
+      throw new ConfigError([
+        {
+          option: "query",
+          value,
+          allowed: "undefined, because a store has no queries; pass options to store.read(options)",
+        },
+      ]);
     const startedAt = clock.now();
     try {
       return await readOnce(query, options);

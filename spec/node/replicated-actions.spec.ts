@@ -143,6 +143,18 @@ describe("actions and states of the replicated store", () => {
     expect(leading.state.value).toEqual(["first", "second", "third"]);
   });
 
+  test("`actions` works after the entries since the last action were compacted", async () => {
+    await Promise.all(IDS.map((id) => open(id, 3_000)));
+    const store = await leader();
+    await dispatched(store, "a");
+    const { index } = store.node.metrics.value.applied;
+    await until(() => store.node.metrics.value.compacted.index > index + 1, "the compaction of keep-alives");
+    const live = recorded(store.actions(), ({ action }) => action);
+    await dispatched(store, "b");
+    await clock.settle();
+    expect(live.notes).toEqual(["b"]);
+  });
+
   test("`actions` emits the new actions in order, and reducing them gives the next states", async () => {
     await Promise.all(IDS.map((id) => open(id)));
     const store = await follower();
