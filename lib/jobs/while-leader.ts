@@ -21,7 +21,9 @@ import { type Clock, systemClock } from "../ports.js";
 
 /** The argument of a job. */
 export interface JobContext extends ActiveLeadership {
-  /** Aborts when this run must end: the leadership or the lease has ended, the run has failed, or the job is stopped. */
+  /**
+   * Aborts when this run must end: the leadership or the lease has ended, the run has failed, or the job is stopped.
+   */
   readonly signal: AbortSignal;
 }
 
@@ -133,7 +135,9 @@ export class JobRunner<T> implements Job {
     await this.running;
   }
 
-  /** Each subscription has its own runs. Once the job turns out to be async, all subscriptions switch to `asyncRuns`. */
+  /**
+   * Each subscription has its own runs. Once the job turns out to be async, all subscriptions switch to `asyncRuns`.
+   */
   private runsFor(subscription: Subscription): Observable<T> {
     const runs: Observable<T> = activeLeadership(this.node).pipe(
       switchMap((leadership) =>
@@ -227,7 +231,7 @@ function isThenable<T>(value: ObservableInput<T>): value is PromiseLike<T> {
  */
 export function isAbort(error: unknown, signal: AbortSignal): boolean {
   if (!signal.aborted) return false;
-  if (error instanceof ProposalIndeterminateError) return error.reason === "aborted";
+  if (error instanceof ProposalIndeterminateError) return error.reason === "aborted" && error.cause === signal.reason;
   const { name, cause } = (error ?? {}) as Partial<Error>;
   return error === signal.reason || (name === "AbortError" && cause === signal.reason);
 }

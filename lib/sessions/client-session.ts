@@ -314,10 +314,11 @@ class SequenceWindow {
   private readonly settled = new Set<number>();
   private readonly waiting = new Set<WaitingSequence>();
   /**
-   * Yields the oldest element of `waiting`. A new iterator would first scan past the deleted elements, which doubles the
-   * cost of a command if 100,000 commands wait.
+   * Yields the oldest element of `waiting`. A new iterator would first scan past the deleted elements, which doubles
+   * the cost of a command if 100,000 commands wait. An iterator also keeps deleted elements in memory until its next
+   * use, so it is dropped when commands stop waiting without a number.
    */
-  private readonly oldest = this.waiting.values();
+  private oldest: Iterator<WaitingSequence> | null = null;
   private onIdle: (() => void) | null = null;
 
   constructor(
@@ -342,6 +343,7 @@ class SequenceWindow {
       this.waiting.add(place);
     });
     const cancel = (): void => {
+      this.oldest = null;
       if (place === null || this.waiting.delete(place)) return this.notifyIdle();
       // Too late to cancel. If a number was granted, settle it: an unused number would block `ackedThrough` forever.
       void sequence.then(
@@ -358,6 +360,7 @@ class SequenceWindow {
     while (this.settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
     // An iterator that has reached its end stays there, so call `next` only if a command waits.
     while (this.isFree && this.waiting.size > 0) {
+      this.oldest ??= this.waiting.values();
       const place = this.oldest.next().value as WaitingSequence;
       this.waiting.delete(place);
       place.grant(this.next++);
@@ -369,6 +372,7 @@ class SequenceWindow {
   refuseAll(error: Error): void {
     for (const place of this.waiting) place.refuse(error);
     this.waiting.clear();
+    this.oldest = null;
     this.notifyIdle();
   }
 

@@ -122,13 +122,15 @@ describe("whileLeader with an async job", () => {
   });
 
   test.each([
-    ["aborted", 0],
-    ["timeout", 1],
-  ] as const)("after the abort, a write that ends as %s causes %i reports", async (reason, count) => {
+    ["aborted", "the job's signal", 0],
+    ["aborted", "another signal", 1],
+    ["timeout", "its time limit", 1],
+  ] as const)("after the abort, a write that ends as %s by %s causes %i reports", async (reason, by, count) => {
     const stopped = whileLeader(node, job, options);
     await elect(1);
     const stopping = stopped.stop();
-    lastRun().reject(new ProposalIndeterminateError(reason));
+    const cause: unknown = by === "the job's signal" ? lastRun().signal.reason : new Error(by);
+    lastRun().reject(new ProposalIndeterminateError(reason, { cause }));
     await stopping;
     expect(errors).toHaveLength(count);
   });
