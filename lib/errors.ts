@@ -130,7 +130,7 @@ export class OutdatedError extends RaftError {
     readonly index: LogIndex | null,
   ) {
     super(
-      `${index === null ? "the snapshot" : `entry ${index}`} needs version ${neededVersion} of the application, but this node has version ${version}, so it only votes; restart it with the newer version, and use another node until then`,
+      `${index === null ? "the snapshot" : `entry ${index}`} needs version ${neededVersion} of the application, but this node has version ${version}, so it applies no more entries; restart it with the newer version, and use another node until then`,
     );
   }
 }
@@ -247,8 +247,8 @@ export class StorageFullError extends RaftError {
 }
 
 /**
- * Data that was acknowledged can't be read back. The storage neither skips nor repairs damaged data. The error message
- * explains how to restore the node's data from the leader.
+ * Data that was acknowledged can't be read back: it is damaged, or a newer version of rxraft wrote it. The storage
+ * neither skips nor repairs such data. The messages of `FileStorage` say what to do.
  */
 export class CorruptLogError extends RaftError {
   override readonly name = "CorruptLogError";
@@ -384,7 +384,7 @@ export function refuseUnknownOptions(options: unknown, knownNames: readonly stri
 }
 
 /**
- * Checks an argument or an option by one property that the caller needs.
+ * Checks that an argument or an option has a property that the caller needs.
  * @throws {ConfigError} if `value` lacks this property.
  */
 export function refuseWithout(property: string, option: string, value: unknown, allowed: string): void {

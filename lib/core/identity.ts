@@ -65,7 +65,7 @@ export const NOT_A_MEMBER =
  * Writes the header of a message. Does not copy the message, because this runs for every message.
  *
  * Appends and their replies are created with a header of zeros, because V8 overwrites a field faster than it adds one.
- * With one caller and nodes in memory, this gains about 5 %.
+ * This raises the throughput by about 5 % in a benchmark with one client and in-memory nodes.
  */
 export function address<T extends Addressable>(raft: RaftState, to: NodeId, message: T): T {
   const header: { -readonly [K in keyof MessageHeader]: MessageHeader[K] } = message;
@@ -123,7 +123,8 @@ function checkMembership(raft: RaftState, from: NodeId, message: RaftMessage): b
   const { type, term } = message;
   const isChallenge = term > raft.term || (term === raft.term && from !== raft.leaderId && FROM_LEADER.has(type));
   if (!isChallenge || isKnown(raft, from) || !isKnown(raft, raft.id) || !hasWorkingLeader(raft)) return true;
-  if (type === "preVoteRequest" || (type === "voteRequest" && !message.transfer)) return true; // refused later
+  // The vote handlers refuse these requests themselves, because this server has a working leader.
+  if (type === "preVoteRequest" || (type === "voteRequest" && !message.transfer)) return true;
   if (isNews(raft, from, "not a member")) rejectMessage(raft, from, NOT_A_MEMBER);
   return false;
 }
@@ -160,7 +161,7 @@ function checkFoundedAlone(raft: RaftState, from: NodeId): void {
   invariant(
     !isFoundedAlone(raft),
     () =>
-      `${from} belongs to another cluster that has a member ${id} at this address. If this server is that member, it has lost its data and founded a second cluster: ` +
+      `${from} belongs to another cluster, and expects that cluster's member ${id} at this server's address. If this server is that member, it has lost its data and founded a second cluster: ` +
       `move its data directory aside, and start it without \`peers\`. Otherwise correct the address of ${id} in the cluster of ${from}`,
   );
 }
@@ -211,7 +212,7 @@ export function progressOf(
 ): PeerProgress | null {
   if (peer.incarnation === 0) peer.incarnation = incarnation;
   if (peer.incarnation === incarnation || incarnation === 0) return peer;
-  const isListed = incarnation === incarnationOf(raft.configuration, peer.id); // the voter has its data back
+  const isListed = incarnation === incarnationOf(raft.configuration, peer.id); // the peer runs on its original data
   if (!isListed) {
     if (raft.now - (peer.lastContactAt ?? leadership.sinceAt) < raft.options.electionTimeoutMinMs) return null;
     reportEmptied(raft, peer.id, incarnation);
@@ -280,7 +281,7 @@ export function setRemoved(raft: RaftState, isRemoved: boolean): void {
   if (from !== to) raft.emit({ type: "RoleChanged", term: raft.term, from, to, reason: "membership" });
 }
 
-/** The 32-bit FNV-1a hash of a text, at least 1. */
+/** The 32-bit FNV-1a hash of a text, plus 1 so that the result is never 0. */
 export function hashOf(text: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < text.length; i += 1) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193);

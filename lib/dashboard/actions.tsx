@@ -44,7 +44,7 @@ export function AddMember({ perform }: { perform: Perform }): VNode {
       </label>
       <label>
         HTTP address
-        <input name="http" placeholder="host:port, to see the node on this page" />
+        <input name="http" placeholder="host:port (optional; shows the node here)" />
       </label>
       <label class="row">
         <input name="learner" type="checkbox" />
@@ -137,11 +137,12 @@ function* offersFor(id: NodeId, { leader, nodes, configuration }: ClusterView, i
     yield {
       type: "pause",
       label: "Pause elections",
-      effect: `${named(id)} starts no elections. It still votes and copies the log.`,
+      effect: `${named(id)} starts an election only if no other node wins one. It still votes and copies the log.`,
     };
   yield { type: "snapshot", label: "Take snapshot", effect: `${named(id)} saves a copy of its state.` };
   if (ofNode(configuration.nodes, id) === undefined) return;
   const rest = configuration.voters.filter((voter) => voter !== id);
+  if (rest.length === 0) return; // the only voter can't be removed
   const up = rest.filter((voter) => nodes.get(voter)?.absence === null).length;
   yield {
     type: "remove",

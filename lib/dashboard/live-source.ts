@@ -101,7 +101,7 @@ export class LiveSource implements Source {
         return `${node} has stepped down.`;
       case "pause":
         await this.#ask(node, "/elections", { paused: true });
-        return `${node} will not start elections.`;
+        return `${node} will start an election only if no other node wins one.`;
       case "resume":
         await this.#ask(node, "/elections", { paused: false });
         return `${node} may start elections again.`;

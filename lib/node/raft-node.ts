@@ -146,9 +146,9 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Answers a query from this node's state machine (thesis §6.4). Unless the read is `stale`, a follower asks the
-   * leader for the read index, and waits until its own state machine has applied the log up to this index. If a
-   * follower takes more than 100 ms to install a snapshot, it refuses proposals and all but `stale` reads until the
-   * snapshot is installed.
+   * leader for the read index, and waits until its own state machine has applied the log up to this index. Once a
+   * follower has spent 100 ms installing a snapshot, it refuses proposals, `linearizable` reads and `lease` reads until
+   * it has finished.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */
@@ -162,7 +162,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * The greatest possible age of a `stale` answer, ms. Infinity until this node has answered a linearizable or lease
-   * read.
+   * read. Suspending the machine resets the value to Infinity.
    */
   readonly stalenessMs: number;
 

@@ -175,7 +175,7 @@ export class Cluster implements Surroundings {
         return `${id} does not lead now.`;
       case "pause":
         await this.server(id).call((node) => node.pauseElections());
-        return `${id} will not start elections.`;
+        return `${id} will start an election only if no other node wins one.`;
       case "resume":
         await this.server(id).call((node) => node.resumeElections());
         return `${id} takes part in elections again.`;

@@ -7,7 +7,8 @@ import type { SessionId } from "./session-machine.js";
 
 /**
  * The limits of client sessions. Nodes may be configured with different limits. The node that opens a session writes
- * its own limits into the log entry, and all nodes use these limits for this session.
+ * its own limits into the log entry, and all nodes use these limits when they apply this entry.
+ * The session keeps its `sessionTimeoutMs` and `maxResultsPerSession`.
  */
 export interface SessionLimits {
   /**
@@ -16,7 +17,8 @@ export interface SessionLimits {
    */
   readonly sessionTimeoutMs: number;
   /**
-   * The maximum number of open sessions. Opening one more evicts the least recently used session. Default 10 000.
+   * The maximum number of open sessions in the cluster. Opening a session evicts the least recently used sessions until
+   * the new session fits. Default 10 000.
    */
   readonly maxSessions: number;
   /**
@@ -120,7 +122,7 @@ export class SessionTable {
     }
   }
 
-  /** Opens a session for the entry at `index`. If the table is full, first evicts the least recently used session. */
+  /** Opens a session for the entry at `index`. First evicts the least recently used sessions to make room. */
   open(index: LogIndex, { sessionTimeoutMs, maxSessions, maxResultsPerSession }: SessionLimits): SessionId {
     for (const session of this.sessions.values()) {
       if (this.sessions.size < maxSessions) break;
@@ -276,8 +278,8 @@ class SkippedEntries {
  *   count    schedules u32
  *   schedule slot f64  attempt f64  term f64  length u32  name in UTF-8     × schedules, longest unused first
  *
- * A length of 2^32 − 1 stands for a result that could not be encoded. The table has no checksum, because the storage
- * adds one. Two nodes in the same state write the same bytes.
+ * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The table has no checksum,
+ * because the storage adds one. Two nodes in the same state write the same bytes.
  */
 const MAGIC = 0x52585345;
 const VERSION = 3;

@@ -49,7 +49,7 @@ export interface TestCluster<M> extends AsyncDisposable {
   leader(): Promise<M>;
   /**
    * Waits for a leader, then waits until every member it can reach has applied the entries committed so far.
-   * @throws {NotLeaderError | TimeoutError} after 30 election timeouts on `clock`.
+   * @throws {NotLeaderError | TimeoutError} if either wait takes 30 election timeouts on `clock`.
    */
   caughtUp(): Promise<void>;
   /** Lets `ms` milliseconds pass on `clock`, as fast as the members can work. */
@@ -120,7 +120,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     { ids = ["a", "b", "c"], node }: CommonOptions<C>,
     openMember: (wiring: Wiring) => Promise<M>,
   ): Promise<TestCluster<M>> {
-    if (typeof ids !== "object" || !(ids.length > 0) || new Set(ids).size < ids.length)
+    if (!Array.isArray(ids as unknown) || ids.length === 0 || new Set(ids).size < ids.length)
       throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
     const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
     const cluster = new MemoryCluster(ids, maxWaitMs, openMember);

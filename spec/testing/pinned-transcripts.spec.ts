@@ -10,12 +10,12 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "e1533829696b7b70", committed: 175 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "772a25605744d868", committed: 175 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "5d5c79d6add989aa",
+    digest: "35b976dbc85cf6a2",
     committed: 51,
   },
   {

@@ -54,7 +54,7 @@ export function metricsAreWhole(id: NodeId, run: RunRecord, { seq }: RaftMetrics
     run.metricsSeq === run.seq,
     "metrics are never torn",
     () =>
-      `${id}: metrics of event ${seq} follow the metrics of event ${run.metricsSeq}, but event ${run.seq} came between them`,
+      `${id}: when the metrics of event ${seq} arrived, the previous metrics were at event ${run.metricsSeq}, but the last published event was ${run.seq}`,
   );
   run.metricsSeq = seq;
 }

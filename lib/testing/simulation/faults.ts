@@ -51,7 +51,7 @@ const CALM_LINK = Object.freeze({ lossRate: 0, duplicateRate: 0, delayMs: Object
 export class Faults {
   /** True once all faults have ended for good. */
   isOver = false;
-  /** Counts the faults that cut links. `healLater` uses the count to tell whether a newer cut has happened. */
+  /** Counts the calls of `healLater`, which uses the count to tell whether a newer cut has happened. */
   cuts = 0;
   readonly #dice: Dice;
   readonly #restarts: Dice;
@@ -248,7 +248,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     server.pause();
     later(cluster, dice, [10, 1000], () => server.resume());
   }),
-  /** The machine sleeps: its monotonic clock stands still, and no message reaches it. */
+  /** The machine sleeps: its monotonic clock stands still, and its links are cut until they are healed. */
   suspend: onServer((server, cluster, dice) => {
     const sleepMs = dice.between([10, 1000]);
     server.pause("suspend");
@@ -291,7 +291,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
   /** The power fails while the disk writes. Each pending write either survives intact or is lost entirely. */
   "torn write": onServer((server, cluster, dice) => {
     server.disk.holdSync();
-    cluster.note(`the disk of ${server.id} is about to be cut off`);
+    cluster.note(`${server.id} is about to lose power during a write`);
     later(cluster, dice, [1, 100], () => server.crash("loses its power amid a write"));
   }),
   "bit rot": bitRot,
@@ -360,7 +360,7 @@ function split(cluster: SimulatedCluster, dice: Dice, ids: readonly NodeId[]): v
   const size = dice.whole(1, ids.length - 1);
   const [one, other] = [ids.slice(0, size), ids.slice(size)];
   if (dice.chance(0.7)) cluster.network.heal();
-  cluster.note(`the network parts ${one.join(" ")} from ${other.join(" ")}`);
+  cluster.note(`a partition separates ${one.join(" ")} from ${other.join(" ")}`);
   cluster.network.partition(one, other);
   healLater(cluster, dice);
 }

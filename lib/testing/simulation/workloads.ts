@@ -23,7 +23,9 @@ interface JournalState {
 
 const EMPTY_JOURNAL: JournalState = Object.freeze({ count: 0, digest: 0 });
 
-/** Small enough that clients often contend for a key, but large enough that each key's history is quick to check. */
+/**
+ * With fewer keys, each key's history would be too long to check. With more, clients would rarely contend for a key.
+ */
 const KEYS = 12;
 /** Few values, so that a precondition on the value often holds. */
 const VALUES = 4;
