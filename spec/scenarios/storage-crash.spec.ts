@@ -72,7 +72,7 @@ describe("crashes of a process that uses FileStorage", () => {
       await store.save(590, 1, bytesOf(10, 1));
       Object.assign(fixture.writes, { failure: new Error("the machine is off"), remaining: writesBeforeTheCrash });
       // A compaction is complete once its record is written. Then the old log files are removed one by one.
-      // storage-power-cut.spec.ts tests crashes between these removals.
+      // storage-power-cut.long.spec.ts tests crashes between these removals.
       const compacted = store.storage.compact(590);
       await (writesBeforeTheCrash === 0 ? expect(compacted).rejects.toThrow(StorageError) : compacted);
       const state = await store.reopen();

@@ -14,8 +14,9 @@ const OPERATIONS = 40;
 const SECTOR_BYTES = 512;
 
 /**
- * Simulates power cuts without recorded system calls, so the test runs on every machine. (storage-power-cut.spec.ts
- * records system calls.) A power cut during a write leaves some sectors of the record, and zeros in the other sectors.
+ * Simulates power cuts without recorded system calls, so the test runs on every machine.
+ * (storage-power-cut.long.spec.ts records system calls.) A power cut during a write leaves some sectors of the record,
+ * and zeros in the other sectors.
  */
 describe("a log record that was not written completely before a crash", () => {
   it("has no effect, whichever sectors were written", async () => {
