@@ -120,7 +120,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     { ids = ["a", "b", "c"], node }: CommonOptions<C>,
     openMember: (wiring: Wiring) => Promise<M>,
   ): Promise<TestCluster<M>> {
-    if (!Array.isArray(ids as unknown) || ids.length === 0 || new Set(ids).size < ids.length)
+    if (!isListOfIds(ids))
       throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
     const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
     const cluster = new MemoryCluster(ids, maxWaitMs, openMember);
@@ -272,4 +272,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
 
 function metricsOf(member: Member): RaftMetrics {
   return ("node" in member ? member.node : member).metrics.value;
+}
+
+function isListOfIds(ids: unknown): boolean {
+  return Array.isArray(ids) && ids.length > 0 && new Set(ids).size === ids.length;
 }
