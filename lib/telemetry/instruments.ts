@@ -66,8 +66,16 @@ export const READINGS: readonly Reading[] = [
       .filter((id) => id !== m.nodeId)
       .map((id) => [Number(Object.hasOwn(m.unreachable, id)), id]),
   ),
-  gaugeBy("peer", "peer.lag_entries", "{entry}", "Entries that the peer lacks. On the leader only.", (m) =>
-    byPeer(m, ({ matched }) => m.lastLog.index - matched),
+  gaugeBy(
+    "peer",
+    "peer.lag_entries",
+    "{entry}",
+    "Entries that the peer lacks, once it has answered. On the leader only.",
+    (m) =>
+      // A new leader does not know a peer's log until the peer has answered.
+      byPeer(m, ({ matched, lastContactAt }) =>
+        matched === 0 && lastContactAt === null ? null : m.lastLog.index - matched,
+      ),
   ),
   gaugeBy("peer", "peer.round_trip", "s", "The latest round trip of a heartbeat. On the leader only.", (m) =>
     byPeer(m, ({ rttMs }) => (rttMs === null ? null : rttMs / 1000)),

@@ -21,6 +21,14 @@ afterEach(() => cluster.stop());
 
 const linesOf = (text: string): string[] => text.split("\n").filter((line) => line !== "");
 
+it("a new leader reports no lag for a peer that has not answered it", async () => {
+  cluster.network.isolate(leader.id);
+  await cluster.advance(3_000);
+  const next = defined(cluster.others(leader).find(({ node }) => node.metrics.value.role === "leader"));
+  const lags = linesOf(metricsText(next.node)()).filter((line) => line.startsWith("rxraft_peer_lag_entries"));
+  expect(lags).toEqual([expect.not.stringContaining(`peer="${leader.id}"`)]);
+});
+
 describe("forwarded proposals", () => {
   it("F4: writes through a follower count as forwarded, with their latency, and not as rejected", async () => {
     const text = metricsText(follower.node);
