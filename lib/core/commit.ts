@@ -9,7 +9,7 @@ import type { AppliedInput } from "./turn.js";
 
 /**
  * Applies the commit rule (§5.3, §5.4.2). An entry of the current term is committed once a quorum holds it durably.
- * Entries of older terms are committed only together with an entry of the current term: figure 8 shows why. The leader
+ * Entries of older terms are committed only together with an entry of the current term (figure 8 shows why). The leader
  * counts itself only for entries that are on its own disk.
  */
 export function commitByCounting(raft: RaftState, leadership: LeaderState): void {
@@ -77,8 +77,8 @@ export function appendEntries(raft: RaftState, entries: readonly Entry[]): void 
 }
 
 /**
- * Removes the entries after `after`, which conflict with the leader's log (§5.3). Configurations among them are no
- * longer in force.
+ * Removes the entries after index `after`, because they conflict with the leader's log (§5.3). If that removes the
+ * configuration in force, an earlier configuration is in force again.
  */
 export function truncateLog(raft: RaftState, after: LogIndex): void {
   invariant(

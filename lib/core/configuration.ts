@@ -24,7 +24,7 @@ export interface Configuration {
   readonly learners: readonly NodeId[];
   /** The address and settings of every member. */
   readonly nodes: Readonly<Record<NodeId, NodeInfo>>;
-  /** Every configuration of a cluster has this. It is missing only before the cluster is founded. */
+  /** Missing only before the cluster is founded. */
   readonly identity?: ClusterIdentity;
 }
 
@@ -33,7 +33,10 @@ export interface Configuration {
  * server's data. A server that loses its data gets a new incarnation.
  */
 export interface ClusterIdentity {
-  /** Identifies the cluster. The value is the incarnation of the server that founded it. */
+  /**
+   * Identifies the cluster. The value is the incarnation of the server that founded the cluster, or a new random number
+   * after a recovery with `rxraft recover`.
+   */
   readonly history: Incarnation;
   /** The incarnation of every voter. Votes and acknowledgements from other incarnations don't count. */
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;
@@ -65,8 +68,9 @@ export function priorityOf({ nodes }: Configuration, id: NodeId): number {
 }
 
 /**
- * True if the node is a voter. In a joint configuration, both the old and the new voters count. Returns false if
- * `incarnation` is given and differs from the node's listed incarnation, which means that the node has lost its data.
+ * True if the node is a voter. In a joint configuration, both the old and the new voters count. If `incarnation` is
+ * given, it must also match the incarnation that the configuration lists for the node. A mismatch means that the node
+ * has lost its data.
  */
 export function isVoter(configuration: Configuration, id: NodeId, incarnation = 0): boolean {
   const { voters, votersOutgoing } = configuration;
@@ -220,8 +224,9 @@ export function majorityOf(size: number): number {
 }
 
 /**
- * The largest value that a quorum has reached (§5.3, §6). A quorum is a majority of `voters`. In a joint configuration,
- * it also needs a majority of `votersOutgoing`. Returns 0 for an empty configuration.
+ * The largest value that a quorum has reached (§5.3, §6): for three voters with the values 9, 7 and 4, the result is 7.
+ * A quorum is a majority of `voters`. In a joint configuration, it also needs a majority of `votersOutgoing`. Returns 0
+ * for an empty configuration.
  */
 export function quorumReached(configuration: Configuration, valueOf: (id: NodeId) => number): number {
   if (configuration.voters.length === 0) return 0;

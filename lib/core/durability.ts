@@ -16,9 +16,9 @@ import type { DurableWrite, HardState } from "./turn.js";
  *     write 2: truncate after 5, append 6..7 (term 3)   now write 1 has through = 5
  *     write 1 completes: durable through 5, not 8
  *
- * It would be wrong to check only that the written entries are still in the log. Suppose that the next leader sends the
- * original entries 6..8 again before write 1 completes. They are back in memory, but write 2 will still remove them
- * from the disk.
+ * A simpler rule would be wrong: "when a write completes, its entries are durable if they are still in the log".
+ * Suppose that, in the example, the next leader sends the original entries 6..8 again before write 1 completes. They
+ * are back in the log in memory, but write 2 will still remove them from the disk.
  */
 export class Durability {
   /** The last entry that is durable and that no later write removes. */
@@ -31,9 +31,9 @@ export class Durability {
   #issuedThrough: LogIndex = 0;
   /** The next write truncates the log after this index; null if it truncates nothing. */
   #truncateAfter: LogIndex | null = null;
-  /** True if term or vote changed in this turn. The next write then contains both. */
+  /** True if the hard state (term, vote and `promiseMs`) changed in this turn. The next write then contains it. */
   #hardStateStaged = false;
-  /** The newest write in flight that contains term and vote; 0 for none. */
+  /** The id of the newest write in flight that contains term and vote; 0 for none. */
   #hardStateWrite = 0;
   /** Messages that wait for term and vote to be durable. */
   #held: HeldMessage[] = [];
@@ -60,7 +60,9 @@ export class Durability {
     if (termChanged) this.#held = [];
   }
 
-  /** Makes the next write truncate the log after `index`, if an earlier write contains entries after `index`. */
+  /**
+   * Makes the next write truncate the log after `index`. Does nothing if storage was never given the removed entries.
+   */
   stageTruncate(index: LogIndex): void {
     if (index >= this.#issuedThrough) return;
     this.#issuedThrough = index;
@@ -77,8 +79,8 @@ export class Durability {
   }
 
   /**
-   * Returns the turn's only write. It contains the staged changes and all entries that no earlier write contains.
-   * Returns null if there is nothing to write.
+   * Returns the turn's only write. It contains the changes from `stageHardState` and `stageTruncate`, and all entries
+   * that storage has not been given yet. Returns null if there is nothing to write.
    */
   takeWrite(hardState: HardState, log: RaftLog): DurableWrite | null {
     const last = log.last.index;

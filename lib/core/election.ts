@@ -26,7 +26,8 @@ export function checkElectionTimeout(raft: RaftState): void {
   const timeoutMs = raft.electionTimeoutMs;
   resetElectionTimer(raft);
   if (!isStillNeeded(raft)) askIfRemoved(raft);
-  if (raft.termsWithoutLeader > 0 && !raft.durability.isHardStateDurable) return; // see `waitForSlowDisks`
+  // Wait until this server's term and vote are on disk. `waitForSlowDisks` then extends the timer.
+  if (raft.termsWithoutLeader > 0 && !raft.durability.isHardStateDurable) return;
   if (raft.electionsPaused) raft.pausedTimeouts += 1;
   if (!mayCampaign(raft)) return;
   // If the timer ran late, the process may have been paused, and a heartbeat may be waiting unread. So this server
@@ -51,21 +52,22 @@ function mayCampaign(raft: RaftState): boolean {
 const PAUSED_TIMEOUTS = 5;
 
 /**
- * True if this server's elections are paused, but it has waited so long for a leader that it campaigns anyway. It may
- * be the only running voter whose log is new enough to win (§5.4.1). This function still returns true after the
- * server has won, which makes it hand over leadership as soon as it can (transfer.ts).
+ * True if this server's elections are paused, but it has waited so long for a leader that it campaigns anyway. It must
+ * do so, because it may be the only running voter whose log is new enough to win (§5.4.1). The result stays true after
+ * the server has won. `transfer.ts` relies on this to hand leadership to another voter as soon as possible.
  */
 export function isLastResort(raft: RaftState): boolean {
   return raft.pausedTimeouts > PAUSED_TIMEOUTS;
 }
 
 /**
- * Extends the election timer once this server's term and vote are durable, so that slow disks can't make every election
- * time out. An election needs two disk syncs in a row: first on the candidate, then on the voters. This server
- * therefore restarts its timer and adds the time that its own sync took.
+ * Extends the election timer, so that slow disks can't make every election time out. Called once this server's term and
+ * vote are durable. An election needs two disk syncs in a row: first on the candidate, then on the voters. To leave
+ * time for the voters' sync, this server restarts its timer and adds `syncMs`, the time that its own sync took.
  *
- * Other servers may have slower disks, so the wait also grows as elections keep failing. It is one timeout in the first
- * two terms without a leader, two timeouts in the third term, three in the fourth, and so on.
+ * Other servers may have slower disks, so the wait also grows as elections keep failing. Not counting `syncMs`, the
+ * wait is one timeout in the first two terms without a leader, two timeouts in the third term, three in the fourth, and
+ * so on.
  */
 export function waitForSlowDisks(raft: RaftState, syncMs: number): void {
   if (raft.termsWithoutLeader === 0) return;
@@ -73,7 +75,7 @@ export function waitForSlowDisks(raft: RaftState, syncMs: number): void {
   raft.electionDeadline = Math.max(raft.electionDeadline, raft.now + waitMs);
 }
 
-/** True if this server may become leader: it is needed as a voter, and no snapshot is replacing its state. */
+/** True if this server may become leader: `isStillNeeded` holds, and the server is not restoring a snapshot. */
 function isElectable(raft: RaftState): boolean {
   return isStillNeeded(raft) && raft.restoring === null;
 }
@@ -98,18 +100,21 @@ function isStillNeeded({ id, incarnation, isRemoved, configuration, membership: 
 }
 
 /**
- * When the connection to the leader breaks, one follower campaigns early: after the shortest election timeout plus a
- * margin. Without the margin, voters that heard from the leader slightly later would still refuse to vote. The margin
- * is this fraction of `electionTimeoutMaxMs - electionTimeoutMinMs`.
+ * When the connection to the leader breaks, one follower campaigns early (see `rescheduleElection`). It waits for the
+ * shortest election timeout plus a margin. Without the margin, voters that heard from the leader slightly later would
+ * still refuse to vote. This constant gives the margin as a fraction of `electionTimeoutMaxMs - electionTimeoutMinMs`.
  */
 const FIRST_CANDIDATE_DELAY_SHARE = 1 / 8;
 
 /**
  * Reschedules the election after the connection to the leader broke. If the leader's process died, all followers notice
- * this at about the same time, so one of them can campaign early: the follower with the highest priority or, at equal
- * priorities, the follower whose id sorts first. It campaigns soon after the shortest election timeout, because the
- * others would refuse to vote any sooner. The other followers wait for a random timeout in the upper half of the range
- * (§5.2), so that votes don't split. The next message from the leader starts an ordinary timeout again.
+ * at about the same time. So one of them can campaign early without splitting the vote:
+ *
+ * - The follower with the highest priority goes first. At equal priorities, the id that sorts first decides. This
+ *   follower campaigns soon after the shortest election timeout, because the others would refuse to vote any sooner.
+ * - The other followers move their random timeouts (§5.2) into the upper half of the range.
+ *
+ * If the leader is still alive, its next message starts an ordinary timeout again.
  */
 export function rescheduleElection(raft: RaftState, lost: NodeId): void {
   const isFollowing = raft.role.type === "follower" && raft.leaderId === lost;
@@ -134,8 +139,8 @@ function campaignsBefore({ id, configuration }: RaftState, other: NodeId): boole
 }
 
 /**
- * Sets the election timer to one heartbeat interval, for a second attempt. Voters that heard the leader a little later
- * than this server may refuse the first attempt.
+ * Schedules a second pre-vote after one heartbeat interval. The first pre-vote is early (see `rescheduleElection`), so
+ * voters that heard from the leader a little later than this server may still refuse it.
  */
 function askAgainSoon(raft: RaftState): void {
   raft.isFirstToCampaign = false;
@@ -175,22 +180,22 @@ export function handleTimeoutNow(raft: RaftState, from: NodeId, term: number): v
 }
 
 /**
- * At the end of a leader's turn: campaigns again if a transfer has failed after the target was told to campaign. The
- * `timeoutNow` message may still arrive and let the target win at any moment, so this leader can't hold a lease for the
- * rest of its term. Moving to a new term makes the message stale.
+ * At the end of a leader's turn: starts a new election if a transfer of leadership has failed after `timeoutNow` was
+ * sent. That message may still arrive and let the target win at any moment, so this leader can't hold a lease for the
+ * rest of its term. In a new term, the target ignores the message, and a lease is possible again.
  *
  * The vote requests are marked as a transfer, so that voters grant them despite having just heard from a leader. This
  * is safe because that leader is this server, which has given up its lease.
  */
 export function campaignAfterFailedTransfer(raft: RaftState): void {
   if (raft.transfer !== null || raft.leadership?.isLeaseVoid !== true || raft.isStopping) return;
-  if (raft.leadership.change !== null) return; // the caller of a membership change gets its answer first
+  if (raft.leadership.change !== null) return; // first finish the membership change under way
   becomeFollower(raft, raft.term, "transferFailed");
   startElection(raft, "transfer", "transferFailed");
 }
 
 /**
- * Steps down if this server leads. It then declines leadership for a while. Otherwise, a successor with a lower
+ * Steps down if this server leads. The server then declines leadership for a while, because a successor with a lower
  * priority would hand leadership straight back.
  */
 export function handleStepDown(raft: RaftState): void {

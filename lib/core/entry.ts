@@ -67,9 +67,9 @@ export function entriesBytes(entries: readonly Entry[]): number {
 }
 
 /**
- * The `checksum` of the event `LatestLog`: the sum of the entries' hashes, modulo 2³⁰. The hash reads at most 4 bytes
- * of a payload. Hashing 16 bytes would cost 46 ns per entry on each node. That is too much, since a whole proposal on
- * three nodes takes only 1,000 ns.
+ * Computes the field `checksum` of the event `LatestLog`: the sum of the entries' hashes, modulo 2³⁰. For speed, the
+ * hash reads at most 4 bytes of a payload. Hashing 16 bytes would cost 46 ns per entry on each node, and a whole
+ * proposal on three nodes takes only 1,000 ns.
  */
 export function entriesChecksum(entries: readonly Entry[]): number {
   return entries.reduce(addChecksum, 0);
@@ -87,7 +87,7 @@ function mix(hash: number, value: number): number {
   return Math.imul(hash ^ value, 0x01000193);
 }
 
-/** Looks up a node's id in a table. Ignores inherited properties, because an id may be a word like "constructor". */
+/** Returns a table's value for a node. Ignores inherited properties, because an id may be a word like "constructor". */
 export function ofNode<T>(table: Readonly<Record<NodeId, T>> | undefined, id: NodeId): T | undefined {
   return table !== undefined && Object.hasOwn(table, id) ? table[id] : undefined;
 }

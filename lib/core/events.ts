@@ -11,9 +11,9 @@ export type Role = "follower" | "preCandidate" | "candidate" | "leader" | "learn
 export type ReplicationState = "probe" | "replicate" | "snapshot";
 
 /**
- * Every kind of event with its own fields. `RaftEvent` adds the fields that all kinds share. Subscribers receive an
- * event after the state change that it reports. Events come in order and without a gap, so the node's state can be
- * computed from its events. Events are plain data that can be written as JSON.
+ * Maps each kind of event to the fields that are specific to it. `RaftEvent` adds the fields that all kinds share.
+ * Subscribers receive an event after the state change that it reports. Events come in order and without a gap, so the
+ * node's state can be computed from its events. Events are plain data that can be written as JSON.
  *
  * If a kind is marked ⊞, one event can cover many entries, messages or calls. This keeps the number of events small
  * under load. A minor version may add kinds, so a `switch` over `type` needs a default branch.
@@ -44,9 +44,12 @@ export interface EventBodies {
   /** This node has written the first configuration of a new cluster to its empty storage. */
   ClusterBootstrapped: { readonly configuration: Configuration };
   /**
-   * This node has no data and can't found a cluster yet. The founders are the nodes in the option `peers`. Those in
-   * `silent` have not answered. Those in `members` belong to a cluster already, so this node must be added to that
-   * cluster. Those in `disagreeing` have a different list of `peers`.
+   * This node has no data and can't found a cluster yet. The lists name the nodes of the option `peers` that cause the
+   * delay:
+   *
+   * - `silent`: they have not answered.
+   * - `members`: they belong to a cluster already, so this node must be added to that cluster.
+   * - `disagreeing`: they have a different list of `peers`.
    */
   FoundingDelayed: {
     readonly silent: readonly NodeId[];
@@ -65,8 +68,8 @@ export interface EventBodies {
   FatalErrorRaised: { readonly operation: string; readonly error: string };
   NodeStopped: { readonly reason: "requested" | "fatalError" };
   /**
-   * A timer ran `stalledMs` late, because the thread was blocked or the process was paused. Or the wall clock jumped
-   * ahead by `stalledMs`, as it does after the machine was suspended.
+   * A timer fired `stalledMs` late, because the thread was blocked or the process was paused. Also emitted if the wall
+   * clock jumped ahead by `stalledMs`, as it does after the machine was suspended.
    */
   EventLoopStalled: { readonly stalledMs: number };
 
@@ -78,8 +81,8 @@ export interface EventBodies {
    */
   ElectionTimeoutExtended: { readonly lateMs: number };
   /**
-   * This leader was stalled for `sleptMs`, perhaps because its process was paused. Its lease has ended. Its peers get
-   * one more election timeout to answer.
+   * This leader was stalled for `sleptMs`, perhaps because its process was paused. Its lease has ended. Instead of
+   * stepping down at once, it gives its peers one more election timeout to answer.
    */
   QuorumCheckExtended: { readonly sleptMs: number };
   /**
@@ -92,8 +95,12 @@ export interface EventBodies {
   PreVoteStarted: { readonly forTerm: Term; readonly lastLog: LogId };
   PreVoteConcluded: { readonly granted: boolean; readonly by: readonly NodeId[]; readonly against: readonly NodeId[] };
   /**
-   * `timeout`: this node has not heard from a leader. `requested`: the application asked for the election. `transfer`:
-   * the leader transfers leadership to this node, or this node was the leader and its transfer has failed.
+   * This node has become a candidate. `trigger` says why:
+   *
+   * - `timeout`: this node has not heard from a leader.
+   * - `requested`: the application asked for the election.
+   * - `transfer`: the leader is transferring leadership to this node, or this node was the leader and its own transfer
+   *   has failed.
    */
   ElectionStarted: {
     /** This node's last durable entry. Voters compare their logs with this entry (§5.4.1). */
@@ -103,8 +110,8 @@ export interface EventBodies {
   /** This node gave its vote or pre-vote. The reply is sent once term and vote are durable. */
   VoteGranted: { readonly to: NodeId; readonly forTerm: Term; readonly preVote: boolean };
   /**
-   * This node refused its vote or pre-vote. `to` can be this node itself: the node refuses the application's request to
-   * campaign if it has recently heard from a leader.
+   * This node refused its vote or pre-vote. `to` is this node's own id if the application asked it to campaign, and the
+   * node refused because it has recently heard from a leader.
    */
   VoteRejected: {
     readonly to: NodeId;
@@ -188,19 +195,23 @@ export interface EventBodies {
   /** A learner has caught up, and becomes a voter. */
   LearnerPromoted: { readonly learner: NodeId; readonly index: LogIndex };
   /**
-   * The leader is postponing a learner's promotion. The event is repeated only if the reason changes. `slow`: the
-   * learner has made `rounds` attempts to catch up, and each took longer than the shortest election timeout (thesis
-   * §4.2.1). `quorumOutOfTouch`: too few voters have answered recently to form a quorum after the promotion. The
-   * learner is promoted once neither reason applies.
+   * The leader is postponing a learner's promotion. The event is repeated only if the reason changes. The learner is
+   * promoted once neither reason applies.
+   *
+   * - `slow`: the learner has made `rounds` attempts to catch up, and each took longer than the shortest election
+   *   timeout (thesis §4.2.1).
+   * - `quorumOutOfTouch`: too few voters have answered recently to form a quorum after the promotion.
    */
   LearnerHeldBack: { readonly learner: NodeId; readonly reason: "slow" | "quorumOutOfTouch"; readonly rounds: number };
-  /** A change was refused; nothing was appended. */
+  /** A membership change was refused; nothing was appended. */
   MembershipRejected: { readonly reason: string };
   /**
-   * A member has come back with data missing. `everything`: the disk was empty. If the member is a voter, its votes and
-   * acknowledgements no longer count. As soon as enough other voters answer to form a majority, the leader makes the
-   * member a learner, and promotes it again once it has caught up. `newestEntries`: the disk lacks entries that the
-   * member had acknowledged, so it may be an old copy.
+   * A member has come back with data missing. `lost` says how much:
+   *
+   * - `everything`: the disk was empty. If the member is a voter, its votes and acknowledgements no longer count. The
+   *   leader makes it a learner as soon as enough other voters answer to form a majority. Once the member has caught
+   *   up, the leader promotes it again.
+   * - `newestEntries`: the disk lacks entries that the member had acknowledged, so the disk may be an old copy.
    */
   MemberLostData: { readonly member: NodeId; readonly lost: "everything" | "newestEntries"; readonly message: string };
   /** The cluster has removed this node. The node sends nothing more, unless the cluster adds it again. */
@@ -263,7 +274,8 @@ export interface EventBodies {
   ProposalsAccepted: { readonly count: number; readonly first: LogIndex };
   /**
    * This node has sent a proposal to the leader `to`, and waited `ms` for the answer. `accepted`: the command is in the
-   * leader's log. `unanswered`: the call ended first, for example because the connection broke.
+   * leader's log. `unanswered`: the `propose` call ended before an answer arrived, for example because the connection
+   * broke.
    */
   ProposalForwarded: {
     readonly to: NodeId;
@@ -282,7 +294,7 @@ export interface EventBodies {
     readonly refusal: string | null;
     readonly ms: number;
   };
-  /** ⊞ This node has neither appended these proposals to its log nor forwarded them to the leader. */
+  /** ⊞ This node refused proposals. It has neither appended them to its log nor forwarded them to the leader. */
   ProposalRejected: {
     readonly count: number;
     readonly reason: "notLeader" | "overloaded" | "transferring" | "stopping" | "storageFull";
@@ -328,9 +340,9 @@ export interface EventBodies {
   /** The disk has space again after `StorageFull`. */
   StorageFreed: object;
   /**
-   * The entry at `index` needs a newer version of the reducer or state machine; `index` is null if a snapshot needs the
-   * newer version. Until it is restarted, the node applies nothing and refuses calls, but it still votes and stores
-   * entries.
+   * The entry at `index` needs a newer version of the reducer or state machine. `index` is null if it is a snapshot
+   * that needs the newer version. Until it is restarted, the node applies nothing and refuses calls, but it still votes
+   * and stores entries.
    */
   ApplyingStopped: { readonly version: number; readonly neededVersion: number; readonly index: LogIndex | null };
   CorruptionDetected: { readonly where: string; readonly action: "refusedToStart" | "stopped" | "discarded" };
@@ -349,8 +361,8 @@ export interface EventBodies {
   /** ⊞ A queue was full, so messages were dropped. */
   MessagesDropped: { readonly count: number; readonly queue: "inbound" | "outbound" };
   /**
-   * ⊞ The reporter threw `count` exceptions since the last event of this kind. It still receives events. If an RxJS
-   * `Subscriber` object was passed to `events.subscribe`, its exceptions count too.
+   * ⊞ The `reporter` (an option of the node) threw `count` exceptions since the last event of this kind. The reporter
+   * still receives events. If an RxJS `Subscriber` object was passed to `events.subscribe`, its exceptions count too.
    */
   SubscriberFailed: { readonly error: string; readonly count: number };
 }
@@ -377,22 +389,29 @@ export type LeadershipLossReason =
   "higherTerm" | "quorumLost" | "transferred" | "transferFailed" | "removed" | "requested" | "stopped" | "fatalError";
 
 /**
- * Why a vote was refused: the candidate's term is old (§5.1), this server has recently heard from a leader (§6), it
- * gave its vote to another candidate (§5.2), or the candidate's log is behind (§5.4.1).
+ * Why a vote was refused:
+ *
+ * - `staleTerm`: the candidate's term is old (§5.1).
+ * - `leaderAlive`: this server has recently heard from a leader (§6).
+ * - `alreadyVoted`: this server gave its vote to another candidate (§5.2).
+ * - `logBehind`: the candidate's log is behind (§5.4.1).
  */
 export type VoteRejection = "staleTerm" | "leaderAlive" | "alreadyVoted" | "logBehind";
 
 /** The name of a kind of event. */
 export type EventType = keyof EventBodies;
 
-/** An event without its envelope: its kind, the term in which it happened, and its fields. */
+/**
+ * An event before it is published. It has its kind, its term and its own fields, but not yet the rest of
+ * `EventEnvelope`.
+ */
 export type RaftEventBody = { [K in EventType]: { readonly type: K; readonly term: Term } & EventBodies[K] }[EventType];
 
 /** The fields that every published event has besides its own. */
 export interface EventEnvelope {
   /** The number of this event in this run: 1, 2, 3, … */
   readonly seq: number;
-  /** Names one run of the node, from `start()` to `stop()` or a crash. */
+  /** Identifies one run of the node, from `start()` to `stop()` or a crash. */
   readonly runId: string;
   readonly nodeId: NodeId;
   /** The time of the turn on the node's monotonic clock, in ms. */
@@ -405,7 +424,7 @@ export interface EventEnvelope {
 /** A published event. Switch on `type`. */
 export type RaftEvent = EventOf<EventType>;
 
-/** The type of events of kind `K`. If `K` has several kinds, the union of their types. */
+/** The type of events of kind `K`. If `K` is a union of kinds, the result is a union too. */
 export type EventOf<K extends EventType> = { [T in K]: EventEnvelope & { readonly type: T } & EventBodies[T] }[K];
 
 /** The version of the event schema. It increases if a kind or a field changes incompatibly. */

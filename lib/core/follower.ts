@@ -22,7 +22,9 @@ export function handleAppend(raft: RaftState, from: NodeId, message: Append): vo
   if (shared >= previous.index)
     checkLeaderCompleteness(raft, from, shared, entries[shared - previous.index - 1]?.term ?? previous.term);
   if (end <= raft.commitIndex) {
-    acknowledgeThrough(raft, raft.commitIndex); // the leader's log holds every committed entry
+    // This server has already committed all these entries. The leader's log holds every committed entry too, so both
+    // logs match through the commit index.
+    acknowledgeThrough(raft, raft.commitIndex);
     return;
   }
   if (previous.index > raft.commitIndex && raft.log.termAt(previous.index) !== previous.term) {
@@ -34,7 +36,9 @@ export function handleAppend(raft: RaftState, from: NodeId, message: Append): vo
   advanceCommit(raft, Math.min(message.commit, raft.following.matched));
 }
 
-/** Handles a heartbeat (§5.2). Its commit index covers only entries that this server has acknowledged. */
+/**
+ * Handles a heartbeat (§5.2). The leader has capped `message.commit` at the last entry that this server acknowledged.
+ */
 export function handleHeartbeat(raft: RaftState, from: NodeId, message: Heartbeat): void {
   if (!hearLeader(raft, from, message.term, message.round)) return;
   if (message.commit > raft.log.last.index) {
@@ -47,16 +51,17 @@ export function handleHeartbeat(raft: RaftState, from: NodeId, message: Heartbea
   }
   // The leader assumes that this server still has the entry that it acknowledged at `message.commit`. But if the disk
   // lost writes in a restart, a stale entry may be at that index. So commit only if the entry is certainly the
-  // leader's: either an append has confirmed it, or it has the leader's term.
+  // leader's: either an append of this term has shown that the logs match up to there, or the entry has the leader's
+  // term.
   if (message.commit > raft.following.matched && raft.log.termAt(message.commit) !== message.term) return;
-  // While a snapshot replaces the log, the commit index changes only with the snapshot.
+  // While a snapshot is being restored, the commit index stays unchanged. `handleSnapshotInstalled` sets it afterwards.
   if (raft.restoring === null) advanceCommit(raft, message.commit);
 }
 
 /**
- * Checks the term of a message that only leaders send, and records its sender as the leader. Each such message from the
- * current leader restarts the election timer (§5.2). If the message's term is old, replies with the current term and
- * returns false.
+ * Checks the term of an append, heartbeat or snapshot chunk, and records its sender as the leader. Each such message
+ * from the current leader restarts the election timer (§5.2). If the message's term is old, replies with the current
+ * term and returns false.
  */
 export function hearLeader(raft: RaftState, from: NodeId, term: Term, round: number): boolean {
   if (term < raft.term) {
@@ -86,9 +91,10 @@ export function hearLeader(raft: RaftState, from: NodeId, term: Term, round: num
 }
 
 /**
- * Checks Leader Completeness (§5.4.3): a leader's log contains every committed entry. If both logs have the same term
- * at `index`, they are equal through `index` (Log Matching, §5.3). If the terms differ at a committed index, one of the
- * two servers has lost data or belongs to another cluster.
+ * Checks Leader Completeness (§5.4.3): a leader's log contains every committed entry. `index` is committed on this
+ * server, and `term` is the leader's term at that index. Comparing this one entry is enough: if the terms are equal,
+ * the logs are equal through `index` (Log Matching, §5.3). If the terms differ, one of the two servers has lost data or
+ * belongs to another cluster.
  */
 export function checkLeaderCompleteness(raft: RaftState, leader: NodeId, index: LogIndex, term: Term): void {
   const committed = raft.log.termAt(index);
@@ -108,8 +114,8 @@ function acknowledgeThrough(raft: RaftState, index: LogIndex): void {
 
 /**
  * Skips entries that this log already contains, removes conflicting entries, and appends the rest. Returns the index of
- * the last accepted entry. If no entry was new, returns the last index of this log, which may lie beyond `entries`; the
- * caller must cap it.
+ * the last accepted entry. If no entry was new, returns the last index of this log. That index may be higher than the
+ * last index in `entries`, so the caller must cap it.
  */
 function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: readonly Entry[]): LogIndex {
   const start = entries.findIndex(
@@ -146,7 +152,7 @@ function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: re
       origin: "leader",
     });
   }
-  return previous.index; // later entries in this log may not be in the leader's log
+  return previous.index; // if this log has later entries, they may differ from the leader's
 }
 
 /** Returns why `entry` can't follow `previous`; null if it can. */

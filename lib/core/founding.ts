@@ -8,9 +8,10 @@ import type { FoundInput } from "./turn.js";
 
 /**
  * The state of a server that is founding (bootstrapping) a new cluster. The founders are the servers in the option
- * `peers`. They all introduce themselves to each other. Once all of them have answered and none has data, the founder
- * whose id sorts first writes the first configuration, and campaigns at once. The others receive the configuration from
- * this founder, so there can be only one first entry. A founder that can't reach the others waits.
+ * `peers`. They all introduce themselves to each other. If all of them answer and none has data, one founder writes the
+ * first configuration and campaigns at once. This is always the founder whose id sorts first, so there can be only one
+ * first entry. The others receive the entry from that founder. The founding waits for as long as any founder is
+ * unreachable.
  *
  * Empty disks don't prove that the cluster is new. For example, a cluster may grow from two founders to five members,
  * and then both founders may lose their data. To avoid founding a second cluster, founders first listen for one
@@ -19,7 +20,7 @@ import type { FoundInput } from "./turn.js";
  */
 export interface Founding {
   readonly configuration: Configuration;
-  /** A hash of the ids of all founders. */
+  /** A hash of the ids of all founders. The founders compare their hashes to check that they have the same `peers`. */
   readonly hash: number;
   /** The latest introduction received from each of the other founders. */
   readonly answers: Map<NodeId, FounderAnswer>;
@@ -29,7 +30,7 @@ export interface Founding {
   askAt: number;
   /** The earliest time for the next `FoundingDelayed` event. */
   reportAt: number;
-  /** The message of the last report. */
+  /** The message of the last `FoundingDelayed` event. */
   reported: string;
 }
 
@@ -38,7 +39,7 @@ interface FounderAnswer {
   /** Identifies the founder's cluster; 0 if the founder belongs to none. */
   readonly history: Incarnation;
   readonly incarnation: Incarnation;
-  /** The sender's `Founding.hash`; 0 if the sender has no `peers` and is waiting to be added to a cluster. */
+  /** The sender's `Founding.hash`; 0 if the sender is not founding a cluster, for example because it has no `peers`. */
   readonly founders: number;
 }
 
@@ -71,7 +72,8 @@ export function handleFound(raft: RaftState, { configuration }: FoundInput): voi
 }
 
 /**
- * Postpones the founding, because a request from `member` shows that this server was in a cluster and lost its data.
+ * Postpones the founding. `member` has sent a request that names an earlier incarnation of this server (see
+ * `identity.ts`). So this server once belonged to a cluster, and has lost its data.
  */
 export function postponeFounding(raft: RaftState, founding: Founding, member: NodeId): void {
   founding.listenUntil = raft.now + POSTPONED_TIMEOUTS * raft.options.electionTimeoutMaxMs;
@@ -122,7 +124,7 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const isLeaderGone = raft.now - raft.lastLeaderContactAt > 2 * raft.options.electionTimeoutMaxMs;
   if (isLeaderGone && raft.restoring === null) {
     raft.joinedHistory = 0;
-    setLeader(raft, null); // stop forwarding calls: they would name no cluster, so any cluster would accept them
+    setLeader(raft, null); // stop forwarding calls: without a `history`, any cluster would accept them
   }
   if (raft.now < founding.listenUntil) return;
   const { voters } = founding.configuration;
@@ -137,8 +139,8 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const disagreeing = others.filter((id) => {
     const answer = answerOf(id);
     if (answer?.history !== 0) return false;
-    // A server that was started without `peers` can't write the first entry. This is a problem only if its id sorts
-    // first, because writing the entry would then be its job.
+    // `founders` is 0 for a server that was started without `peers`. Such a server never writes the first entry. That
+    // blocks the founding only if its id sorts first, because no other founder would write the entry.
     return answer.founders === 0 ? voters.every((other) => id <= other) : answer.founders !== founding.hash;
   });
   const isComplete = silent.length + members.length + disagreeing.length === 0;
@@ -170,7 +172,10 @@ function reportDelay(
   raft.emit({ type: "FoundingDelayed", term: raft.term, ...founders, message });
 }
 
-/** Writes the first entry of the cluster, which lists the incarnations of all founders. */
+/**
+ * Writes the first entry of the cluster: a configuration that lists each founder's incarnation (the number that
+ * identifies its data, see `identity.ts`).
+ */
 function found(raft: RaftState, { configuration, answers }: Founding): void {
   const incarnations: Record<NodeId, Incarnation> = { [raft.id]: raft.incarnation };
   for (const [id, { incarnation }] of answers) incarnations[id] = incarnation;
@@ -184,6 +189,6 @@ function found(raft: RaftState, { configuration, answers }: Founding): void {
   const checksum = entriesChecksum([entry]);
   raft.emit({ type: "LatestLog", term: raft.term, logId, first: 1, count: 1, bytes, checksum, origin: "membership" });
   raft.emit({ type: "ClusterBootstrapped", term: raft.term, configuration: first });
-  raft.termsWithoutLeader = 0; // term 1 began without an election, so there are no votes to wait for
+  raft.termsWithoutLeader = 0; // term 1 had no election, so `waitForSlowDisks` must not delay the first one
   raft.electionDeadline = raft.now;
 }

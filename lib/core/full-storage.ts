@@ -1,7 +1,7 @@
 /**
  * A server with a full disk still votes, replicates and confirms reads. Writes that don't fit simply wait for space, so
- * a full disk is as safe as a slow one. The rules in this file only keep callers from getting stuck behind those
- * writes.
+ * a full disk is as safe as a slow one. The rules in this file are not needed for safety. They keep callers from
+ * waiting until space is freed.
  */
 import { quorumReached } from "./configuration.js";
 import type { PeerProgress } from "./progress.js";
@@ -18,8 +18,8 @@ export function handleStorageSpace(raft: RaftState, { error }: StorageSpaceInput
 
 /**
  * Returns the reason to refuse proposals because of full disks; null if there is none. A follower with a full disk
- * refuses proposals instead of forwarding them. It could answer the caller only after applying the command, which may
- * have to wait for space.
+ * refuses proposals instead of forwarding them. The follower can answer its caller only after it has applied the
+ * command itself, and that may have to wait for space.
  */
 export function fullStorageRefusal(raft: RaftState): "storageFull" | "transferring" | null {
   const { leadership, isStorageFull } = raft;
@@ -31,9 +31,10 @@ export function fullStorageRefusal(raft: RaftState): "storageFull" | "transferri
 }
 
 /**
- * Transfers leadership away from a leader with a full disk. First waits until a quorum has stored the whole log and
- * still has space. The wait matters because disks of the same size tend to fill up together. Voters with full disks may
- * be unable to store their votes, so a transfer could leave the cluster with no leader to serve even reads.
+ * Transfers leadership away from a leader with a full disk, but only once a quorum has stored the whole log and still
+ * has space. Disks of the same size tend to fill up together, and a voter with a full disk may be unable to store its
+ * vote. Without that quorum, a transfer could therefore end without any leader, and the cluster could not even serve
+ * reads.
  */
 export function transferFromFullStorage(raft: RaftState, leadership: LeaderState): void {
   if (!raft.isStorageFull || raft.transfer !== null || leadership.isLeaseVoid) return;
@@ -47,8 +48,8 @@ function hasFullPeer({ peers }: LeaderState): boolean {
 }
 
 /**
- * True if a quorum has disk space. Counts only peers that have answered recently and have stored the log up to the
- * given index.
+ * True if a quorum has disk space. A peer counts only if it has answered recently and has stored the log through index
+ * `through`.
  */
 function hasQuorumWithSpace(raft: RaftState, { peers, sinceAt }: LeaderState, through: number): boolean {
   const since = raft.now - raft.options.electionTimeoutMinMs;

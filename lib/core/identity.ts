@@ -5,10 +5,10 @@
  *
  * Every message therefore carries two numbers:
  *
- * - `history` identifies the sender's cluster. It is the incarnation (see below) of the server that wrote the cluster's
- *   first entry.
  * - `incarnation` is a random number that identifies a server's data. A request carries the receiver's incarnation, or
  *   0 if the sender does not know it. A reply carries the incarnation of the server that replies.
+ * - `history` identifies the sender's cluster. It is the incarnation of the server that wrote the cluster's first
+ *   entry, or a new random number after a recovery with `rxraft recover`.
  *
  * If the numbers in a request don't match the receiver's, the receiver answers with an `introduction` that has its own
  * numbers. This is how a leader learns that a follower has lost its data.
@@ -46,9 +46,7 @@ function namesSender(type: string): boolean {
 /** Messages that only leaders send. */
 const FROM_LEADER: ReadonlySet<string> = new Set<RaftMessage["type"]>(["append", "heartbeat", "installSnapshot"]);
 
-/**
- * To avoid repeated reports, `isNews` remembers what was last reported about each server, for up to this many servers.
- */
+/** The maximum number of servers for which `isNews` remembers the last report. */
 const MAX_REPORTED_SERVERS = 256;
 
 /** The reason why a message or a connection from another cluster is refused. */
@@ -62,7 +60,7 @@ export const NOT_A_MEMBER =
   "if the sender was removed, stop it";
 
 /**
- * Writes the header of a message. Does not copy the message, because this runs for every message.
+ * Writes the header of a message. For speed, changes the message in place.
  *
  * Appends and their replies are created with a header of zeros, because V8 overwrites a field faster than it adds one.
  * This raises the throughput by about 5 % in a benchmark with one client and in-memory nodes.
@@ -93,7 +91,8 @@ export function admit(raft: RaftState, from: NodeId, message: RaftMessage): bool
   if (type === "introduction") return true;
   const isOurCluster = checkHistory(raft, from, history);
   if (namesSender(type)) {
-    const isUnasked = history !== 0 && historyOf(raft) === 0; // this server has no cluster, so it sent no request
+    // A server without a cluster sends no requests, so a reply from a member of a cluster can't be meant for it.
+    const isUnasked = history !== 0 && historyOf(raft) === 0;
     if (!isOurCluster || isUnasked || isReplaced(raft.configuration, from, incarnation)) return false;
     return checkMembership(raft, from, message);
   }
@@ -123,7 +122,7 @@ function checkMembership(raft: RaftState, from: NodeId, message: RaftMessage): b
   const { type, term } = message;
   const isChallenge = term > raft.term || (term === raft.term && from !== raft.leaderId && FROM_LEADER.has(type));
   if (!isChallenge || isKnown(raft, from) || !isKnown(raft, raft.id) || !hasWorkingLeader(raft)) return true;
-  // The vote handlers refuse these requests themselves, because this server has a working leader.
+  // These requests are harmless: this server has a working leader, so the handlers in `election.ts` refuse them.
   if (type === "preVoteRequest" || (type === "voteRequest" && !message.transfer)) return true;
   if (isNews(raft, from, "not a member")) rejectMessage(raft, from, NOT_A_MEMBER);
   return false;
@@ -138,7 +137,10 @@ function hasWorkingLeader({ leadership, leaderId, now, lastLeaderContactAt, opti
   return leadership !== null || (leaderId !== null && now - lastLeaderContactAt < options.electionTimeoutMinMs);
 }
 
-/** Remembers a finding about another server. Returns false if it repeats the last finding about that server. */
+/**
+ * Remembers a problem with another server, such as "not a member". Returns false if the last problem with that server
+ * was the same, so that the caller reports it only once.
+ */
 function isNews({ reported }: RaftState, about: NodeId, finding: string): boolean {
   if (reported.get(about) === finding) return false;
   if (reported.size >= MAX_REPORTED_SERVERS) reported.clear();
@@ -148,13 +150,15 @@ function isNews({ reported }: RaftState, about: NodeId, finding: string): boolea
 
 /** True if this server has founded its cluster without other servers, and the membership has never changed. */
 export function isFoundedAlone({ membership: { effective }, id, incarnation }: RaftState): boolean {
-  const isOwnHistory = effective.configuration.identity?.history === incarnation; // false after `rxraft recover`
+  // A recovery with `rxraft recover` can also leave a sole voter, but it gives the cluster a new, random `history`.
+  const isOwnHistory = effective.configuration.identity?.history === incarnation;
   return isOwnHistory && effective.index === 1 && isOnlyVoter(effective.configuration, id);
 }
 
 /**
- * Stops this server if it seems to have founded a second cluster by accident. This happens when a member of the
- * sender's cluster loses its data, then restarts with only itself in the option `peers`.
+ * Stops this server if it seems to have founded a second cluster by accident. The accident goes like this: a member of
+ * a cluster loses its data, and restarts with only itself in the option `peers`. It founds a new cluster, while the old
+ * cluster (here `from`) keeps sending it requests.
  */
 function checkFoundedAlone(raft: RaftState, from: NodeId): void {
   const { id } = raft;
@@ -174,8 +178,8 @@ export function introduce(raft: RaftState, to: NodeId, wantsReply: boolean): voi
 }
 
 /**
- * True if `id` is not a member and this server has a working leader. Without a leader, this server's configuration may
- * be out of date.
+ * True if this server is confident that `id` is not a member. That requires a working leader, because without a leader
+ * this server's configuration may be out of date.
  */
 export function isOutsider(raft: RaftState, id: NodeId): boolean {
   return !isKnown(raft, id) && hasWorkingLeader(raft);
@@ -200,9 +204,9 @@ export function handleIntroduction(raft: RaftState, from: NodeId, message: Intro
  * be ignored.
  *
  * If the message carries a different incarnation than before, the peer's data has been lost or replaced, and
- * replication starts over. The leader accepts the new incarnation at once if the configuration lists it. Otherwise the
- * leader waits until the previous incarnation has been silent for an election timeout, because the message could be a
- * delayed reply, or come from a second server with the same id.
+ * replication starts over. The leader accepts the new incarnation at once if the configuration lists it. An unlisted
+ * incarnation could come from a delayed reply, or from a second server with the same id. So the leader accepts it only
+ * after the previous incarnation has been silent for an election timeout.
  */
 export function progressOf(
   raft: RaftState,
@@ -212,7 +216,7 @@ export function progressOf(
 ): PeerProgress | null {
   if (peer.incarnation === 0) peer.incarnation = incarnation;
   if (peer.incarnation === incarnation || incarnation === 0) return peer;
-  const isListed = incarnation === incarnationOf(raft.configuration, peer.id); // the peer runs on its original data
+  const isListed = incarnation === incarnationOf(raft.configuration, peer.id); // the peer has its original data
   if (!isListed) {
     if (raft.now - (peer.lastContactAt ?? leadership.sinceAt) < raft.options.electionTimeoutMinMs) return null;
     reportEmptied(raft, peer.id, incarnation);
@@ -230,7 +234,7 @@ function reportEmptied(raft: RaftState, member: NodeId, incarnation: Incarnation
   raft.emit({ type: "MemberLostData", term: raft.term, member, lost: "everything", message });
 }
 
-/** True if the configuration lists another incarnation for this voter. */
+/** True if a voter has lost its data: its `incarnation` differs from the one that the configuration lists. */
 export function isReplaced(configuration: Configuration, id: NodeId, incarnation: Incarnation): boolean {
   const listed = incarnationOf(configuration, id);
   return listed !== 0 && incarnation !== 0 && incarnation !== listed;
@@ -259,9 +263,9 @@ export function askIfRemoved(raft: RaftState): void {
 }
 
 /**
- * Handles a peer's report that this server is no longer a member as of the committed entry `removedAt`: the server
- * stops campaigning. Ignores the report if this server's log is newer than `removedAt`, because a later entry may have
- * added the server again.
+ * Handles a peer's report that the cluster has removed this server. The server then stops campaigning. `removedAt` is
+ * the peer's last committed entry. Ignores the report if this server's log is newer than `removedAt`, because a later
+ * entry may have added the server again.
  */
 function noteRemoval(raft: RaftState, from: NodeId, removedAt: LogId): void {
   const { last } = raft.log;

@@ -14,8 +14,8 @@ import { advanceTransfer } from "./transfer.js";
 import type { ProposalOutcome, ProposeInput } from "./turn.js";
 
 /**
- * Begins leadership after a won election (§5.2). Probes every peer from the end of the log. Appends a no-op entry,
- * because entries of older terms are committed only together with an entry of the new term (§5.4.2, §8).
+ * Begins leadership after a won election (§5.2). Starts replicating to every peer from the end of the log. Appends a
+ * no-op entry, because entries of older terms are committed only together with an entry of the new term (§5.4.2, §8).
  */
 export function becomeLeader(raft: RaftState): void {
   const leadership = new LeaderState(raft.log.last.index + 1, raft.now, raft.options.electionTimeoutMinMs);
@@ -130,12 +130,15 @@ function refuseProposals(
   raft.outbox.proposals.push({ term: raft.term, firstIndex: raft.log.last.index + 1 - accepted, accepted, refusal });
 }
 
-/** Ends a leader's turn: moves the commit index, then answers calls and sends entries and heartbeats to the peers. */
+/**
+ * Ends a leader's turn: moves the commit index, then advances membership changes, reads and transfers, and sends
+ * entries and heartbeats to the peers.
+ */
 export function finishLeaderTurn(raft: RaftState, leadership: LeaderState): void {
   if (leadership.isCommitDue) commitByCounting(raft, leadership);
   advanceMembership(raft, leadership);
   confirmReads(raft, leadership);
-  if (raft.now >= leadership.heartbeatDeadline) beginRound(raft, leadership); // unless `confirmReads` just began one
+  if (raft.now >= leadership.heartbeatDeadline) beginRound(raft, leadership); // not due if `confirmReads` began a round
   replicateToAll(raft, leadership);
   transferFromFullStorage(raft, leadership);
   advanceTransfer(raft, leadership);

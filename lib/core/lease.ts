@@ -1,8 +1,9 @@
 /**
- * A leader regularly proves that it still leads. Each proof is a numbered round of messages. The leader puts the
- * newest number on its heartbeats and appends, and a follower's reply echoes the newest number that the follower has
+ * A leader regularly checks that it still leads, by sending a numbered round of heartbeats. Every heartbeat and append
+ * carries the number of the newest round. A follower's reply repeats ("echoes") the newest number that the follower has
  * received. Once a quorum has echoed a round, the leader knows that no later leader had been elected when this round
- * began. The lease (thesis §6.4.1), check-quorum (thesis §6.2) and linearizable reads (thesis §6.4) depend on this.
+ * began. The lease (thesis §6.4.1), check-quorum (thesis §6.2) and linearizable reads (thesis §6.4) depend on this
+ * knowledge.
  *
  * A reply also contains a promise: the follower will not vote for `promiseMs` after receiving the round. `promiseMs` is
  * the follower's own shortest election timeout. Because the reply states this value, servers can safely use different
@@ -19,8 +20,8 @@ import type { LeaderState, RaftState } from "./state.js";
 import type { ReadInput } from "./turn.js";
 
 /**
- * Begins a round: sends a heartbeat to every peer. The heartbeat's commit index covers only entries that the peer has
- * acknowledged.
+ * Begins a round: sends a heartbeat to every peer. The heartbeat's commit index is capped at the last entry that the
+ * peer has acknowledged.
  */
 export function beginRound(raft: RaftState, leadership: LeaderState): void {
   leadership.rounds.start(raft.now);
@@ -68,15 +69,18 @@ export function promiseOf({ electionTimeoutMinMs }: CoreOptions): number {
 }
 
 /**
- * Adds this server's promise to the next write. If the server was restarted with a shorter timeout, its earlier, longer
- * promise may still be in effect. In that case the longer value is written, so that it survives another restart.
+ * Adds `promiseMs` to the next write. If the server was restarted with a shorter timeout, its earlier, longer promise
+ * may still be in effect. In that case the longer value is written, so that it survives another restart.
  */
 export function storePromise(raft: RaftState): void {
   raft.promiseMs = Math.max(promiseOf(raft.options), raft.now < raft.noVoteBefore ? raft.promiseMs : 0);
   raft.durability.stageHardState(false);
 }
 
-/** Records a peer's promise, and renews the lease. The promised time is measured from the start of the round. */
+/**
+ * Records a peer's promise, and renews the lease. The leader does not know when the peer received the round. To be
+ * safe, it measures the promised time from the start of the round.
+ */
 export function recordPromise(
   raft: RaftState,
   leadership: LeaderState,
@@ -119,8 +123,9 @@ export function updateLease(raft: RaftState, leadership: LeaderState): void {
 }
 
 /**
- * Shortens the lease by the time for which the machine was suspended, because the clocks of the voters kept running.
- * Replies to earlier rounds may still arrive. They must not renew the lease, so the leader begins a new round.
+ * Shortens the lease by `ms`, the time for which the machine may have been suspended. This server's clock stood still
+ * during that time, but the voters' promises kept running out. Replies to rounds from before the suspension may still
+ * arrive, and their promises may have expired. So the leader ignores those promises and begins a new round.
  */
 export function handleSuspended(raft: RaftState, ms: number): void {
   const { leadership } = raft;
@@ -134,9 +139,9 @@ export function handleSuspended(raft: RaftState, ms: number): void {
 }
 
 /**
- * The rounds of one leadership, numbered from 1. Stores the start times of the newest round that a quorum has echoed
- * and of all later rounds. Older rounds are kept for a while too, because a slow peer may still echo one, and the
- * peer's promise is measured from the start of that round.
+ * The rounds of one leadership, numbered from 1. Stores when each round began, because a peer's promise is measured
+ * from that time. A round that is older than the `quorum` round is still kept for a while, because a slow peer may yet
+ * echo it.
  */
 export class Rounds {
   /** The newest round. */
@@ -168,7 +173,7 @@ export class Rounds {
     if (round <= this.quorum || since === undefined) return false;
     this.quorum = round;
     this.quorumSince = since;
-    // Reads may begin thousands of rounds a second, so old rounds are removed in bulk.
+    // With many reads, there can be thousands of rounds a second. So old rounds are removed in bulk.
     const half = this.#starts.length >> 1;
     if ((this.#starts[half] ?? since) < since - this.keepMs) {
       this.#starts = this.#starts.slice(half);
@@ -186,7 +191,7 @@ export function checkLeadershipDeadlines(raft: RaftState, leadership: LeaderStat
   const sleptMs = raft.now - leadership.lastTurnAt;
   leadership.lastTurnAt = raft.now;
   if (raft.now < leadership.leaseDeadline) return;
-  if (isOnlyVoter(raft.configuration, raft.id)) return beginRound(raft, leadership); // a sole voter can't be replaced
+  if (isOnlyVoter(raft.configuration, raft.id)) return beginRound(raft, leadership); // a sole voter renews its lease
   setLease(raft, leadership, false);
   if (raft.now < checkQuorumDeadline(raft, leadership)) return;
   if (mayHaveOverslept(raft, leadership, sleptMs)) {
@@ -224,10 +229,11 @@ export function setLease(raft: RaftState, leadership: LeaderState, valid: boolea
 
 /**
  * Handles a read by the ReadIndex method (thesis §6.4). The read index is the commit index when the read arrives, or
- * the index of the leader's no-op entry if that is higher. The read then waits for a new round, which confirms that
- * this server still leads. A lease read needs no round while the lease is valid (thesis §6.4.1). Both kinds of read
- * wait until an entry of the leader's own term is committed. Before that, the leader's commit index may be lower than
- * the previous leader's.
+ * the index of the leader's no-op entry if that is higher. The read waits for a new round, which confirms that this
+ * server still leads. A lease read needs no round while the lease is valid (thesis §6.4.1).
+ *
+ * Both kinds of read also wait until an entry of the leader's own term is committed. Until then, the leader's commit
+ * index may be lower than the previous leader's.
  */
 export function handleRead(raft: RaftState, { id, lease }: ReadInput): void {
   const { leadership, commitIndex } = raft;
@@ -237,7 +243,8 @@ export function handleRead(raft: RaftState, { id, lease }: ReadInput): void {
     raft.outbox.reads.push({ id, index: commitIndex, refusal: null });
   } else {
     leadership.waitingReads.push({ id, index: commitIndex });
-    // The read may come from a follower, which needs the commit index to serve it. So announce the index at once.
+    // A follower may have forwarded this read. It can serve the read only after it has learned that the read index is
+    // committed, so announce the commit at once.
     leadership.urgentCommitIndex = Math.max(leadership.urgentCommitIndex, commitIndex);
   }
 }

@@ -2,7 +2,7 @@ import { entriesBytes, type Entry, entryBytes, type LogId, type LogIndex, ORIGIN
 import { invariant, InvariantError } from "./invariant.js";
 
 /**
- * The log as the core knows it: the term of every entry, and the newest entries themselves.
+ * The part of the log that is in memory: the term of every entry, and the newest entries in full.
  *
  *     compacted        first in memory          last
  *         |  only terms      |  terms and entries |
@@ -20,7 +20,7 @@ export class RaftLog {
   /** The newest entries, through `last`. */
   readonly #cache = new EntryList(1);
 
-  /** Starts from the log that storage recovered. Its entries stay in storage. */
+  /** Initialises the log with the indexes and terms that storage recovered. Loads no entries into memory. */
   restore(compacted: LogId, last: LogId, terms: readonly { readonly term: Term; readonly first: LogIndex }[]): void {
     this.restart(compacted);
     for (const run of terms) this.#terms.push(run.first, run.term);
@@ -103,7 +103,10 @@ export class RaftLog {
     return from < this.#cache.first ? null : this.#cache.slice(from, Math.min(to, this.last.index), maxBytes);
   }
 
-  /** Like `entriesBytes`, but reuses the known size if the array was just appended or returned by `slice`. */
+  /**
+   * The total size of the entries, like `entriesBytes`. Faster for an array that was just appended or returned by
+   * `slice`, because its size is already known.
+   */
   bytesOf(entries: readonly Entry[]): number {
     return this.#cache.bytesOf(entries);
   }
@@ -145,7 +148,10 @@ export class RaftLog {
   }
 }
 
-/** The term of every entry in a log, as one pair of numbers for each run of entries with the same term. */
+/**
+ * The term of every entry in a log, stored as runs. A run is a sequence of entries with the same term. Only its first
+ * index and its term are stored.
+ */
 export class TermRuns {
   /** The first index of each run, and its term. Both lists are strictly ascending. */
   readonly #firsts: LogIndex[] = [];
@@ -221,8 +227,8 @@ interface OpenSegment extends Segment {
 const EMPTY_SEGMENT: Segment = { first: 0, entries: [], bytes: 0 };
 
 /**
- * An appended array of at least this length becomes a segment without being copied. Shorter arrays are copied into an
- * open segment.
+ * An appended array of at least this length becomes a segment without being copied. The entries of a shorter array are
+ * copied into an `OpenSegment`.
  */
 const MIN_KEPT_BATCH = 8;
 /** An open segment is full once it has this many entries or bytes. */
@@ -231,8 +237,8 @@ const MAX_OPEN_BYTES = 64 << 10;
 
 /**
  * A list of consecutive entries. If many entries arrive in one array, the list keeps this array and does not copy it.
- * So if all nodes run in one process, one array serves the leader's log, the messages, the followers' logs and the
- * writes. This reduced the time per entry from 200 ns to 20 ns.
+ * So if all nodes run in one process, the leader's log, the messages, the followers' logs and the writes all share one
+ * array. This reduced the time per entry from 200 ns to 20 ns.
  *
  * Callers must not change an array that they passed in or got from this list.
  */
@@ -240,7 +246,7 @@ export class EntryList {
   #segments: Segment[] = [];
   /** The last segment, if entries are still added to it. */
   #open: OpenSegment | null = null;
-  /** The last slice that had to be copied, for callers that ask for the same entries again. */
+  /** The latest result of `slice` that had to be copied. It is reused if a caller asks for the same entries again. */
   #lastSlice: Segment = EMPTY_SEGMENT;
   #next: LogIndex;
   #bytes = 0;

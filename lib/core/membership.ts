@@ -15,8 +15,9 @@ export type NewNode = string | NodeInfo;
  * A change of the cluster's membership: either the whole new membership, or steps that change the current one.
  *
  * `add` adds a server as a learner, which becomes a voter once it has caught up. With `autoPromote: false`, the server
- * stays a learner. If a server is in both `add` and `promote`, the change completes only when the server is a voter. In
- * a change that lists the whole membership, `autoPromote` defaults to false instead.
+ * stays a learner. If a server is in both `add` and `promote`, the change completes only when the server is a voter.
+ *
+ * `autoPromote` defaults to true only in `add`. In a change that lists the whole membership, it defaults to false.
  */
 export type MembershipChange = WholeMembership | MembershipSteps;
 
@@ -157,7 +158,10 @@ function nodeFaultOf({ address, metadata = {}, autoPromote = false, priority = 0
   return isText ? null : "metadata must be an object with strings as values";
 }
 
-/** The next configuration on the way to `target`: joint if the voters change, so that both majorities decide (§6). */
+/**
+ * The next configuration on the way to `target`. If the voters change, this is a joint configuration, in which both the
+ * old and the new majority decide (§6). If they don't, it is `target` itself.
+ */
 export function jointOf(current: Configuration, target: Configuration): Configuration {
   const hasSameVoters =
     current.voters.length === target.voters.length && current.voters.every((id) => target.voters.includes(id));
@@ -194,7 +198,7 @@ export class MembershipHistory {
     return this.#entries[0];
   }
 
-  /** The configuration before the one in force; null if the configuration in force is known to be committed. */
+  /** The configuration that precedes `effective`; null once `effective` is known to be committed. */
   get preceding(): Membership | null {
     return this.#entries.at(-2) ?? null;
   }

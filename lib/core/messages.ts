@@ -28,9 +28,12 @@ export type RaftMessage = MessageHeader &
   );
 
 /**
- * `history` identifies the sender's cluster. `incarnation` identifies the data of a server: the receiver's in a
- * request, the sender's in a reply. These numbers reveal servers of other clusters, and servers that have lost their
- * data (see `identity.ts`). In both fields, 0 or a missing value means that the sender does not know the number.
+ * Two numbers that let the receiver detect servers of other clusters, and servers that have lost their data (see
+ * `identity.ts`). In both fields, 0 or a missing value means that the sender does not know the number.
+ *
+ * - `history` identifies the sender's cluster.
+ * - `incarnation` identifies a server's data. A request carries the receiver's incarnation, and a reply carries the
+ *   sender's.
  */
 export interface MessageHeader {
   readonly history?: Incarnation;
@@ -43,10 +46,13 @@ export interface Introduction {
   readonly term: Term;
   /** True if the receiver must introduce itself, too. */
   readonly wantsReply: boolean;
-  /** A hash of the ids of all founders, if the sender is founding a cluster; otherwise 0. */
+  /**
+   * If the sender is founding a cluster: a hash of the ids of all founding servers (see `founding.ts`). Otherwise 0.
+   */
   readonly founders: number;
   /**
-   * Tells the receiver that it is not a member as of this committed entry. `ORIGIN` if there is no removal to report.
+   * If the receiver is no longer a member: the sender's last committed entry, at which the removal is in effect.
+   * `ORIGIN` if there is no removal to report.
    */
   readonly removedAt: LogId;
 }
@@ -119,8 +125,8 @@ export interface AppendReply {
 }
 
 /**
- * Refuses an append, because the follower's log does not contain `previous`. Also answers appends, heartbeats and
- * snapshot chunks of an old term.
+ * Refuses an append, because the follower's log does not contain `previous`. A server also sends this message in reply
+ * to an append, heartbeat or snapshot chunk of an old term.
  */
 export interface AppendRejected {
   readonly type: "appendRejected";
@@ -137,7 +143,7 @@ export interface AppendRejected {
 
 /**
  * Keeps a follower from starting an election, and tells it of commits. The paper uses an AppendEntries without entries
- * for this (§5.2). `commit` covers only entries that the follower has acknowledged.
+ * for this (§5.2). `commit` is the leader's commit index, capped at the last entry that the follower has acknowledged.
  */
 export interface Heartbeat {
   readonly type: "heartbeat";
@@ -179,7 +185,10 @@ export interface InstallSnapshot {
   readonly term: Term;
   readonly round: number;
   readonly snapshot: SnapshotMeta;
-  /** Increases whenever the leader starts sending a snapshot, and whenever it goes back to an earlier offset. */
+  /**
+   * Lets the leader recognise stale replies. The number increases whenever the leader starts sending a snapshot, and
+   * whenever it goes back to an earlier offset.
+   */
   readonly attempt: number;
   readonly offset: number;
   readonly data: Uint8Array;
@@ -200,8 +209,8 @@ export interface InstallSnapshotReply {
   /** Echoes the chunk's `attempt`; 0 if `installed` is true. */
   readonly attempt: number;
   /**
-   * The number of bytes that the follower has received in order. While the follower's disk is too slow, the reply
-   * repeats the previous number, so that the leader waits.
+   * The number of bytes that the follower has received in order. While the follower's disk can't keep up, the follower
+   * repeats its previous number, which makes the leader wait.
    */
   readonly received: number;
   /** True if the leader must go back and continue from `received`, because a chunk was damaged or is missing. */

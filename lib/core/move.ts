@@ -5,8 +5,8 @@
  * Such a change of addresses is called a move. `rxraft recover` can't simply append a configuration entry on each
  * server: their logs may differ in length, so the entry would land at different indexes and break Log Matching (§5.3).
  * Instead, a server substitutes the new addresses whenever it reads a configuration from before the move. The first
- * leader after the move appends a configuration that has the new addresses and the number of the move. From this entry
- * on, servers go back to taking addresses from the log.
+ * leader after the move appends a configuration that has the new addresses and the move's sequence number
+ * (`Move.number`). From this entry on, servers go back to taking addresses from the log.
  */
 import type { Configuration, NodeInfo } from "./configuration.js";
 import type { NodeId } from "./entry.js";

@@ -11,7 +11,7 @@ export interface CoreOptions {
   readonly seed: number;
   /**
    * The shortest election timeout (§5.2). After a server has heard from a leader, it refuses to vote for this long,
-   * unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has answered
+   * except in an election that transfers leadership (thesis §4.2.3). A leader steps down if no quorum has answered
    * within this time (thesis §6.2). May differ between servers. Default 500.
    */
   readonly electionTimeoutMinMs: number;
@@ -19,13 +19,13 @@ export interface CoreOptions {
   readonly electionTimeoutMaxMs: number;
   /**
    * The longest time between two heartbeats of a leader. Must be at most half of the shortest election timeout (§5.6),
-   * and at most two thirds of the lease. Default 100.
+   * and at most two thirds of the lease's duration (see `leaseDriftMargin`). Default 100.
    */
   readonly heartbeatIntervalMs: number;
   /**
-   * Followers usually learn of a commit from the next append. If the leader sends no append within this time, it sends
-   * a heartbeat instead. The leader sends the heartbeat at once if the commit is urgent, for example because a caller
-   * on another server may be waiting. Default 2.
+   * Followers usually learn of a commit from the next append. If the leader sends no append within this time, it
+   * announces the commit in a heartbeat. The leader sends the heartbeat at once if the commit is urgent, for example
+   * because a caller on another server may be waiting. Default 2.
    */
   readonly commitNoticeDelayMs: number;
   /**
@@ -45,7 +45,7 @@ export interface CoreOptions {
   /**
    * The maximum total size of a leader's pending entries. A new entry is pending until it is both committed and on the
    * leader's disk. The leader refuses proposals that would exceed this size. If no entries are pending, it accepts one
-   * command even if that command is larger. Default 64 MiB.
+   * command of any size. Default 64 MiB.
    */
   readonly maxUncommittedBytes: number;
   /**

@@ -11,15 +11,21 @@ export class PeerProgress {
   sentSnapshot: LogIndex = 0;
   /** True while storage reads old entries for this peer. */
   isReading = false;
-  /** The commit index last sent to the peer, capped at the last entry that it will have once that message arrives. */
+  /**
+   * The commit index that was last sent to the peer. The value is capped at the last entry that the peer is expected to
+   * have, because the peer can't commit beyond that entry.
+   */
   sentCommit: LogIndex = 0;
-  /** The newest round of heartbeats that the peer has answered ("echoed"); 0 for none. */
+  /** The newest round of heartbeats that the peer has answered, or "echoed" (see `lease.ts`); 0 for none. */
   ackedRound = 0;
   /** The newest round that the peer answered with a promise not to vote for a while; 0 for none. */
   promisedRound = 0;
   /** The leader's lease can rely on the peer not voting before this time, monotonic ms. */
   promisedUntil = -Infinity;
-  /** How often the peer needs heartbeats if its election timeout is shorter than the leader's; otherwise Infinity. */
+  /**
+   * A peer whose election timeout is shorter than the leader's needs heartbeats at this interval. Infinity for all
+   * other peers.
+   */
   heartbeatIntervalMs = Infinity;
   lastContactAt: number | null = null;
   rttMs: number | null = null;
@@ -27,13 +33,18 @@ export class PeerProgress {
   acceptsLeadership = true;
   /** True if the peer's disk is full, according to its last reply. */
   isStorageFull = false;
-  /** A learner's current round of catching up (thesis §4.2.1); null before the first round. */
+  /**
+   * A learner's current attempt to catch up, which thesis §4.2.1 calls a round: the learner must reach the entry
+   * `target`. Null before the first attempt.
+   */
   catchUp: { readonly target: LogIndex; readonly startedAt: number; readonly rounds: number } | null = null;
   /** The last reported reason why this learner is not promoted; null before the first report. */
   heldBack: "slow" | "quorumOutOfTouch" | null = null;
   /** The round of heartbeats that was current when the peer acknowledged `match`. */
   matchRound = 0;
-  /** Identifies the data of the peer; 0 for a learner that has not replied yet. */
+  /**
+   * The random number that identifies the peer's data (see `identity.ts`); 0 for a learner that has not replied yet.
+   */
   incarnation: Incarnation = 0;
   /** The values in the last ReplicationProgressed event. */
   reported = { match: 0, next: 0, inFlight: 0 };
@@ -103,7 +114,7 @@ interface SentAppend {
   readonly bytes: number;
 }
 
-/** The logs agree: the leader sends entries without waiting for acknowledgements, within a window. */
+/** The logs agree: the leader sends entries without waiting for acknowledgements, until `inflight` is full. */
 export interface Replicating {
   readonly type: "replicate";
   readonly inflight: Inflight;

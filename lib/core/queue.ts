@@ -1,4 +1,4 @@
-/** The array is compacted once it has at least this many unused places and is at least half empty. */
+/** The unused front of the array is trimmed once it has at least this many places and makes up half of the array. */
 const MIN_COMPACTED = 1024;
 
 /**

@@ -123,12 +123,12 @@ export class RaftCore {
     return this.#raft.role.type === "leader";
   }
 
-  /** The newest round of heartbeats that this node began as leader; 0 if it does not lead. */
+  /** The number of this leader's newest round of heartbeats (see `lease.ts`); 0 if this node does not lead. */
   get round(): number {
     return this.#raft.leadership?.rounds.current ?? 0;
   }
 
-  /** The newest round of heartbeats that this node heard from its leader. */
+  /** The number of the newest round of heartbeats that this node has received from its leader. */
   get heardRound(): number {
     return this.#raft.following.round;
   }
@@ -188,11 +188,11 @@ export class RaftCore {
   }
 
   /**
-   * The history id that a transport may demand from its peers; 0 if it must accept all peers.
+   * A transport may refuse peers whose history id differs from this value. If the value is 0, it must accept all peers.
    *
-   * A server that has founded a cluster alone accepts all peers. The founding may have been an accident: the server may
-   * really belong to an existing cluster, and have restarted with an empty directory. The server can discover the
-   * mistake only if its real cluster is allowed to connect.
+   * The value is also 0 on a server that has founded a cluster alone. The founding may have been an accident: the
+   * server may really belong to an existing cluster, and have restarted with an empty directory. The server can
+   * discover the mistake only if its real cluster is allowed to connect.
    */
   get requiredHistory(): number {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);
@@ -357,7 +357,10 @@ function halt(raft: RaftState, reason: HaltInput["reason"]): void {
   raft.outbox.messages = [];
 }
 
-/** After a halt: refuses proposals, reads, membership changes and transfers, and ignores all other inputs. */
+/**
+ * Handles an input after the core has halted: refuses proposals, reads, membership changes and transfers, and ignores
+ * all other inputs.
+ */
 function refuse(raft: RaftState, input: Input): void {
   if (input.type === "propose") handlePropose(raft, input);
   else if (input.type === "read") handleRead(raft, input);
@@ -366,7 +369,7 @@ function refuse(raft: RaftState, input: Input): void {
 }
 
 /**
- * Ends a turn. A leader replicates once for all inputs of the turn, and a follower acknowledges all appends and
+ * Ends a turn. A leader sends the new entries of the whole turn together, and a follower acknowledges all appends and
  * heartbeats with one reply. Then the turn issues at most one write and one batch for the state machine.
  */
 function finishTurn(raft: RaftState): void {
@@ -392,9 +395,9 @@ const SHARED_TAIL_BYTES = 256 << 10;
 /**
  * Removes old entries from memory. The oldest entries go first:
  *
- * - Applied entries that no peer needs are removed until the cache is down to `SHARED_TAIL_BYTES`.
+ * - Entries that are applied and that every peer has are removed until the cache is down to `SHARED_TAIL_BYTES`.
  * - Other committed entries are removed until the cache is down to `logCacheBytes`. Storage still has them.
- * - Entries always stay until they are committed and durable.
+ * - An entry is never removed before it is committed and durable.
  *
  * This runs at the beginning of a turn, so that subscribers can first read the entries of the previous turn.
  */

@@ -23,7 +23,7 @@ import { type LeaderState, type RaftState, visibleRole } from "./state.js";
 import { bestSuccessor } from "./transfer.js";
 import type { ChangeMembershipInput } from "./turn.js";
 
-/** After this many slow rounds of catching up (thesis §4.2.1), the leader reports that a learner is held back. */
+/** After this many slow attempts to catch up (see `promoteCaughtUp`), the leader emits `LearnerHeldBack`. */
 const SLOW_ROUNDS_BEFORE_REPORT = 10;
 
 /** The maximum number of queued membership changes. */
@@ -31,9 +31,9 @@ const MAX_WAITING_CHANGES = 100;
 
 export const NOT_IN_TIME = "it was not completed in time";
 
-/** A membership change that the leader has not carried out yet. */
+/** A membership change whose caller is still waiting for an answer. */
 export interface WaitingChange extends ChangeMembershipInput {
-  /** The commit index when the change was requested. */
+  /** The commit index when the change was requested, or the index of the leader's no-op entry if that is higher. */
   readonly committed: LogIndex;
   /**
    * The round of heartbeats that was current when the change was requested. A server counts as up only if it answers a
@@ -98,12 +98,13 @@ function appendConfiguration(raft: RaftState, leadership: LeaderState, configura
   const entry: Entry = { index, term: raft.term, kind: "configuration", payload };
   appendOwnEntries(raft, leadership, [entry], "membership");
   leadership.urgentCommitIndex = index;
-  leadership.isCommitDue = true; // under the new configuration, more entries may already be on a majority
+  leadership.isCommitDue = true; // with the new voters, more entries may already be on a quorum
 }
 
 /**
- * Adds each voter's incarnation, the random number that identifies its data. For a new voter, the leader takes the
- * number from the replies that the server sent as a learner.
+ * Adds each voter's incarnation to the configuration. An incarnation is the random number that identifies a server's
+ * data (see `identity.ts`). For a new voter, the leader takes the number from the replies that the server sent as a
+ * learner.
  */
 function withIncarnations(raft: RaftState, leadership: LeaderState, configuration: Configuration): Configuration {
   const { identity } = raft.configuration;
@@ -130,11 +131,12 @@ export function advanceMembership(raft: RaftState, leadership: LeaderState): voi
   if (isCommitted && isJoint(effective.configuration)) {
     appendConfiguration(raft, leadership, afterJoint(effective.configuration));
   } else if (isCommitted && isBeforeMove(effective.configuration, raft.move)) {
-    appendConfiguration(raft, leadership, effective.configuration); // writes the new addresses to the log
+    // An operator has set new addresses that are not in the log yet (see `move.ts`).
+    appendConfiguration(raft, leadership, effective.configuration);
   } else if (isCommitted) {
     if (leadership.change !== null) answerChange(raft, leadership.change, null);
     leadership.change = null;
-    if (!isVoter(effective.configuration, raft.id)) return; // this leader steps down in this turn
+    if (!isVoter(effective.configuration, raft.id)) return; // `stepDownWhenRemoved` follows in this turn
     if (!demoteEmptied(raft, leadership) && !beginNextChange(raft, leadership)) promoteCaughtUp(raft, leadership);
   }
   if (raft.now >= changeDeadline(leadership)) expireChanges(raft, leadership);
@@ -165,7 +167,8 @@ function expireChanges(raft: RaftState, leadership: LeaderState): void {
 
 /**
  * Begins the oldest queued change. If this change must be refused, tries the next change. Servers that are not members
- * yet join as learners before they become voters. Returns true if a change has begun, in this turn or earlier.
+ * yet join as learners before they become voters. Returns true if a change is now under way, even if it is still
+ * waiting for those learners.
  */
 function beginNextChange(raft: RaftState, leadership: LeaderState): boolean {
   for (let next = leadership.waitingChanges[0]; next !== undefined; next = leadership.waitingChanges[0]) {
@@ -181,15 +184,16 @@ function beginNextChange(raft: RaftState, leadership: LeaderState): boolean {
     if (newcomers.length > 0) {
       next.target = target;
       const added = { learners: [...learners, ...newcomers].sort(), nodes: { ...nodes } };
-      // Turn off automatic promotion. Otherwise, if the change timed out, the newcomers would still become voters, and
-      // the change would be half applied.
+      // Turn off automatic promotion. With it, the newcomers would become voters even if the change timed out, and the
+      // change would be half applied.
       for (const id of newcomers) added.nodes[id] = { address: "", ...target.nodes[id], autoPromote: false };
       appendConfiguration(raft, leadership, { ...raft.configuration, ...added });
       return true;
     }
     const obstacle = obstacleOf(raft, leadership, next, target);
     if (obstacle !== null && raft.now < next.deadline) {
-      if (leadership.rounds.current === next.round) leadership.heartbeatDeadline = raft.now; // see who answers
+      // Only an answer to a new round of heartbeats shows that a server is up, so begin such a round at once.
+      if (leadership.rounds.current === next.round) leadership.heartbeatDeadline = raft.now;
       return next.target !== null;
     }
     leadership.waitingChanges.shift();
@@ -215,10 +219,14 @@ function planNext({ membership }: RaftState, { change, expected }: WaitingChange
 }
 
 /**
- * Returns why a change can't begin yet; null if it can. A server is ready if it answers and holds the committed
- * entries. Each added voter must be ready, and so must a majority of the old voters and a majority of the new voters.
- * Otherwise the change could leave the cluster unable to commit. A voter whose address is being changed counts toward
- * neither majority, because the new address may be wrong.
+ * Returns why a change can't begin yet; null if it can. The check keeps a change from leaving the cluster unable to
+ * commit. A server is "ready" if it answers and holds the committed entries. These servers must be ready:
+ *
+ * - every added voter,
+ * - a majority of the old voters,
+ * - a majority of the new voters.
+ *
+ * A voter whose address is being changed counts toward neither majority, because the new address may be wrong.
  */
 function obstacleOf(
   raft: RaftState,
@@ -228,8 +236,8 @@ function obstacleOf(
 ): string | null {
   const current = raft.configuration;
   const added = voters.filter((id) => !current.voters.includes(id));
-  // The configuration must list the incarnation of a new voter, and the leader learns it only from a reply. So `force`
-  // can't skip this check.
+  // The configuration must list each new voter's incarnation (see `withIncarnations`), and the leader learns this
+  // number only from the voter's replies. So even a change with `force` must wait for a reply.
   const unknown = added.filter((id) => leadership.peers.get(id)?.incarnation === 0);
   if (current.identity !== undefined && unknown.length > 0)
     return `no answer from ${unknown.join(", ")}; check that each runs at its address and belongs to no other cluster`;
@@ -258,7 +266,8 @@ function obstacleOf(
 
 /**
  * If a voter has lost its data, demotes it to a learner, so that it can receive the log again. Does nothing until
- * enough other voters answer to form a majority. Without them, the change could never be committed.
+ * enough other voters answer to form a majority. Without that majority, the demotion could not be committed. Returns
+ * true if the demotion has begun.
  */
 function demoteEmptied(raft: RaftState, leadership: LeaderState): boolean {
   const { configuration } = raft;
@@ -278,11 +287,12 @@ function demoteEmptied(raft: RaftState, leadership: LeaderState): boolean {
 }
 
 /**
- * Promotes a learner that has caught up. A learner catches up in rounds. At the start of a round, the leader notes its
- * last entry. The round ends when the learner has this entry. If a round takes less than the shortest election timeout,
- * the learner is close enough (thesis §4.2.1). In the thesis, the leader gives up after a fixed number of slow rounds.
- * This leader does not give up, because no caller waits for the promotion. It only reports why the learner is held
- * back.
+ * Promotes a learner that has caught up. Progress is measured in rounds (thesis §4.2.1), which are unrelated to the
+ * rounds of heartbeats. At the start of a round, the leader notes its own last entry. The round ends when the learner
+ * has this entry. If a round takes less than the shortest election timeout, the learner has caught up.
+ *
+ * In the thesis, the leader gives up after a fixed number of slow rounds. This leader keeps trying, because no caller
+ * waits for the promotion. It only reports why the learner is not promoted yet.
  */
 function promoteCaughtUp(raft: RaftState, leadership: LeaderState): void {
   if (raft.transfer !== null) return; // a new entry would delay the transfer
@@ -316,7 +326,7 @@ function isMajority(voters: readonly NodeId[], holds: (id: NodeId) => boolean): 
 
 /**
  * True if the peer has answered within the shortest election timeout, and its address works. An answer alone does not
- * prove that the address works, because the peer may have opened the connection.
+ * prove that the address works, because the answer may have come over a connection that the peer opened.
  */
 function isInTouch(raft: RaftState, peer: PeerProgress | undefined): boolean {
   if (peer === undefined || raft.unreachable.has(peer.id)) return false;
@@ -375,8 +385,8 @@ export function revertConfigurations(raft: RaftState, after: LogIndex): void {
 }
 
 /**
- * Updates this server's role, its peers and its list of unreachable members after another configuration came into
- * force.
+ * Called after another configuration came into force. Reports a change between follower and learner, and updates the
+ * leader's peers and the list of unreachable members.
  */
 export function followConfiguration(raft: RaftState, previousRole: Role): void {
   const members = membersOf(raft.configuration);

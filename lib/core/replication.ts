@@ -11,8 +11,8 @@ import { abortTransferTo } from "./transfer.js";
 import type { ConnectionInput, EntriesReadInput } from "./turn.js";
 
 /**
- * A peer that is behind usually gets at most this many bytes in one turn. `turnBytes` has the exceptions. With a larger
- * limit, catching up would slow down new proposals.
+ * A peer that is behind usually gets at most this many bytes in one turn (see `turnBytes` for the exceptions). With a
+ * larger limit, catching up would slow down new proposals.
  */
 const CATCH_UP_BYTES = 64 << 10;
 /** A peer that is behind gets its next entries after this delay, or earlier if an input causes a turn. */
@@ -24,7 +24,7 @@ const CATCH_UP_INTERVAL_MS = 1;
  */
 export function replicateToAll(raft: RaftState, leadership: LeaderState): void {
   const noticesDueAt = Math.min(leadership.commitNoticesDueAt, raft.now + raft.options.commitNoticeDelayMs);
-  leadership.commitNoticesDueAt = Infinity; // `tellCommit` sets it if a notice must wait
+  leadership.commitNoticesDueAt = Infinity; // `tellCommit` sets it if it postpones announcing a commit
   leadership.catchUpDueAt = Infinity; // `sendWindow` sets it if a peer has reached its limit for this turn
   for (const peer of leadership.peers.values()) {
     replicateTo(raft, leadership, peer, noticesDueAt);
@@ -36,7 +36,7 @@ export function replicateToAll(raft: RaftState, leadership: LeaderState): void {
 
 function replicateTo(raft: RaftState, leadership: LeaderState, peer: PeerProgress, noticesDueAt: number): void {
   const { state } = peer;
-  if (peer.isReading) return; // the entries that storage is reading must be sent first
+  if (peer.isReading) return; // storage is still reading the peer's next entries
   switch (state.type) {
     case "probe":
       return sendProbe(raft, leadership, peer, state);
@@ -55,8 +55,10 @@ function replicateTo(raft: RaftState, leadership: LeaderState, peer: PeerProgres
  */
 function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress, { waitsFor }: Probing): void {
   if (waitsFor === "contact") return;
-  if (isReplaced(raft.configuration, peer.id, peer.incarnation)) return; // a wiped voter is demoted first
-  // If the peer has answered a later heartbeat but not the append, the append was lost or the peer's disk is slow.
+  // A voter that has lost its data gets no entries until `demoteEmptied` has made it a learner.
+  if (isReplaced(raft.configuration, peer.id, peer.incarnation)) return;
+  // The last probe is overdue if the peer has answered a later heartbeat, but not the probe. Either the probe was lost,
+  // or the peer's disk is slow.
   const isOverdue = waitsFor !== null && peer.ackedRound > waitsFor.round;
   if (waitsFor !== null && !isOverdue) return;
   if (needsSnapshot(raft, peer)) sendSnapshot(raft, peer);
@@ -65,7 +67,10 @@ function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress,
   else sendNext(raft, leadership, peer, CATCH_UP_BYTES); // keep it small, because the peer may reject it
 }
 
-/** Sends new entries within the peer's window. Then checks whether appends were lost, or tells the peer of a commit. */
+/**
+ * Sends new entries within the peer's window. If earlier appends may have been lost, also sends an empty append to find
+ * out. If not, tells the peer of any new commit.
+ */
 function streamTo(
   raft: RaftState,
   leadership: LeaderState,
@@ -80,8 +85,8 @@ function streamTo(
 }
 
 /**
- * Sends entries until the peer has been sent the whole log, its window is full, or its limit for this turn is reached.
- * Returns false if storage must read the entries first.
+ * Sends entries until none are left, the peer's window is full, or `turnBytes` is used up. Returns false if the next
+ * entries are not in memory and must first be read from storage.
  */
 function sendWindow(raft: RaftState, leadership: LeaderState, peer: PeerProgress, inflight: Inflight): boolean {
   const { maxAppendBytes, maxInflightBytes, maxInflightMessages } = raft.options;
@@ -116,8 +121,8 @@ function turnBytes(raft: RaftState, leadership: LeaderState, peer: PeerProgress)
 }
 
 /**
- * Sends one append with the peer's next entries, at most `maxBytes`. Returns false if storage must read the entries
- * first.
+ * Sends one append with the peer's next entries, at most `maxBytes`. If the entries are not in memory, asks storage to
+ * read them and returns false.
  */
 function sendNext(raft: RaftState, leadership: LeaderState, peer: PeerProgress, maxBytes: number): boolean {
   const last = raft.log.last.index;
@@ -128,8 +133,9 @@ function sendNext(raft: RaftState, leadership: LeaderState, peer: PeerProgress, 
     return true;
   }
   peer.isReading = true;
-  // Reads only durable entries, because a read of later entries would wait for the disk. Reads up to `maxAppendBytes`
-  // even if `maxBytes` is smaller: the log grows during each read, so with small reads the peer might never catch up.
+  // Read only durable entries, because a read of later entries would have to wait for their write. Read up to
+  // `maxAppendBytes` even if `maxBytes` is smaller: the log keeps growing during each read, so with small reads the
+  // peer might never catch up.
   const to = raft.durability.persistedIndex;
   raft.outbox.logReads.push({ peer: peer.id, from: peer.next, to, maxBytes: maxAppendBytes });
   return false;
@@ -209,8 +215,10 @@ export function handleAppendReply(raft: RaftState, from: NodeId, reply: AppendRe
 
 /**
  * The peer has refused an append, because its log lacks the preceding entry (§5.3). The leader tries again from an
- * earlier entry that both logs may share. If the peer lacks entries that it had acknowledged, it has lost data: perhaps
- * its disk was replaced by an older copy. Then the leader forgets these acknowledgements.
+ * earlier entry that both logs may share.
+ *
+ * The reply may also show that the peer lacks entries that it had acknowledged. The peer has then lost data, perhaps
+ * because its disk was replaced by an older copy. In that case the leader forgets all of the peer's acknowledgements.
  */
 export function handleAppendRejected(raft: RaftState, from: NodeId, reply: AppendRejected): void {
   const sender = acceptReply(raft, from, reply);
@@ -223,7 +231,9 @@ export function handleAppendRejected(raft: RaftState, from: NodeId, reply: Appen
     raft.emit({ type: "MemberLostData", term: raft.term, member: from, lost: "newestEntries", message });
     startOver(raft, leadership, from, peer.incarnation);
   } else if (reply.rejected <= peer.match) {
-    return; // probably a late reply; if the peer has really lost entries, a rejection in a later round shows it
+    // The peer has acknowledged this entry, so the rejection is probably an old message. If the peer has really lost
+    // the entry, it will reject an append again in a later round of heartbeats, and the branch above will apply.
+    return;
   } else if (peer.state.type === "replicate") {
     probe(raft, peer, peer.match + 1);
   } else if (peer.state.type === "probe" && reply.rejected === peer.next - 1) {
@@ -243,8 +253,11 @@ export function handleHeartbeatReply(raft: RaftState, from: NodeId, reply: Heart
 
 /**
  * Records which round of heartbeats a reply answers, and returns the peer that sent the reply. Returns null if the
- * reply must be ignored: it does not belong to this leader's term, or its sender is not a member. A reply with a later
- * term ends this leadership (§5.1).
+ * reply must be ignored:
+ *
+ * - The reply does not belong to this leader's term. A later term also ends this leadership (§5.1).
+ * - The sender is not a member.
+ * - The sender's data seems to have been replaced, but the leader can't be sure yet (see `progressOf`).
  */
 export function acceptReply(
   raft: RaftState,
@@ -293,7 +306,7 @@ export function handleEntriesRead(raft: RaftState, { peer: id, entries }: Entrie
     first?.index === peer.next &&
     last !== undefined &&
     raft.log.termAt(last.index) === last.term;
-  // If the log was compacted during the read, the leader sends a snapshot at the end of this turn.
+  // If the entries were compacted away during the read, `replicateToAll` sends a snapshot at the end of this turn.
   if (isStillNext && !needsSnapshot(raft, peer)) sendAppend(raft, leadership, peer, entries);
 }
 

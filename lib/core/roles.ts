@@ -40,7 +40,8 @@ export function advanceTerm(raft: RaftState, term: Term, votedFor: NodeId | null
   raft.following = new Following();
   raft.termsWithoutLeader += 1;
   raft.durability.stageHardState(true);
-  storePromise(raft); // written along with the term, so the first reply to a leader needs no extra sync
+  // Replies to a leader need a durable `promiseMs` (see `lease.ts`). Writing it with the term saves a disk sync.
+  storePromise(raft);
   raft.emit({ type: "TermAdvanced", term, from, to: term, cause });
 }
 
@@ -60,8 +61,8 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
 }
 
 /**
- * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`. Until then, this server
- * must not vote, even for itself, because a leader's lease may depend on that.
+ * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`. Until that time, a
+ * leader's lease may rely on this server not voting, even for itself.
  */
 export function resetElectionTimer(raft: RaftState): void {
   const { electionTimeoutMinMs, electionTimeoutMaxMs } = raft.options;

@@ -27,13 +27,13 @@ export function handleCompact(raft: RaftState, through: LogIndex): void {
   raft.emit({ type: "LogCompacted", term: raft.term, through: plainLogId(raft.log.compacted) });
 }
 
-/** A peer that has been silent for this many election timeouts no longer holds back compaction. */
+/** `catchUpIndex` ignores a peer that has been silent for this many election timeouts. */
 const MAX_SILENT_TIMEOUTS = 4;
 
 /**
- * Returns how far the log can be compacted while peers are catching up after a snapshot, or Infinity if there are no
- * such peers. Compacting further would force the slowest of these peers to fetch another snapshot. Under load, this
- * could repeat forever.
+ * Returns the index through which the log can be compacted without harming a peer that is catching up after a snapshot.
+ * Such a peer still needs the entries after its snapshot. If they were compacted away, it would need another snapshot,
+ * and under load this could repeat forever. Returns Infinity if no peer is catching up.
  */
 export function catchUpIndex({ leadership, log, now, options }: RaftState): LogIndex {
   let index = Infinity;
@@ -47,8 +47,8 @@ export function catchUpIndex({ leadership, log, now, options }: RaftState): LogI
 
 /**
  * Handles InstallSnapshot (§7, figure 13). If this server already has the snapshot's last entry, it needs no snapshot:
- * it commits this entry, keeps its log, and replies that the snapshot is installed. Otherwise the core passes the chunk
- * on to be stored.
+ * it commits this entry, keeps its log, and replies that the snapshot is installed. If it lacks that entry, the chunk
+ * goes into the turn's output, and the node stores it.
  */
 export function handleInstallSnapshot(raft: RaftState, from: NodeId, chunk: InstallSnapshot): void {
   if (!hearLeader(raft, from, chunk.term, chunk.round)) return;
@@ -77,8 +77,8 @@ export function handleSnapshotAbandoned(raft: RaftState): void {
 }
 
 /**
- * Empties the log after the leader's snapshot was installed. The snapshot is durable, and the state machine has
- * restored it.
+ * Replaces the log with the leader's snapshot. Called once the snapshot is durable and the state machine has restored
+ * it.
  */
 export function handleSnapshotInstalled(raft: RaftState, snapshot: SnapshotMeta): void {
   const { configurationIndex } = snapshot;
@@ -126,7 +126,10 @@ export function handleInstallSnapshotReply(raft: RaftState, from: NodeId, reply:
   if (sender !== null && reply.installed) acknowledge(raft, sender.leadership, sender.peer, reply.matched);
 }
 
-/** After the transfer of a snapshot to a peer has ended, searches for the last common entry again. */
+/**
+ * Handles the end of sending a snapshot to a peer. The leader then searches again for the last entry that both logs
+ * share.
+ */
 export function handleSnapshotSendEnded(raft: RaftState, { peer: id, outcome, ms }: SnapshotSendEndedInput): void {
   raft.emit({ type: "SnapshotSent", term: raft.term, peer: id, outcome, ms });
   const peer = raft.leadership?.peers.get(id);

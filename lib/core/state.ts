@@ -20,8 +20,7 @@ import { emptyOutbox, type HardState } from "./turn.js";
 
 /**
  * One server's whole state: the paper's figure 2, plus fields for pre-vote, leases, snapshots and membership changes.
- * Each rule of the protocol is a function that takes this state. The other files of this folder contain these
- * functions.
+ * The rules of the protocol are functions that take this state. They are in the other files of this folder.
  */
 export class RaftState {
   /** The time of this turn, monotonic ms. */
@@ -35,8 +34,9 @@ export class RaftState {
   /** The server that got this server's vote in `term` (§5.2). */
   votedFor: NodeId | null = null;
   /**
-   * In its replies, this server promises the leader not to vote for some time (see `lease.ts`). This field is the
-   * duration of the longest promise that may still be in effect. It is stored with term and vote.
+   * Each reply to a leader promises that this server will not vote for a certain time (see `lease.ts`). This field is
+   * that time, in ms. If promises of different lengths may still be in effect, the field holds the longest time. The
+   * value is stored with term and vote.
    */
   promiseMs = 0;
   role: RoleState = { type: "follower" };
@@ -45,7 +45,10 @@ export class RaftState {
 
   readonly log = new RaftLog();
   readonly membership = new MembershipHistory();
-  /** Addresses set with `rxraft recover --addresses`; null for none. They are already applied to `membership`. */
+  /**
+   * New addresses that an operator set with `rxraft recover --addresses` (see `move.ts`); null for none. The
+   * configurations in `membership` already contain them.
+   */
   move: Move | null = null;
   /** Tracks how much of term, vote and log is on disk. */
   readonly durability = new Durability();
@@ -78,13 +81,16 @@ export class RaftState {
    */
   noVoteBefore = -Infinity;
   /**
-   * True if this server has extended its election timeout because the timer ran late. At the end of the extended
-   * timeout, it campaigns even if the timer ran late again.
+   * True if the election timer fired late, and this server therefore waits for one more timeout before it campaigns
+   * (see `checkElectionTimeout`). It waits only once.
    */
   hasExtendedTimeout = false;
-  /** True if the connection to the leader broke, and this server is the first follower that should campaign. */
+  /**
+   * True if the connection to the leader broke, and it is this follower's job to campaign before the others (see
+   * `rescheduleElection`).
+   */
   isFirstToCampaign = false;
-  /** True during maintenance: this server still votes, but campaigns only as a last resort. */
+  /** True during maintenance: this server still votes, but campaigns only if the others fail to elect a leader. */
   electionsPaused = false;
   /** True while the disk has no space for the log to grow. */
   isStorageFull = false;
@@ -92,7 +98,7 @@ export class RaftState {
   pausedTimeouts = 0;
   /** How many terms this server has entered since it last knew a leader. */
   termsWithoutLeader = 0;
-  /** After stepping down on request, this server refuses leadership until this time. */
+  /** After the application has made it step down, this server refuses leadership until this time. */
   noLeadershipBefore = -Infinity;
 
   /** The ongoing transfer of leadership, which this server began as leader; null for none. */
@@ -100,25 +106,28 @@ export class RaftState {
   /** The next time at which this server, as leader, looks for a voter that should lead instead. */
   nextSuccessorCheckAt = -Infinity;
   /**
-   * Counts this server's automatic attempts to transfer leadership. Reset when another server becomes leader. The
-   * wait before the next attempt grows with this number.
+   * Counts this server's attempts to transfer leadership to a voter that should lead instead. Reset when another server
+   * becomes leader. The wait before the next attempt grows with this number.
    */
   successorAttempts = 0;
   /** True once this server has known a leader since its start. */
   hasKnownLeader = false;
   /** Members that the transport can't reach, each with the error that `PeerUnreachable` reported. */
   readonly unreachable = new Map<NodeId, string>();
-  /** The founding of a new cluster by this server and others; null if there is none. */
+  /** The progress of founding (bootstrapping) a new cluster; null unless this server is trying to found one. */
   founding: Founding | null = null;
   /**
-   * The cluster of the first leader that contacted this server; 0 if there was none. Used only while the log is empty.
+   * Identifies the cluster of the first leader that contacted this server (see `identity.ts`); 0 if no leader has. Used
+   * only while the log is empty.
    */
   joinedHistory: Incarnation = 0;
   /** True once this server has learned that the cluster removed it, until a leader contacts it again. */
   isRemoved = false;
   /** The last problem that was reported about each server, such as "not a member". Prevents repeated reports. */
   readonly reported = new Map<NodeId, string>();
-  /** True if the node is about to stop. It then does not campaign again after a failed transfer. */
+  /**
+   * True if the node is about to stop. If its transfer of leadership fails, a stopping leader does not campaign again.
+   */
   isStopping = false;
   /** True once the node has stopped or failed. Then the core only refuses calls. */
   halted = false;
@@ -212,17 +221,20 @@ export class LeaderState {
 
   /** True once a quorum has acknowledged this leader and an entry of its term is committed. */
   established = false;
-  /** True if the commit index may move, so that `commitByCounting` must run in this turn. */
+  /** True if more entries may now be on a quorum. `commitByCounting` then runs at the end of the turn. */
   isCommitDue = false;
   /**
-   * The entries of this term that are uncommitted or not yet durable on this server, oldest first. Each element stands
-   * for entries that were appended together.
+   * Tracks the entries of this term until they are both committed and durable on this server. There is one element for
+   * each batch of appended entries, oldest first.
    */
   readonly uncommitted = new Queue<{ readonly through: LogIndex; readonly bytes: number }>();
   uncommittedBytes = 0;
 
   readonly rounds: Rounds;
-  /** When the next heartbeat round is due. A round can also begin earlier, for example to confirm a read. */
+  /**
+   * When the next round of heartbeats is due (`lease.ts` explains rounds). A round can also begin earlier, for example
+   * to confirm a read.
+   */
   heartbeatDeadline: number;
   /** The lease ends at this time unless the voters renew their promises, monotonic ms. */
   leaseDeadline = -Infinity;
@@ -234,14 +246,17 @@ export class LeaderState {
   isLeaseVoid = false;
   lastTurnAt: number;
   /**
-   * When this leader last woke up from a suspected pause of its process. Check-quorum then gives the peers one more
-   * election timeout to answer.
+   * When this leader last resumed after its process seemed to be paused. From this time, the peers get one more
+   * election timeout to answer before the leader steps down.
    */
   awakeSince = -Infinity;
 
-  /** New reads. A round begins for them once `confirmingReads` is empty. */
+  /**
+   * Reads that have no heartbeat round yet. The leader begins one round for all of them once `confirmingReads` is
+   * empty.
+   */
   waitingReads: ReadIndexRequest[] = [];
-  /** Reads that will be answered once a quorum has echoed `readRound`. */
+  /** Reads that the leader serves once a quorum has answered the heartbeat round `readRound`. */
   confirmingReads: ReadIndexRequest[] = [];
   readRound = 0;
 
@@ -250,13 +265,13 @@ export class LeaderState {
   /** The size of the entries that were appended in this turn. */
   appendedBytes = 0;
   /**
-   * A peer that is behind gets only a limited number of bytes in one turn. This field says when such peers get their
-   * next entries; Infinity if no peer has reached the limit.
+   * When to send more entries to peers that are behind. Such peers get only a limited number of bytes in one turn.
+   * Infinity if no peer has reached the limit.
    */
   catchUpDueAt = Infinity;
   /**
-   * When to send the new commit index in a heartbeat, unless an append carries it first; Infinity if there is nothing
-   * to announce.
+   * When to announce a new commit index in a heartbeat; Infinity if there is nothing to announce. The heartbeat is not
+   * needed if an append carries the index first.
    */
   commitNoticesDueAt = Infinity;
   /**
@@ -344,10 +359,13 @@ export function restore(options: CoreOptions, restored: Restored, now: number): 
 }
 
 /**
- * Starts the election timer. Before a restart, this server may have acknowledged a leader's lease. So after the
- * restart, it refuses to vote until this lease has certainly ended. Two kinds of server skip this wait: a new server,
- * and a server that is the only voter in all its stored configurations. Checking only the latest configuration is not
- * enough, because it may have just removed a leader whose lease is still valid.
+ * Starts the election timer, and sets `noVoteBefore`. Before the restart, this server may have promised a leader not to
+ * vote, and that leader's lease may still rely on the promise. So the server refuses to vote until the promise has
+ * certainly expired. Two kinds of server skip this wait:
+ *
+ * - A new server.
+ * - A server that is the only voter in all its stored configurations. The older configurations matter too: the latest
+ *   one may have just removed a leader whose lease is still valid.
  */
 function startElectionTimer(raft: RaftState, { hardState, snapshot, lastLog, configurations }: Restored): void {
   const known = configurations.map(({ payload }) => decodeConfiguration(payload));

@@ -55,7 +55,8 @@ export function advanceTransfer(raft: RaftState, leadership: LeaderState): void 
     endTransfer(raft, "aborted", unwillingReason(target));
   } else if (!transfer.isSent && target?.match === raft.log.last.index) {
     transfer.isSent = true;
-    leadership.isLeaseVoid = true; // the target may win at any time from now on, even while voters hear this leader
+    // Voters grant the target's requests even if they have just heard from this leader, so the lease is unsafe.
+    leadership.isLeaseVoid = true;
     setLease(raft, leadership, false);
     raft.send(transfer.to, { type: "timeoutNow", term: raft.term });
   }
@@ -114,8 +115,8 @@ export function isTransferringTo({ role, transfer }: RaftState, candidate: NodeI
 }
 
 /**
- * Of the voters that can take over from this leader, returns the one with the longest durable log. If several logs have
- * the same length, returns the voter that has answered most recently. Returns null if no voter can take over.
+ * Returns the voter with the longest durable log, among those for which `canSucceed` is true. If several logs have the
+ * same length, returns the voter that has answered most recently. Returns null if no voter qualifies.
  */
 export function bestSuccessor(raft: RaftState, leadership: LeaderState): PeerProgress | null {
   let best: PeerProgress | null = null;
@@ -138,9 +139,8 @@ function canSucceed(raft: RaftState, { id, acceptsLeadership, lastContactAt }: P
 }
 
 /**
- * Begins a transfer to the voter with the highest priority, if this priority is higher than the leader's own. If this
- * leader was elected even though its elections are paused (see `isLastResort`), it hands over to a voter of any
- * priority.
+ * Begins a transfer to the voter with the highest priority, if that priority is higher than the leader's own. A leader
+ * that was elected while its elections were paused (see `isLastResort`) hands over even to a voter of lower priority.
  *
  * Every attempt blocks proposals while it lasts, so retries back off: the wait doubles each time, from 10 to 320 times
  * the longest election timeout.
@@ -153,8 +153,8 @@ function transferToBetterLeader(raft: RaftState, leadership: LeaderState): void 
     id === raft.id && isLastResort(raft) ? -Infinity : priorityOf(raft.configuration, id);
   let best = raft.id;
   for (const peer of leadership.peers.values()) {
-    // Under load, there may never be a peer that has the whole log. So the transfer begins once the peer has the
-    // committed entries, and then waits for the rest.
+    // Under load, a peer may never have the whole log, so the committed entries are enough to begin. The transfer then
+    // blocks new proposals, which lets the peer get the remaining entries.
     const isReady = canSucceed(raft, peer) && peer.match >= raft.commitIndex;
     if (isReady && rank(peer.id) > rank(best)) best = peer.id;
   }

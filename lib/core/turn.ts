@@ -41,7 +41,7 @@ export interface MessageInput {
   readonly message: RaftMessage;
 }
 
-/** Proposes commands, in order. The same turn answers with one `ProposalOutcome`. */
+/** Proposes commands, in order. The output of the same turn has one `ProposalOutcome` for all of them. */
 export interface ProposeInput {
   readonly type: "propose";
   readonly payloads: readonly Uint8Array[];
@@ -51,8 +51,8 @@ export interface ProposeInput {
    */
   readonly hasRemoteCaller?: boolean;
   /**
-   * True if the node will forward the commands to the leader after a `notLeader` refusal. The commands may then still
-   * succeed, so the core emits no `ProposalRejected`.
+   * True if the node can forward the commands to the leader. A `notLeader` refusal is then not final, so the core emits
+   * no `ProposalRejected` for it.
    */
   readonly canForward?: boolean;
 }
@@ -116,8 +116,8 @@ export interface SnapshotSavedInput {
 }
 
 /**
- * Every chunk of the leader's snapshot has arrived, and the snapshot is about to replace the log and the state of the
- * state machine.
+ * Every chunk of the leader's snapshot has arrived. The snapshot is about to replace the log and the application's
+ * state.
  */
 export interface SnapshotStagedInput {
   readonly type: "snapshotStaged";
@@ -135,7 +135,7 @@ export interface SnapshotInstalledInput {
   readonly snapshot: SnapshotMeta;
 }
 
-/** The node has stopped sending a snapshot to a peer. `superseded` means that a newer snapshot is sent instead. */
+/** The node has stopped sending a snapshot to a peer. `superseded`: a newer snapshot will be sent instead. */
 export interface SnapshotSendEndedInput {
   readonly type: "snapshotSendEnded";
   readonly peer: NodeId;
@@ -157,7 +157,7 @@ export interface ChangeMembershipInput {
   readonly type: "changeMembership";
   readonly id: number;
   readonly change: MembershipChange;
-  /** The change is refused unless the configuration in force has this index; null accepts any index. */
+  /** If the configuration in force has a log index other than this, the change is refused. Null skips the check. */
   readonly expected: LogIndex | null;
   /** If the change takes longer than this, the core answers with a refusal. Default: no limit. */
   readonly timeoutMs?: number;
@@ -207,8 +207,8 @@ export interface SuspendedInput {
 }
 
 /**
- * Founds a cluster together with the other voters of this configuration. If the server already has data, it only
- * reports how this configuration differs from its own.
+ * Founds (bootstraps) a cluster together with the other voters of `configuration`. A server that already has data
+ * founds nothing. It only reports how `configuration` differs from its stored configuration.
  */
 export interface FoundInput {
   readonly type: "found";
@@ -234,8 +234,8 @@ export interface TurnOutput {
   /** The only write of this turn; null if there is nothing to write. */
   readonly write: DurableWrite | null;
   /**
-   * Messages to send at once, without waiting for `write`. The core itself holds back messages that must wait for a
-   * write.
+   * Messages to send at once, without waiting for `write`. If a message depends on a write, the core returns it only in
+   * a later turn, once the write is durable.
    */
   readonly messages: readonly Outbound[];
   readonly apply: ApplyEffect | null;
@@ -246,7 +246,7 @@ export interface TurnOutput {
   readonly transferOutcomes: readonly TransferOutcome[];
   readonly logReads: readonly LogRead[];
   readonly snapshotSends: readonly SnapshotSend[];
-  /** Chunks from the current leader, to be stored in order. */
+  /** Snapshot chunks from the current leader, to be stored in order. */
   readonly snapshotChunks: readonly SnapshotChunk[];
   /** Storage may delete the log through this entry; null in most turns. */
   readonly compactThrough: LogIndex | null;
@@ -290,7 +290,7 @@ export interface ApplyEffect {
   readonly entries: readonly Entry[] | null;
 }
 
-/** The leader needs old entries for a peer that is behind. Answer with `entriesRead`. */
+/** Asks the node to read old entries from storage for a peer that is behind. Answer with an `entriesRead` input. */
 export interface LogRead {
   readonly peer: NodeId;
   readonly from: LogIndex;
@@ -298,7 +298,7 @@ export interface LogRead {
   readonly maxBytes: number;
 }
 
-/** A peer needs entries that are compacted away: send it the latest snapshot. */
+/** Asks the node to send the latest snapshot to a peer, because the entries that the peer needs are compacted away. */
 export interface SnapshotSend {
   readonly peer: NodeId;
 }

@@ -212,7 +212,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leaves a deadline in the past, and so runs turns without a pause",
     file: "lib/core/replication.ts",
-    edits: [["leadership.commitNoticesDueAt = Infinity; // `tellCommit` sets it if a notice must wait", ""]],
+    edits: [
+      ["leadership.commitNoticesDueAt = Infinity; // `tellCommit` sets it if it postpones announcing a commit", ""],
+    ],
     expectedFailure: /the next deadline after a turn is in the future/,
   },
   {
@@ -326,12 +328,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "keeps its lease after it told another node to take over",
     file: "lib/core/transfer.ts",
-    edits: [
-      [
-        "    leadership.isLeaseVoid = true; // the target may win at any time from now on, even while voters hear this leader\n    setLease(raft, leadership, false);\n",
-        "",
-      ],
-    ],
+    edits: [["    leadership.isLeaseVoid = true;\n    setLease(raft, leadership, false);\n", ""]],
     // The old leader must miss the messages of its successor.
     circumstances: {
       ...LEASES,
