@@ -166,14 +166,16 @@ export class AdminCalls {
     else call?.resolve(outcome);
   }
 
-  /** Builds a failure answer locally, for a request that got no usable answer from the leader's core. */
+  /**
+   * Builds an answer that reports a failure. Used when there is no answer from the leader, for example after a timeout.
+   */
   private failure(request: AdminRequest, outcome: TransferError["outcome"], reason: string): AdminAnswer {
     if (request.type === "transfer") return { outcome, to: request.to, reason };
     return { index: 0, configuration: this.node.core.configuration, refusal: reason, hasBegun: outcome !== "refused" };
   }
 }
 
-/** Finds misspelt field names, which the change would silently ignore. The core checks the values. */
+/** Finds misspelt field names, which the core would silently ignore. The core does check the values of known fields. */
 function unknownFields(change: unknown): ConfigProblem[] {
   const { add, nodes } = (change ?? {}) as { readonly add?: object; readonly nodes?: object };
   return [

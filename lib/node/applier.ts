@@ -11,7 +11,7 @@ import { MAX_BUSY_MS } from "./turn-loop.js";
  * Applies committed entries to the state machine, in log order. The core hands out one batch at a time. If the entries
  * are in memory and the state machine returns its results synchronously, no promise is created. Entries that are no
  * longer in memory are read from storage, about `maxApplyBytes` at a time. If a batch would block the thread for too
- * long, the state machine gets it in slices.
+ * long, it is split into slices, with one `apply` call for each slice.
  */
 export class Applier {
   /** Resolves when the current batch has been applied. Null unless a batch is being applied asynchronously. */
@@ -31,8 +31,8 @@ export class Applier {
   ) {}
 
   /**
-   * True between batches. False during the state machine's `apply`, so that if `apply` requests a snapshot, the
-   * snapshot waits until `apply` has finished.
+   * True between batches. Also checks `isInside`, because the state machine may request a snapshot from inside a
+   * synchronous `apply`. That snapshot must wait until `apply` has returned.
    */
   get isIdle(): boolean {
     return this.busy === null && !this.isInside;
@@ -70,8 +70,8 @@ export class Applier {
   }
 
   /**
-   * Reports the error. If an entry needs a newer version of the state machine (`OutdatedError`), first applies the
-   * earlier entries of the same batch.
+   * Passes the error to `fail`. An `OutdatedError` means that one entry of the slice needs a newer version of the state
+   * machine. In that case, first applies the entries that come before this entry.
    */
   private async handleError(error: unknown): Promise<void> {
     const { fail } = this.node;
@@ -133,16 +133,17 @@ export interface RemoteMachine {
 
 /** One slice should block the state machine's thread for at most this long. */
 const SLICE_MS = 4;
-/** The length of the first slice of a burst of commands. It is small because the cost per command is not known yet. */
+/** The number of commands in the first slice. It is small because the cost per command is not known yet. */
 const FIRST_SLICE_LENGTH = 16;
 
 /** Chooses the number of commands in the next slice based on how long the previous slice took. */
 class SliceLength {
   length = FIRST_SLICE_LENGTH;
   /**
-   * The estimated overhead of one `apply` call, such as a synchronous database commit. Even the shortest slice pays
-   * this overhead, so a slice may take `2 * fixedMs` even if that exceeds `SLICE_MS`. The estimate comes from timing a
-   * one-command slice. It decays with each longer slice, in case that measurement was an outlier.
+   * The estimated time that every `apply` call takes regardless of its length, for example for a synchronous database
+   * commit. Shorter slices can't avoid this time. So a slice may always take `2 * fixedMs`, even if that exceeds
+   * `SLICE_MS`. The estimate is the duration of the latest slice with a single command. Each longer slice lowers the
+   * estimate, in case that duration was an outlier.
    */
   private fixedMs = 0;
 
@@ -155,14 +156,20 @@ class SliceLength {
   }
 }
 
-/** Like `storage.read`, but rejects if a faulty storage omits the first entry. The caller would ask again forever. */
+/**
+ * Like `storage.read`, but rejects if a faulty storage does not return the entry `from`. Without this check, the caller
+ * would ask for that entry again and again.
+ */
 export async function readEntries(storage: Storage, from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
   const entries = await storage.read(from, to, maxBytes);
   if (entries[0]?.index === from) return entries;
   throw new StorageError("read", `storage did not return entry ${from}; test the storage with \`storageSuite\``);
 }
 
-/** Restores the state machine from a snapshot. Returns the error if the snapshot needs a newer version; else null. */
+/**
+ * Restores the state machine from a snapshot. Returns an `OutdatedError` if the snapshot needs a newer version of the
+ * state machine, and null on success. Throws any other error.
+ */
 export async function restoreMachine(
   stateMachine: Pick<StateMachine<never, unknown>, "restore">,
   chunks: AsyncGenerator<Uint8Array, void>,
@@ -171,7 +178,7 @@ export async function restoreMachine(
   try {
     await stateMachine.restore(chunks);
   } catch (error) {
-    if (!(error instanceof OutdatedError)) throw error; // the node fails, and its storage closes the snapshot
+    if (!(error instanceof OutdatedError)) throw error; // fatal; closing the storage will close the snapshot
     outdated = error;
   }
   await closeChunks(chunks); // the state machine may have left the snapshot open

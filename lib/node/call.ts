@@ -3,8 +3,8 @@ import type { CallSignal, Clock } from "../ports.js";
 import type { CallOptions } from "./raft-node.js";
 
 /**
- * A call that settles once: the first `resolve` or `reject` counts, and later ones do nothing. The owner of the call
- * must enforce its deadline.
+ * A call that settles once: the first `resolve` or `reject` counts, and later ones do nothing. The call has no timer:
+ * its owner must end it when the `deadline` has passed.
  */
 export class PendingCall<T> {
   isDone = false;
@@ -105,8 +105,8 @@ export abstract class ClientCall<T> extends PendingCall<T> {
   isRemote = false;
 
   /**
-   * Returns the error for a call that ends early. The error says that the call had no effect. `Proposal` overrides this
-   * method, because its command may still take effect.
+   * Returns the error for a call that ends early. This default is for calls that had no effect. `Proposal` and
+   * `ForwardedAdminCall` override the method, because they may still take effect.
    * @param cause the reason of the abort signal, or the error that made the node fail.
    * @param diagnosis says why the call has timed out.
    */
@@ -146,8 +146,8 @@ export function checkSignal(signal: CallSignal | undefined): void {
 
 /**
  * One timer for the deadlines of many calls. Setting a timer per call would cost more than all the other work of a
- * proposal. The owner stores the calls. When the timer fires, `expire` must end the calls whose deadline has passed,
- * and return the next deadline, or Infinity if there is none.
+ * proposal. This class does not store the calls. When the timer fires, the callback `expire` must end the calls whose
+ * deadline has passed, and return the next deadline, or Infinity if there is none.
  */
 export class Deadlines {
   private dueAt = Infinity;

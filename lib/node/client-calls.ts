@@ -30,7 +30,7 @@ import { PendingRead, ReadTable } from "./reads.js";
 /** The greatest size of the entries in `ClientCalls.recent`. */
 const MAX_RECENT_BYTES = 256 << 10;
 
-/** Throttles `expire`, which scans all pending calls: it waits at least 1 ms per 1,000 calls between scans. */
+/** `expire` scans all pending calls. To limit that work, the next scan waits at least 1 ms for every 1,000 calls. */
 const CALLS_PER_PAUSE_MS = 1_000;
 
 /**
@@ -53,7 +53,7 @@ export class ClientCalls {
   private wasRestoring = false;
   private isInstalling = false;
   private knownHistory = 0;
-  /** The index of the latest command that this node has appended for another node. */
+  /** The log index of the latest command that a follower has forwarded to this leader; 0 if there is none. */
   private lastRemoteIndex = 0;
   /**
    * Recently applied entries and their results, kept while any forwarded call awaits a reply. If the transport reorders
@@ -63,8 +63,8 @@ export class ClientCalls {
   private readonly recent = new Queue<AppliedRange>();
   private recentBytes = 0;
   /**
-   * The errors of the calls that were interrupted since the last turn. Equal calls share their error, because creating
-   * 100,000 errors would block the thread for a second.
+   * The errors that `interrupt` has created since the last turn. Calls with the same reason, stage and timeout share
+   * one error object, because creating 100,000 errors would block the thread for a second.
    */
   private readonly interruptions = new Map<string, { readonly cause: unknown; readonly error: unknown }>();
 
@@ -88,8 +88,8 @@ export class ClientCalls {
   }
 
   /**
-   * True if no proposal or forwarded call is pending, and every command appended for another node is committed.
-   * `stop()` waits for this condition.
+   * True if no proposal or forwarded call is pending, and all commands that this leader has accepted from followers are
+   * committed. `stop()` waits for this condition.
    */
   isDrained(): boolean {
     return (
@@ -99,7 +99,7 @@ export class ClientCalls {
 
   /**
    * An upper bound on the age of the state that a stale read sees, in ms. Infinity until this node answers a
-   * linearizable or lease read. Suspending the machine resets it to Infinity.
+   * linearizable or lease read. If the computer is suspended, the value returns to Infinity.
    */
   get stalenessMs(): number {
     const { clock, loop } = this.node;
@@ -117,7 +117,8 @@ export class ClientCalls {
       );
     if (this.isInstalling) return proposal.reject(this.installingError());
     const bytes = this.proposals.bytes + this.forwarder.bytes;
-    // The limits for pending proposals apply to local callers only. A forwarded command waits here for just one turn.
+    // For a command from a follower, check only its size. The limits on pending proposals don't apply, because such a
+    // command is pending here for just one turn.
     const error = proposal.isRemote
       ? limitError(this.node.limits, proposal.payload.length, 0, 0)
       : limitError(this.node.limits, proposal.payload.length, this.pendingCount, bytes);
@@ -197,7 +198,10 @@ export class ClientCalls {
     if (isInstalling) this.reads.rejectConfirmed(() => this.installingError());
   }
 
-  /** Called while this follower's disk is full. Rejects the reads that are waiting for entries it can't store. */
+  /**
+   * Called while this follower's disk is full. Rejects the reads that wait for entries from the leader, because the
+   * follower can't store those entries.
+   */
   refuseBlockedReads(): void {
     const { appliedIndex, commitIndex } = this.node.core;
     if (appliedIndex < commitIndex) return;
@@ -210,8 +214,9 @@ export class ClientCalls {
   }
 
   /**
-   * Called while a write is stalled. The leader sends this follower no entries beyond its window, so this method
-   * rejects the reads that have waited for their entries for `storageStallMs`.
+   * Called while a disk write is stalled. A follower in this state acknowledges no new entries, so the leader soon
+   * stops sending more. A read that needs those entries would wait as long as the stall lasts. This method rejects such
+   * a read once it is older than `storageStallMs`.
    */
   refuseStalledReads(now: number): void {
     const { appliedIndex, commitIndex } = this.node.core;
@@ -245,8 +250,8 @@ export class ClientCalls {
   }
 
   /**
-   * Rejects pending and future reads, and future proposals, because the state machine is an outdated version and has
-   * stopped applying entries.
+   * Called when the node has stopped applying entries, because they need a newer version of the state machine. Rejects
+   * this node's pending reads. Later local reads and all later proposals are rejected too.
    */
   refuseOutdated(error: OutdatedError): void {
     this.outdated = error;
@@ -260,8 +265,9 @@ export class ClientCalls {
   }
 
   /**
-   * Handles the core's decision about a batch. The core emits `ProposalRejected` itself, except for `notLeader`. Those
-   * proposals are normally forwarded, so this method emits the event only if forwarding fails.
+   * Handles the core's decision about a batch. If the core refused proposals because this node is not the leader, this
+   * method forwards them, and emits `ProposalRejected` for any that can't be forwarded. After any other refusal, the
+   * core has already emitted that event.
    */
   private settleBatch(outcome: ProposalOutcome): void {
     const refused = this.proposals.settle(outcome);
@@ -287,7 +293,8 @@ export class ClientCalls {
 
   private forward(proposal: Proposal): void {
     try {
-      // Check that the command decodes before forwarding it. A leader in a worker thread has no codec to check it with.
+      // A command that can't be decoded must not get into the log. Check it here, because a leader that runs in a
+      // worker thread does not have the application's codec.
       this.node.commandCodec.decode(proposal.payload);
     } catch (error) {
       return proposal.reject(error);
@@ -295,7 +302,10 @@ export class ClientCalls {
     this.forwarder.forward(proposal, (index, term) => this.expect(proposal, index, term));
   }
 
-  /** The leader has appended a forwarded proposal at `index`. Keeps it pending until this node applies that entry. */
+  /**
+   * Called when the leader replies that it has appended a forwarded proposal at `index`. Keeps the proposal pending
+   * until this node has applied that entry.
+   */
   private expect(proposal: Proposal, index: LogIndex, term: Term): void {
     const { clock, core } = this.node;
     this.proposals.expect(proposal, index, term);
@@ -307,8 +317,8 @@ export class ClientCalls {
   /** Rejects the calls that wait for entries which this node will never apply. */
   private abandonUnreachable(): void {
     const { history, isRemoved } = this.node.core;
-    // `history` identifies the cluster, and can change while this node has no data. Log indexes from the old cluster
-    // mean nothing in the new cluster.
+    // `history` is the id of the cluster that this node belongs to. A node without data can end up in another cluster.
+    // Its pending calls then wait for log indexes of the old cluster, which mean nothing in the new one.
     const hasLeftCluster = isRemoved || (this.knownHistory !== 0 && history !== this.knownHistory);
     this.knownHistory = history;
     if (hasLeftCluster) this.reads.rejectConfirmed(() => notLeaderError(this.node.core));
@@ -342,13 +352,13 @@ export class ClientCalls {
     const reply = (outcome: ForwardOutcome): void => {
       if (request.traceparent !== undefined) this.reportTraced(from, request.traceparent, outcome, arrivedAt);
       if (outcome.ok && request.operation === "propose") this.lastRemoteIndex = outcome.index;
-      // There is no `flush` here, so the transport sends all replies of a turn in one write. With 64 callers on a
-      // follower, this saves 40 % of the CPU time of a call.
+      // Don't call `flush` here, so that the transport can send all replies of a turn in one write. With 64 callers on
+      // a follower, this saves 40 % of the CPU time of a call.
       transport.send(from, { type: "forwardReply", id: request.id, outcome });
     };
     const refuse = (error: unknown): void => reply(refusalOf(error));
     if (this.isStopping) return refuse(new StoppedError("stopping"));
-    // The transport can't keep a removed server out, because the server may still have a valid certificate.
+    // Refuse non-members here. The transport may still admit a removed server, whose certificate can remain valid.
     if (!isMember(core.configuration, from)) return refuse(new NotLeaderError(null, null));
     try {
       if (request.operation === "propose") {
@@ -411,8 +421,8 @@ export class ClientCalls {
   }
 
   /**
-   * Rejects calls that have no result yet. If their commands are already in the log, the commands stay there. A
-   * `ProposalsDropped` event reports how many such commands have lost their callers.
+   * Rejects those `calls` that are still pending. Rejecting a proposal does not remove its command from the log. A
+   * `ProposalsDropped` event counts the rejected proposals that were already appended.
    */
   private interrupt(calls: Iterable<ClientCall<unknown>>, reason: InterruptReason, cause?: unknown): void {
     const diagnosis = reason === "timeout" ? this.diagnose() : undefined;

@@ -51,8 +51,7 @@ import { takeFreshSnapshot } from "./snapshot-keeper.js";
 import { defer, filter, firstValueFrom, merge, Observable, race } from "rxjs";
 
 /**
- * Creates a node. The node does nothing before `start()`, so a subscriber that subscribes before `start()` misses no
- * event.
+ * Creates a node. The node does nothing until `start()` is called, so earlier subscribers miss no event.
  * @param sink sends the events to another thread, if the node runs in a thread of its own.
  * @throws {ConfigError} if an option is invalid. The error lists every invalid option.
  */
@@ -64,7 +63,8 @@ export function createNode<C, R, Q = never, A = never>(
 }
 
 /**
- * Implements the public interface of a node. Starts and stops the engine, and passes calls to the engine while it runs.
+ * Implements the public interface of a node. The `Engine` does the work of a running node. This class starts and stops
+ * the engine, and passes calls to it.
  */
 class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   readonly id: NodeId;
@@ -74,8 +74,9 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
   /**
-   * The names that `onSchedule` has reserved on this node. Schedules need client sessions, so this is null if the state
-   * machine does not support them. A state machine with sessions is recognized by its `notices` stream.
+   * The names of this node's schedules. `onSchedule` (jobs/on-schedule.ts) uses the set to refuse a duplicate name.
+   * Null if the state machine has no client sessions, because schedules need sessions. A state machine counts as having
+   * sessions if it has a `notices` stream.
    */
   readonly scheduleNames: Set<string> | null;
 
@@ -267,7 +268,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     const deadline = this.clock.now() + this.resolved.limits.drainTimeoutMs;
     if (engine !== null) await this.drain(engine, deadline);
     if (engine !== null && !this.hasFailed()) await this.handOver(engine, deadline);
-    if (engine?.finishTurns() === false) await Promise.resolve(); // lets the microtask that calls `fail` run first
+    if (engine?.finishTurns() === false) await Promise.resolve(); // the engine has failed; let it call `fail`
     if (this.hasFailed()) return this.failing;
     this.end("stopped", undefined, [{ type: "NodeStopped", term: this.metrics.value.term, reason: "requested" }]);
     this.state = "stopped";
@@ -284,7 +285,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
       this.clock.schedule(Math.max(0, deadline - this.clock.now()), () => subscriber.next()),
     );
     const drained = merge(engine.progress, calls.interrupted).pipe(filter(() => calls.isDrained()));
-    // `progress` errors if the node fails. `finish` checks for a failure afterwards.
+    // `progress` errors if the node fails. The error can be ignored here, because `finish` checks `hasFailed` next.
     await firstValueFrom(race(drained, timedOut), { defaultValue: undefined }).catch(() => undefined);
   }
 
@@ -360,7 +361,8 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
 }
 
 /**
- * Opens the storage, and restores the state machine from the latest snapshot.
+ * Opens the storage, and restores the state machine from the latest snapshot. `outdated` is null unless the snapshot
+ * needs a newer version of the state machine.
  */
 async function recover<C, R, Q, A>(
   storage: Storage,

@@ -39,8 +39,9 @@ export function diagnose(view: ClusterView): string {
 }
 
 /**
- * Like `diagnose`, but works from the metrics, for code outside the node. `lastError` is the error from the call's
- * latest attempt. It may have details that the metrics lack, such as which peers of a new cluster have not answered.
+ * Like `diagnose`, but works from the metrics, for code outside the node. `lastError` is for callers that retry: it is
+ * the error from their latest attempt. That error may have details that the metrics lack, such as which peers of a new
+ * cluster have not answered.
  */
 export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): string {
   const { nodeId, leaderId, unreachable, membership } = metrics;

@@ -28,16 +28,24 @@ export interface NodeContext {
   readonly commandCodec: Codec<unknown>;
   readonly limits: NodeLimits;
   readonly loop: Pick<TurnLoop, "enqueue" | "report" | "noticeSuspension" | "suspendedAt">;
-  /** Stops the node after a fatal error in `operation`. After an `OutdatedError`, the node only stops applying. */
+  /**
+   * Stops the node after a fatal error in `operation`. An `OutdatedError` is not fatal: the node stops applying
+   * entries, but keeps running.
+   */
   readonly fail: (operation: string, error: unknown) => void;
 }
 
-/** Once a snapshot installation has run this long, calls are refused until it finishes. */
+/**
+ * If receiving and installing a snapshot takes longer than this, the node refuses calls that would have to wait for it.
+ */
 const PATIENCE_MS = 100;
 
 interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "transport"> {
   readonly transport: Transport;
-  /** A new cluster's initial members, used only if this node has no data. Null if the node waits to be added. */
+  /**
+   * A new cluster's initial members, used only if this node has no data. Null if the option `peers` is missing: a node
+   * without data then waits to be added to an existing cluster.
+   */
   readonly founders: Configuration | null;
   readonly events: NodeEvents;
   readonly turnObserver?: TurnObserver | undefined;
@@ -59,8 +67,9 @@ export class Engine {
   readonly admin: AdminCalls;
   readonly snapshots: SnapshotKeeper;
   /**
-   * Emits when entries were applied, and when a reply, a refusal or a connection change may have settled pending calls.
-   * Completes when the node stops, and errors if the node fails.
+   * Emits when entries were applied. Also emits after anything that may have ended pending calls: the core's decision
+   * about proposals, a forwarded request or reply, or a connection change. Completes when the node stops, and errors if
+   * the node fails.
    */
   readonly progress: Observable<void>;
 
@@ -72,7 +81,7 @@ export class Engine {
   private readonly receiver: SnapshotReceiver;
   private readonly subscriptions = new Subscription();
   private knownConfiguration = NO_CONFIGURATION;
-  /** The addresses that the transport has. */
+  /** The addresses that were last passed to `transport.setPeers`. */
   private peers = new Map<NodeId, string>();
   private cancelDisconnect = (): void => undefined;
   private knownApplied: LogIndex = 0;
@@ -106,7 +115,8 @@ export class Engine {
       fail,
     });
     const { storage, stateMachine, commandCodec } = options;
-    // The core adds a `MessageHeader` to its own messages. This wrapper adds the header to all other messages.
+    // Every message needs a `MessageHeader`, which identifies the sender's cluster. The core adds the header to its own
+    // messages. This wrapper adds it to the shell's messages: forwarded calls, snapshot chunks and their replies.
     const transport: NodeContext["transport"] = {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
       maxPayloadBytes: options.transport.maxPayloadBytes ?? Infinity,
@@ -158,7 +168,7 @@ export class Engine {
     this.loop.run();
   }
 
-  /** Queues an administrative input. The input takes effect after all calls that were made earlier. */
+  /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
   enqueue(input: Input): void {
     if (this.isOutdated && input.type === "pauseElections" && !input.paused) return; // an outdated node stays paused
     this.calls.sealBatch();
@@ -245,8 +255,8 @@ export class Engine {
       () => {
         this.writes.complete();
         const input: Input = { type: "persisted", writeId: write.id, ioMs: clock.now() - now };
-        // The leader can't commit until another voter has acknowledged the entries too. So `persisted` is not urgent,
-        // and can usually wait for the turn that handles the acknowledgement.
+        // With several voters, the leader can't commit the entries until another voter has acknowledged them. So the
+        // `persisted` input is not urgent, and can usually wait for the turn that handles that acknowledgement.
         if (core.isLeader && core.configuration.voters.length > 1) this.loop.enqueueLazily(input);
         else this.loop.enqueue(input);
       },
@@ -301,9 +311,9 @@ export class Engine {
   }
 
   /**
-   * Queues a message for the next turn. Drops the message if the queue is full. Dropping is safe, because Raft sends
-   * lost messages again. Forwarded calls and their replies bypass the queue, because each follower already limits how
-   * many calls it forwards.
+   * Queues a message for the next turn. Drops the message if the queue is full, which is safe because Raft resends lost
+   * messages. Forwarded calls and their replies are handled at once and never dropped. They need no limit here, because
+   * each follower already limits how many calls it forwards.
    */
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
@@ -344,7 +354,7 @@ export class Engine {
     return isBehind && proposals.some(({ refusal }) => refusal === "overloaded");
   }
 
-  /** Transfers leadership away from a leader that can't accept commands. */
+  /** Transfers leadership to another voter, because this leader is outdated or its disk is the bottleneck. */
   private handOver(now: number): void {
     if (now < this.handOverAt) return;
     const timeoutMs = this.options.resolved.core.electionTimeoutMaxMs;
@@ -369,8 +379,9 @@ export class Engine {
   }
 
   /**
-   * Gives the transport the addresses of the members. Former members stay connected for two more election timeouts. For
-   * example, a follower that has forwarded its own removal to the leader must still get the leader's reply.
+   * Gives the transport the addresses of the members. Former members stay connected for two more election timeouts,
+   * because they may still be waiting for a message. For example, a follower that has asked the leader to remove it
+   * must still get the leader's reply.
    */
   private setPeers(configuration: Configuration): void {
     const { clock, transport, resolved } = this.options;
@@ -400,8 +411,8 @@ export class Engine {
 }
 
 /**
- * Ends leadership in the core and returns the events of this turn. Returns no events if the core throws, as it may
- * after an earlier exception.
+ * Runs a last turn, in which the core ends its leadership, and returns the events of that turn. If the node has failed
+ * because the core threw, the core may throw again. In that case there are no events.
  */
 function halt(core: RaftCore, now: number, reason: "stopped" | "fatalError"): readonly RaftEventBody[] {
   try {
@@ -415,7 +426,7 @@ function halt(core: RaftCore, now: number, reason: "stopped" | "fatalError"): re
 export class WriteWatch {
   /** The start times of all writes that are not complete, oldest first. Writes complete in order. */
   private readonly starts = new Queue<number>();
-  /** True once `check` has reported the oldest incomplete write. */
+  /** True from the time `check` finds a stalled write until that write completes. */
   isStalled = false;
 
   constructor(private readonly stallMs: number) {}

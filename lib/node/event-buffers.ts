@@ -123,8 +123,8 @@ export function bufferEvents<E extends StreamItem, R>(
  * without gaps or duplicates. The stream completes when the node stops, and errors if the node fails. Even after the
  * node has ended, new subscribers receive the kept events.
  *
- * Recording begins at once, and stops when the last subscriber leaves. A later subscriber starts it again, from the
- * node's current metrics. To record while clients come and go, keep a subscription of your own.
+ * Recording begins when `recent` is called, and stops when the last subscriber leaves. A later subscriber restarts the
+ * recording from the node's current metrics. To record while clients come and go, keep a subscription of your own.
  *
  * @example
  * const history = recent(node, 1000);
@@ -149,8 +149,8 @@ export interface RecentOptions {
    */
   readonly maxBytes?: number;
   /**
-   * If set, important events move to a summary instead of being dropped (see `summarizedSince`). The value limits the
-   * summary's estimated size. Default: no summary.
+   * If set, important old events, such as elections, are not dropped but move to a second buffer, the summary (see
+   * `summarizedSince`). The value limits the summary's estimated size. Default: no summary.
    */
   readonly maxSummaryBytes?: number;
 }
@@ -163,8 +163,9 @@ export class RecentEvents extends Observable<StreamItem> {
 
   /**
    * Emits every event numbered above `seq`. If some of these events are no longer kept, an `EventsMissed` and a
-   * `CurrentState` take their place. If `runId` names another run of the node, or if this run has not published the
-   * event `seq` yet, the stream begins with a `CurrentState`, just like a plain subscription.
+   * `CurrentState` take their place. A node numbers its events anew after a restart, so pass the `runId` of the event
+   * `seq`. If the node now has another `runId`, or has not published the event `seq` yet, the stream begins with a
+   * `CurrentState`, just like a plain subscription.
    */
   since(seq: number, runId?: string): Observable<StreamItem> {
     return new Observable((subscriber) =>
@@ -175,8 +176,8 @@ export class RecentEvents extends Observable<StreamItem> {
   /**
    * Like `since`, but also replays the summary: a selection of older events that is kept if `maxSummaryBytes` is set.
    * It has the events about elections, membership, snapshots and faults. Frequent events, such as `MessageRejected`,
-   * are sampled once a second. Each gap is filled with an `EventsMissed` and a `CurrentState`, so metrics computed from
-   * the stream stay exact.
+   * are sampled once a second. Each gap between the replayed events is filled with an `EventsMissed` and a
+   * `CurrentState`, so metrics computed from the stream stay exact.
    * @param seq the last event already seen, or null to begin with the oldest `CurrentState`.
    */
   summarizedSince(seq: number | null, runId?: string): Observable<StreamItem> {
@@ -196,8 +197,8 @@ export class RecentEvents extends Observable<StreamItem> {
  *
  *     metrics after event `keptAfter` │ kept: keptAfter + 1 … │ live
  *
- * If the ring buffer is full, a new event replaces the oldest one, which is then folded into the metrics. So there is
- * never a gap between the metrics and the kept events.
+ * If the ring buffer is full, a new event replaces the oldest one, and the metrics are updated with the replaced event.
+ * So there is never a gap between the metrics and the kept events.
  */
 class EventHistory {
   private readonly kept: Ring<RaftEvent>;
@@ -224,7 +225,10 @@ class EventHistory {
     this.source = this.record();
   }
 
-  /** Replays the events after `position`, and records new events at least until the subscriber leaves. */
+  /**
+   * Emits the events whose `seq` is above `position` (see `replay`). Restarts the recording if it has stopped, and
+   * stops it when the last subscriber leaves.
+   */
   serve(subscriber: Subscriber<StreamItem>, position: number | null, usesSummary = false): Subscription | undefined {
     if (this.source.closed && !this.isClosed) this.source = this.record();
     this.subscribers += 1;
@@ -284,7 +288,10 @@ class EventHistory {
     this.live.complete();
   }
 
-  /** Subscribes to the node. If events were missed while unsubscribed, discards the kept events and starts afresh. */
+  /**
+   * Subscribes to the node. If the node has published events since the recording stopped, discards the kept events,
+   * because a gap would follow them.
+   */
   private record(): Subscription {
     const metrics = this.node.metrics.value;
     if (metrics.seq > this.keptAfter + this.kept.length) {
@@ -364,7 +371,10 @@ interface SummaryEntry {
   readonly event: RaftEvent;
 }
 
-/** The dropped events that are worth keeping longer. Without them, a busy node would forget an election in seconds. */
+/**
+ * Keeps the important events after `EventHistory` has dropped them from its ring buffer. On a busy node, routine events
+ * push an election out of that buffer within seconds.
+ */
 class Summary {
   private readonly entries: Ring<SummaryEntry>;
   private nextSampleAtMs = -Infinity;

@@ -6,7 +6,7 @@ import { type Clock, nullReporter, type RaftReporter } from "../ports.js";
 import { Broadcast, endSubject } from "../subjects.js";
 import { MetricsStream } from "./metrics.js";
 
-/** The node that publishes the events, and its current run. A run begins when the node is created. */
+/** Identifies the node that publishes the events. `runId` is different after each restart of the node. */
 export interface EventSource {
   readonly nodeId: NodeId;
   readonly runId: string;
@@ -19,7 +19,10 @@ export interface EventPublisherOptions extends EventSource {
   readonly onUnhandledError: (error: unknown) => void;
 }
 
-/** A cheaper alternative to subscribing: receives each turn's events as one array, without `seq`, ids and times. */
+/**
+ * Receives each turn's events as one array, without `seq`, ids and times. This is cheaper than subscribing to `events`.
+ * A node in a worker thread uses a sink to pass its events to the application's thread.
+ */
 export interface EventSink {
   /** @param atMs the turn's monotonic time. */
   publish(events: readonly RaftEventBody[], atMs: number): void;
@@ -49,7 +52,8 @@ export class NodeEvents {
   /**
    * Publishes the events of a turn. Updates the metrics first, so that every event handler sees current metrics.
    * @param atMs the turn's monotonic time.
-   * @returns a `SubscriberFailed` event that the next turn must publish; null if there is none.
+   * @returns a `SubscriberFailed` event if the reporter or a subscriber has thrown, and null otherwise. The next turn
+   * must publish that event.
    */
   publish(events: readonly RaftEventBody[], atMs: number): RaftEventBody | null {
     if (events.length === 0) return null;
@@ -57,8 +61,7 @@ export class NodeEvents {
     this.metrics.emitTurn();
     this.sink?.publish(events, atMs);
     this.publisher.publish(events, atMs, this.publisher.isObserved ? this.clock.wallTime() : 0);
-    // Reading `metrics.value` creates frozen metrics. That is too slow for every turn, so read it only if a listener
-    // has thrown.
+    // Check `hasFailure` first: reading `metrics.value` builds a frozen object, which is too slow for every turn.
     return this.publisher.hasFailure ? this.publisher.takeFailure(this.metrics.value.term) : null;
   }
 
@@ -82,8 +85,8 @@ export class NodeEvents {
  *
  * An exception in one listener (the reporter or a subscriber) does not affect the others. If the reporter throws, the
  * exception is counted and the reporter stays registered. If a subscriber throws, RxJS rethrows the exception from a
- * timer, or passes it to `config.onUnhandledError`. If a subscriber adds another subscriber during an event, the new
- * subscriber receives only later events. A subscriber that unsubscribes during an event receives no later event.
+ * timer, or passes it to `config.onUnhandledError`. A subscriber that is added during an event receives only later
+ * events. A subscriber that unsubscribes during an event receives no later event.
  */
 export class EventPublisher {
   /** A hot Observable. Completes after `NodeStopped`, and errors only if the node fails. */
@@ -198,8 +201,8 @@ export class EventPublisher {
 
 /**
  * Builds the published event from the common fields and `body`. Building these objects is the main cost of observing a
- * busy node, so the most frequent kinds list their fields explicitly: that takes 27 ns, compared with 74 ns for
- * `...body`. The compiler catches any field that is left out.
+ * busy node, so the fields of the most frequent kinds of event are copied one by one. That takes 27 ns, compared with
+ * 74 ns for `...body`. The compiler catches any field that is left out.
  */
 export function stamped(
   body: RaftEventBody,

@@ -51,7 +51,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
         : `${node} started as ${ROLES[role]}, with a log up to entry ${lastLog.index} and ${members(configuration)}`,
   ],
   ClusterBootstrapped: ["info", (e, node) => `${node} founded a new cluster with ${members(e.configuration)}`],
-  // The nodes of a new cluster rarely start together, so a delay is normal. Warn only if their `peers` disagree.
+  // The nodes of a new cluster rarely start together, so a delay is normal. Warn only if their `peers` options differ.
   FoundingDelayed: [(e) => warnIf(e.disagreeing.length > 0), (e) => e.message],
   PeersIgnored: ["warn", (e) => e.message],
   RoleChanged: ["info", (e, node) => `${node} is now ${ROLES[e.to]}${because(e.reason)}`],
@@ -348,7 +348,7 @@ function because(reason: keyof typeof REASONS): string {
   return becauseText(reason);
 }
 
-/** Like `because`, for a sentence about a leader and its peer. There, "it" could mean either node. */
+/** Like `because`, for a sentence about a leader and its peer. Names the node, because "it" could mean either. */
 function becauseOfPeer(reason: keyof typeof REASONS, leader: string, peer: string): string {
   if (reason === "leadershipLost") return `, because ${leader} no longer leads`;
   return because(reason).replace("because it ", `because ${peer} `);

@@ -41,13 +41,14 @@ interface ForwardedCall {
 }
 
 /**
- * The limit on forwarded bytes in flight. Further commands wait in the `Forwarder`, because a full transport would drop
- * them.
+ * The limit on the total size of the requests that were sent to the leader and have no reply yet. Further commands wait
+ * in the `Forwarder`, because the transport drops messages when its queue is full.
  */
 const WINDOW_BYTES = 8 << 20;
 /**
  * Each request uses this much of `WINDOW_BYTES` in addition to its payload. So at most 1,024 requests are in flight,
- * and a burst of tiny commands can't tie up the leader. With 4,096, a burst of 100,000 commands caused elections.
+ * and a burst of tiny commands can't tie up the leader. With 4,096 requests in flight, a burst of 100,000 commands
+ * caused elections.
  */
 const REQUEST_BYTES = 8 << 10;
 
@@ -110,7 +111,7 @@ export class Forwarder {
   /** Peers whose connection is down, each with the reason. The transport would drop requests to them. */
   private readonly unreachable = new Map<NodeId, string>();
   private readonly pending = new SlotMap<ForwardedCall>();
-  /** The slots of the calls that are not sent yet, oldest first. */
+  /** The calls that are not sent yet, oldest first. Holds their slots, that is, their ids in `pending`. */
   private readonly unsent = new Queue<number>();
   private sentBytes = 0;
   /**
@@ -258,7 +259,7 @@ export class Forwarder {
       call.reject(sentAt !== null && call.operation !== "read" ? indeterminate : withoutEffect);
   }
 
-  /** Creates an error of the class that `code` stands for. */
+  /** Turns the leader's refusal back into an error for the local caller. The counterpart of `refusalOf`. */
   private errorOf({ code, leaderId, message }: ForwardOutcome & { ok: false }, call: ClientCall<unknown>): Error {
     switch (code) {
       case "notLeader":
@@ -270,8 +271,9 @@ export class Forwarder {
       case "stopped":
         return new StoppedError("stopping (the leader)", "the leader is stopping; retry shortly");
       case "indeterminate":
-        // Report every reason except a timeout as `leadershipLost`. A reason such as `stopped` describes the leader,
-        // but the caller would take it to mean this node.
+        // `message` is the reason of the leader's error. Keep `timeout`, but replace any other reason with
+        // `leadershipLost`. Given the reason `stopped`, for example, the caller would think that its own node had
+        // stopped.
         return new ProposalIndeterminateError(message === "timeout" ? message : "leadershipLost");
       case "tooLarge":
         return new CommandTooLargeError(call instanceof Proposal ? call.payload.length : 0, Number(message));
@@ -303,8 +305,8 @@ export function refusalOf(error: unknown): ForwardOutcome & { ok: false } {
 }
 
 /**
- * Returns the `message` of the reply. The follower rebuilds the error in `errorOf`, so for some errors the message is
- * only the argument that the constructor needs: `reason` or `maxCommandBytes`.
+ * Returns the `message` of the reply. For some errors this is not the full text, but only `reason` or
+ * `maxCommandBytes`. The follower passes that value to the error's constructor in `errorOf`.
  */
 function detailOf(error: unknown): string {
   if (error instanceof CommandTooLargeError) return String(error.maxCommandBytes);
@@ -329,8 +331,8 @@ const REMEMBERED = 4096;
 
 /**
  * Detects forwarded requests that a transport delivers twice. Without this check, a command could be in the log twice.
- * The core could also refuse one copy and commit the other, and the caller would be told that a committed command had
- * failed. To bound memory use, each peer's request ids are kept in two sets: when `recent` is full, it replaces
+ * Or the core could refuse one copy and commit the other, so that the caller would get an error for a command that took
+ * effect. To bound memory use, each peer's request ids are kept in two sets: when `recent` is full, it replaces
  * `older`.
  */
 export class SeenRequests {

@@ -29,8 +29,8 @@ export class MetricsFold {
     this.isDirty = true;
     const rule = ruleFor(event.type);
     if (rule === undefined) return;
-    // A node's term never decreases (§5.1). But an event can have an old term: the node may create the event before a
-    // turn, and publish it after the turn's `TermAdvanced`.
+    // A node's term never decreases (§5.1). But an event can carry an old term: the shell may create an event just
+    // before a turn that advances the term. That event is then published after the turn's `TermAdvanced`.
     if (event.term > draft.term) draft.term = event.term;
     rule(draft, event, atMs);
   }
@@ -55,7 +55,7 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
  * from it.
  *
  * A busy node changes some fields in every turn: log ids, peers, counters and latencies. The rules overwrite these
- * fields in place, so that they allocate no memory. Other fields change rarely: leadership, membership and unreachable
+ * fields in place, to avoid allocating memory. Other fields change rarely: leadership, membership and unreachable
  * peers. Their values are frozen, and the rules replace the whole value.
  */
 export interface MetricsDraft extends Omit<

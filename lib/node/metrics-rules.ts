@@ -42,7 +42,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
       committedIndex: event.committedConfigurationIndex,
     });
   },
-  /** `LatestLog` and `MembershipAppended` report the new cluster's first entry and its configuration. */
+  /** Changes nothing, because `LatestLog` and `MembershipAppended` report the first entry and its configuration. */
   ClusterBootstrapped: changesNothing,
   FoundingDelayed: changesNothing,
   PeersIgnored: changesNothing,
@@ -176,7 +176,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   },
   SnapshotStarted: changesNothing,
   SnapshotFailed: changesNothing,
-  /** One part of a snapshot has arrived. `SnapshotInstalled` counts the whole snapshot. */
+  /** Reports only one chunk of a snapshot. The counter `snapshotsReceived` grows with `SnapshotInstalled` instead. */
   SnapshotReceived: changesNothing,
   /** §7: the snapshot replaces the whole log. Every entry through `last` is now committed, applied and compacted. */
   SnapshotInstalled(draft, event) {
@@ -283,8 +283,8 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
 };
 
 /**
- * `FOLD_RULES` as a `Map`. With a plain object, looking up an event type named "constructor" would return an inherited
- * property.
+ * `FOLD_RULES` as a `Map`, so that an unknown event type never finds a rule. In a plain object, a type such as
+ * "constructor" would find an inherited property.
  */
 const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map(
   Object.entries(FOLD_RULES) as [string, FoldRule<EventType>][],

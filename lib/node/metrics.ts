@@ -31,11 +31,13 @@ export interface RaftMetrics {
   readonly fatalError: string | null;
   readonly role: Role;
   readonly term: Term;
-  /** The vote on disk, which belongs to the term `persistedTerm`. */
+  /** The vote that is stored on disk. It was cast in `persistedTerm`, the term on disk, which may lag behind `term`. */
   readonly votedFor: NodeId | null;
   readonly persistedTerm: Term;
   readonly leaderId: NodeId | null;
-  /** True from `pauseElections()` until `resumeElections()`. Meanwhile the node starts no election by itself. */
+  /**
+   * True from `pauseElections()` until `resumeElections()`. Meanwhile the node leaves elections to the other voters.
+   */
   readonly electionsPaused: boolean;
   /**
    * True once the node has stopped applying because it needs a newer version of the state machine (`ApplyingStopped`).
@@ -58,8 +60,8 @@ export interface RaftMetrics {
   /** Peers to which the connection was lost or could not be made, each with the reason. */
   readonly unreachable: Readonly<Record<NodeId, string>>;
   /**
-   * The start of the latest heartbeat round that a quorum has answered. Null before the first such round, and while
-   * this node does not lead.
+   * The leader sends heartbeats to all peers in rounds. This is the start time of the latest round that a quorum has
+   * answered. Null before the first such round, and while this node does not lead.
    */
   readonly lastQuorumAckAt: number | null;
   readonly counters: RaftCounters;
@@ -104,7 +106,7 @@ export interface PeerMetrics {
   readonly matched: LogIndex;
   /** The index of the next entry to send (`nextIndex`). */
   readonly next: LogIndex;
-  /** The number of streamed appends that the peer has not acknowledged yet; 0 unless `state` is `replicate`. */
+  /** The number of appends that the peer has not acknowledged yet; 0 unless `state` is `replicate`. */
   readonly inFlight: number;
   /** The time of the peer's latest answer to a heartbeat round; null before the first answer. */
   readonly lastContactAt: number | null;
@@ -266,7 +268,7 @@ export class MetricsStream {
   readonly replicationMetrics: Observable<ReplicationMetrics>;
 
   private readonly fold: MetricsFold;
-  /** The source of `metrics`. Its value is out of date while there are no subscribers. */
+  /** The source of `metrics`. Its value is updated only while it has subscribers. */
   private readonly subject: BehaviorSubject<RaftMetrics>;
   private hasEnded = false;
 

@@ -98,9 +98,9 @@ export interface KnownRole {
 }
 
 /**
- * Emits this node's role: first on subscription, then whenever the role changes. Also emits if a leader becomes leader
- * again in a later term. Does not emit a change that the node reverts in the same turn. To see every change, use
- * `ofType('RoleChanged')`. Completes when the node stops, and errors if the node fails.
+ * Emits this node's role: first on subscription, then whenever the role changes. Also emits if the role is still
+ * `leader`, but the node has won a later term. Does not emit a change that the node reverts in the same turn. To see
+ * every change, use `ofType('RoleChanged')`. Completes when the node stops, and errors if the node fails.
  *
  * @example
  * roleChanges(node).subscribe({
@@ -219,15 +219,18 @@ export interface ActiveLeadership {
 }
 
 /**
- * Emits the current leadership if a job may run, and null otherwise. Emits on subscription and at every change. Emits a
- * final null when the node stops.
+ * Emits the current leadership while a `whileLeader` job may run on this node, and null otherwise. Emits on
+ * subscription and at every change. Emits a final null when the node stops.
  */
 export function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
   return defer(() => {
     const { seq, leadership } = node.metrics.value;
-    // `of(null)` makes `scan` emit the initial leadership, which may start a job. It is merged last, so that no event
-    // caused by that job is missed. Events up to `seq` are skipped, because the initial leadership already reflects
-    // them. Such events can still arrive if this subscription was made inside an event handler.
+    // `of(null)` makes `scan` emit the initial leadership, which may start a job at once. `node.events` comes first in
+    // `merge`, so it is already subscribed by then and no event is missed.
+    //
+    // `scan` skips the events up to `seq`, because the initial leadership already reflects them. Such events arrive if
+    // this subscription was made in an event handler: the node updates its metrics for a whole turn before it publishes
+    // the turn's events.
     return merge(node.events, of(null)).pipe(
       scan<RaftEvent | null, Leadership | null>(
         (now, event) => (event === null || event.seq <= seq ? now : reduceLeadership(now, event, event.at)),
@@ -248,8 +251,9 @@ export function activeLeadership(node: ObservedNode): Observable<ActiveLeadershi
 }
 
 /**
- * True if the state machine has applied every command from earlier terms and is not outdated (see `OutdatedError`).
- * Otherwise a job would see stale state, and could repeat finished work.
+ * True if the state machine is not outdated (see `OutdatedError`) and has applied all entries before the leader's no-op
+ * entry, that is, all entries from earlier terms. A job that started sooner would see stale state, and could repeat
+ * finished work.
  */
 function isCurrent({ applied, isOutdated }: RaftMetrics, { noopIndex }: Leadership): boolean {
   return !isOutdated && applied.index >= noopIndex - 1;

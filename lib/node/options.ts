@@ -56,8 +56,8 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   /**
    * The greatest length of an encoded command, bytes. `propose` rejects a longer command with CommandTooLargeError. The
    * option must have the same value on every node. A command must fit into one message of the transport
-   * (`maxFrameBytes`). Default 8 MiB, or less if the transport's messages are smaller. Later commands wait while a
-   * large command is sent and written.
+   * (`maxFrameBytes`). Default 8 MiB, or less if the transport's messages are smaller. A large command delays later
+   * commands while it is being sent and written to disk.
    */
   readonly maxCommandBytes?: number;
   /**
@@ -101,7 +101,7 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   readonly turnObserver?: TurnObserver;
 }
 
-/** The numeric options that the core does not need, with every default filled in. */
+/** The numeric options that only the shell uses, not the core, with every default filled in. */
 export interface NodeLimits {
   readonly requestTimeoutMs: number;
   readonly maxCommandBytes: number;
@@ -281,7 +281,8 @@ function checkTimes(numbers: Numbers, problems: ConfigProblem[]): void {
       allowed: `at most half of electionTimeoutMinMs (${electionTimeoutMinMs}), so that one lost heartbeat doesn't start an election`,
     });
   } else if (heartbeatIntervalMs * 1.5 > leaseMs) {
-    // The next heartbeat must start within two thirds of the lease, which leaves one third for its round trip.
+    // Each heartbeat renews the lease. The next heartbeat must be sent within the first two thirds of the lease, so
+    // that the last third is left for its round trip.
     problems.push({
       option: "heartbeatIntervalMs",
       value: heartbeatIntervalMs,
@@ -392,9 +393,9 @@ export interface SnapshotPolicy {
    */
   readonly keepEntries: number;
   /**
-   * Roughly how many bytes of log the leader retains for a peer that is catching up from a snapshot. If the entries
-   * after that snapshot outgrow this limit, the leader compacts them anyway and sends the peer a newer snapshot.
-   * Default 1 GiB.
+   * A peer that receives a snapshot also needs the entries after that snapshot. The leader keeps roughly this many
+   * bytes of such entries. If they outgrow this limit, the leader compacts them anyway and sends the peer a newer
+   * snapshot. Default 1 GiB.
    */
   readonly catchUpBytes: number;
 }

@@ -1,11 +1,14 @@
 import { OverloadedError } from "../errors.js";
 import { DEFAULT_LIMITS } from "./options.js";
 
-/** Limits the total size of the commands that wait in a session or in `proposeTo`. A command always fits if no others are held. */
+/**
+ * Limits the total size of the commands that wait in a client session or in `proposeTo`. A single command may exceed
+ * the limit if no other command is waiting.
+ */
 export class PendingBytes {
   private bytes = 0;
 
-  /** @param option the name of the limit, for the error. */
+  /** @param option the name of the option that sets `limit`. It appears in the OverloadedError. */
   constructor(
     private readonly limit: number = DEFAULT_LIMITS.maxPendingBytes,
     private readonly option = "maxPendingBytes",

@@ -33,7 +33,10 @@ export class Proposal extends ClientCall<Applied<unknown>> {
     this.stage = "appended";
   }
 
-  /** If the command has left the queue, it may still take effect. Then the error is a ProposalIndeterminateError. */
+  /**
+   * Once the proposal has left the stage `queued`, its command may still take effect. The error is then a
+   * ProposalIndeterminateError.
+   */
   override errorFor(reason: InterruptReason, cause?: unknown, diagnosis?: string): unknown {
     if (this.stage === "queued") return super.errorFor(reason, cause, diagnosis);
     return new ProposalIndeterminateError(reason, cause === undefined ? { diagnosis } : { cause });
@@ -62,8 +65,9 @@ interface AppendedBatch {
  *
  *     queued → (a turn begins) → submitted → (the core accepts) → appended → (the state machine applies) → settled
  *
- * If the core refuses some proposals of a batch, `settle` returns them. A follower forwards such proposals, and calls
- * `expect` with the leader's reply. So every caller gets its result from the state machine of its own node.
+ * If the core refuses some proposals of a batch, `settle` returns them. A follower forwards such proposals to the
+ * leader. When the leader replies with their log positions, `expect` puts them into this table's `appended` list. So
+ * every caller gets its result from the state machine of its own node.
  */
 export class ProposalTable {
   /** The number of proposals in the table, and the total size of their commands. */
@@ -77,7 +81,10 @@ export class ProposalTable {
    */
   private openBatch: Proposal[] | null = null;
   private readonly submitted = new Queue<readonly Proposal[]>();
-  /** Batches in a leader's log, ordered by term and then by index. Batches of two terms may have the same indexes. */
+  /**
+   * Batches that a leader has appended, ordered by term and then by index. Batches from different terms may have the
+   * same indexes, because a new leader can overwrite uncommitted entries.
+   */
   private appended = new Queue<AppendedBatch>();
 
   constructor(
@@ -137,17 +144,17 @@ export class ProposalTable {
     const refused = batch.slice(accepted);
     proposals.forEach((proposal, at) => proposal.markAppended(firstIndex + at, term));
     if (proposals[0]?.isRemote === false) this.appended.push({ first: firstIndex, term, proposals });
-    else this.release(proposals); // their callers wait on other nodes
+    else this.release(proposals); // forwarded by followers, which wait for the results themselves
     this.release(refused);
     return refused;
   }
 
-  /** Adds a forwarded proposal, which the leader has appended at `first` in `term`. */
+  /** Adds a proposal that this node has forwarded. The leader has appended it at the index `first` in `term`. */
   expect(proposal: Proposal, first: LogIndex, term: Term): void {
     this.count += 1;
     this.bytes += proposal.payload.length;
     proposal.markAppended(first, term);
-    // A transport may reorder the leader's replies.
+    // Insert in sorted order, because a transport may reorder the leader's replies.
     this.appended.insert({ first, term, proposals: [proposal] }, (a, b) => a.term - b.term || a.first - b.first);
     this.node.loop.report({ type: "ProposalsAccepted", term: this.node.core.term, count: 1, first });
   }
@@ -196,8 +203,8 @@ export class ProposalTable {
   }
 
   /**
-   * Rejects the appended proposals through `index`, because this node will never have their results. For example, a
-   * snapshot has replaced their entries.
+   * Rejects the proposals that were appended at or before `index`, because this node will never have their results. For
+   * example, a snapshot has replaced their entries.
    */
   abandonThrough(index: LogIndex, reason: ProposalIndeterminateError["reason"]): void {
     let error: Error | undefined;

@@ -5,7 +5,7 @@ import { DEFAULT_LIMITS } from "./options.js";
 import { PendingBytes } from "./pending-bytes.js";
 import type { Applied, RaftNode } from "./raft-node.js";
 
-/** The object that proposes the commands: a node, or a client session if each command must take effect exactly once. */
+/** A node or a client session. Use a session if each command must take effect exactly once. */
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
 
 export interface ProposeToOptions {
@@ -17,12 +17,13 @@ export interface ProposeToOptions {
    */
   readonly maxQueued?: number;
   /**
-   * Like `maxQueued`, for the estimated total size of the queued commands. Default 64 MiB, or `Infinity` if `maxQueued`
-   * is `Infinity`.
+   * Like `maxQueued`, but limits the estimated total size of the queued commands, in bytes. Default 64 MiB, or
+   * `Infinity` if `maxQueued` is `Infinity`.
    */
   readonly maxQueuedBytes?: number;
   /**
-   * The time limit of each proposal, ms. The time in the queue does not count. Default: the time limit of the proposer.
+   * The time limit of each proposal, ms. The time in the queue does not count. Default: the time limit that the node or
+   * session uses.
    */
   readonly timeoutMs?: number;
   /**
@@ -46,7 +47,7 @@ export type Proposed<C, R> =
  * RxJS has no backpressure, so commands that arrive too fast wait in a queue of limited size. If the source
  * errors, the stream errors at once. If the source completes, the stream completes after the last result. If the stream
  * ends early, it drops the queued commands and aborts the pending proposals. An aborted proposal may still take effect.
- * The queue holds the commands themselves, so the source must not change a command that it has emitted.
+ * The queue does not copy the commands, so the source must not change a command after emitting it.
  *
  * @throws {ConfigError} if an option is invalid.
  * @example
@@ -139,9 +140,9 @@ class ProposalLine<C, R> {
   }
 
   /**
-   * Emits all outcomes that are next in order, and proposes as many commands as `concurrency` allows. A subscriber may
-   * push a command meanwhile, which calls `advance` again. The inner call returns at once, and the loop of the outer
-   * call picks up the command.
+   * Emits all outcomes that are next in order, and proposes as many commands as `concurrency` allows. While handling an
+   * outcome, a subscriber may make the source emit a command, which calls `advance` again. The inner call returns at
+   * once, and the loop of the outer call picks up the command.
    */
   private advance(): void {
     if (this.isAdvancing) return;
@@ -184,7 +185,7 @@ class ProposalLine<C, R> {
 
   private settle(slot: Slot<C, R>, outcome: Proposed<C, R>): void {
     slot.outcome = outcome;
-    // The stream will end with an error, so no further command is proposed.
+    // The stream will error once the earlier results are emitted. Until then, propose no further commands.
     if (!outcome.ok && this.settings.onError === "throw") this.hasFailed = true;
     this.advance();
   }

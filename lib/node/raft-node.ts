@@ -36,8 +36,8 @@ export interface ReadOptions extends CallOptions {
    *   thesis §6.4).
    * - `lease`: gives the same guarantee without a round trip, if clocks drift no more than `leaseDriftMargin` (thesis
    *   §6.4.1). If the leader has no valid lease, or this node is a follower, the read falls back to `linearizable`.
-   * - `stale`: the answer comes from the state that this node has applied, which may be old. `stalenessMs` tells its
-   *   greatest possible age.
+   * - `stale`: the answer comes from the state that this node has applied, which may be old. The node's `stalenessMs`
+   *   is an upper bound on the age of that state.
    */
   readonly consistency?: "linearizable" | "lease" | "stale";
   /**
@@ -58,7 +58,10 @@ export interface Applied<R> {
 }
 
 export interface MembershipOptions extends CallOptions {
-  /** Refuses the change unless the configuration in force has this index (`metrics.membership.effectiveIndex`). */
+  /**
+   * The value of `metrics.membership.effectiveIndex` that the caller expects. If the configuration in force has a
+   * different index, the change is refused.
+   */
   readonly expected?: LogIndex;
   /**
    * Begins a change of the voters even if a majority of the new voters is down or lacks committed entries. The cluster
@@ -146,9 +149,9 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Answers a query from this node's state machine (thesis §6.4). Unless the read is `stale`, a follower asks the
-   * leader for the read index, and waits until its own state machine has applied the log up to this index. Once a
-   * follower has spent 100 ms installing a snapshot, it refuses proposals, `linearizable` reads and `lease` reads until
-   * it has finished.
+   * leader for the read index, and waits until its own state machine has applied the log up to this index. If a
+   * follower needs more than 100 ms to receive and install a snapshot, it refuses proposals, `linearizable` reads and
+   * `lease` reads for the rest of the installation.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */
@@ -162,15 +165,15 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * The greatest possible age of a `stale` answer, ms. Infinity until this node has answered a linearizable or lease
-   * read. Suspending the machine resets the value to Infinity.
+   * read. If the computer is suspended, the value returns to Infinity.
    */
   readonly stalenessMs: number;
 
   /**
    * Adds, removes, promotes or demotes any set of members in one call (joint consensus, paper §6). Resolves once the
-   * final configuration is committed. Works on any member. The change first waits for earlier changes. It also waits
-   * until a majority of the new voters is ready. A voter is ready if it answers and has all entries that were committed
-   * at the time of the call. If the wait exceeds the time limit, the change is refused.
+   * final configuration is committed. Works on any member. The change begins only after earlier changes have ended and
+   * a majority of the new voters is ready. A voter is ready if it answers the leader and has all entries that were
+   * committed at the time of the call. If the wait exceeds the time limit, the change is refused.
    * @throws {MembershipChangeError} `outcome` tells whether the change was refused or may still take effect.
    * @throws {NotLeaderError | StoppedError} the change has no effect.
    * @throws the signal's reason. The change may still take effect if it has begun, or was forwarded to the leader.
@@ -182,7 +185,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Proposals are refused during the transfer. The leader gives up its lease for the rest of the term when it tells the
    * target to start an election. If the transfer fails after that point, the leader at once starts an election itself,
    * to get a new term and a new lease.
-   * @param to the new leader. Default: the voter with the longest log among those that answer and accept leadership.
+   * @param to the new leader. Default: the voter with the longest log. Voters that don't answer or that decline
+   * leadership are passed over.
    * @param options the time limit is `electionTimeoutMaxMs` by default.
    * @throws {TransferError} `outcome` is `refused` if the transfer did not begin, else `aborted` or `timedOut`.
    * @throws {NotLeaderError | StoppedError} the transfer did not begin.
@@ -221,8 +225,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Takes a snapshot of the applied state (paper §7). Resolves when the snapshot is durable. If a snapshot is already
-   * being taken, resolves with that one. Afterwards the log is compacted as `snapshotPolicy` says. If that option is
-   * null, the log stays as it is; see `compactLog`.
+   * being taken, the call waits for that snapshot instead of starting another. Afterwards the log is compacted as
+   * `snapshotPolicy` says. If that option is null, the log stays as it is; see `compactLog`.
    * @throws the error of state machine or storage, or a StorageError if no entry is applied yet. The previous snapshot
    * stays in force.
    * @throws {StoppedError} if the node is not running, or stops before the snapshot is saved.
@@ -236,8 +240,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    */
   exportSnapshot(options?: ReadOptions): Promise<ExportedSnapshot>;
   /**
-   * Deletes the log entries up to and including `through`, but only entries that a durable snapshot covers. A follower
-   * that needs a deleted entry receives the snapshot instead (paper §7).
+   * Deletes the log entries up to and including `through`. Entries that no durable snapshot covers yet are kept. A
+   * follower that needs a deleted entry receives the snapshot instead (paper §7).
    * @throws {StoppedError} if the node is not running.
    */
   compactLog(through: LogIndex): void;
@@ -264,10 +268,16 @@ export type DataMetrics = Pick<
 /** The unreachable peers and, while this node leads, the replication progress of every peer. */
 export type ReplicationMetrics = Pick<RaftMetrics, "replication" | "unreachable" | "lastQuorumAckAt">;
 
-/** A node that runs in its caller's thread, not in a worker thread. */
+/**
+ * The node that `createNode` returns. It runs in the thread that created it. The two extra methods are for
+ * `lib/isolate`, which runs such a node in a worker thread.
+ */
 export interface LocalNode<C, R, Q, A> extends RaftNode<C, R, Q, A> {
   /** Like `propose`, but the caller creates the `Proposal`. Never throws: an error rejects the proposal. */
   submit(proposal: Proposal, signal?: CallSignal): void;
-  /** See `AppliedLog.readApplied`. After the node has stopped, only entries in memory can be read. */
+  /**
+   * Reads applied entries; see `AppliedLog` in committed-entries.ts. After the node has stopped, only entries in memory
+   * can be read.
+   */
   readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]>;
 }

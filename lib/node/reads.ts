@@ -10,7 +10,7 @@ import { SlotMap } from "./slot-map.js";
 /** A placeholder query: the read waits for up-to-date state as usual, but does not query the state machine. */
 export const NO_QUERY = Symbol("no query");
 
-/** The error of a read from a state machine without `query`. */
+/** The error for a read if the state machine has no `query` method. */
 export function missingQueryError(): ConfigError {
   const allowed = "a method; without it, the state machine answers no queries";
   return new ConfigError([{ option: "stateMachine.query", value: undefined, allowed }]);
@@ -50,8 +50,8 @@ export class PendingRead extends ClientCall<unknown> {
  */
 export class ReadTable {
   /**
-   * When the newest answered read began, in monotonic ms. Only linearizable and lease reads count. The applied state
-   * includes every write that was acknowledged before `freshAt`. -Infinity before the first such read.
+   * The latest start time among the linearizable and lease reads that this node has answered, in monotonic ms;
+   * -Infinity if there are none. The applied state includes every write that was acknowledged before this time.
    */
   freshAt = -Infinity;
   private readonly pending = new SlotMap<PendingRead>();
@@ -102,7 +102,7 @@ export class ReadTable {
     if (index <= this.node.core.appliedIndex) this.serveConfirmed();
   }
 
-  /** Rejects the reads that wait for entries to be applied, if they began before `startedBefore`. */
+  /** Rejects the reads in `confirmed` that began before the time `startedBefore`; by default, all of them. */
   rejectConfirmed(errorOf: () => Error, startedBefore = Infinity): void {
     let error: Error | undefined;
     for (const { read } of this.confirmed) if (read.startedAt < startedBefore) read.reject((error ??= errorOf()));

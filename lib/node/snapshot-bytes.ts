@@ -4,7 +4,10 @@ import type { NodeContext } from "./engine.js";
 /** How many bytes `paced` yields between pauses, when the bytes are only being copied. */
 export const PACE_BYTES = 256 << 10;
 
-/** Replaces `PACE_BYTES` when a state machine encodes or decodes the bytes: 64 KiB of small objects can take 2 ms. */
+/**
+ * Used instead of `PACE_BYTES` when a state machine encodes or decodes the bytes. That is slower than copying: 64 KiB
+ * of small objects can take 2 ms.
+ */
 export const MACHINE_PACE_BYTES = 64 << 10;
 
 /** `paced` counts each piece as at least this many bytes, because many tiny pieces also block the thread. */
@@ -34,7 +37,10 @@ export async function* paced(
   }
 }
 
-/** Closes a stream that may be unread. `return()` alone skips the cleanup of an unstarted generator. */
+/**
+ * Closes a stream, even if nobody has read from it. Calls `next()` first, because a generator that has not started
+ * skips its `finally` blocks on `return()`.
+ */
 export async function closeChunks(chunks: AsyncGenerator<Uint8Array, void>): Promise<void> {
   await chunks.next();
   await chunks.return();
@@ -116,8 +122,8 @@ export function crc32(bytes: Uint8Array): number {
 
 /**
  * Called when a snapshot could not be saved. Stops the node if its storage has failed permanently. The check is an
- * empty write, which storage rejects after a permanent failure. Without this check, a follower that receives only
- * snapshots would never notice the failure.
+ * empty write, which storage rejects after a permanent failure. Normally the next write to the log would reveal the
+ * failure, but a follower that receives only snapshots makes no such write.
  */
 export function checkStorage({
   storage,

@@ -13,15 +13,15 @@ const RETRY_MS = 1;
 
 /**
  * Takes snapshots of this node's state machine (paper §7), when the snapshot policy requires one or `takeSnapshot()` is
- * called. Compacts the log after each snapshot, if there is a policy. Only one snapshot is taken at a time. The state
- * machine applies further commands meanwhile, but the snapshot does not contain them. If a snapshot fails, the previous
- * one stays in force.
+ * called. Compacts the log after each snapshot, if there is a policy. Only one snapshot is taken at a time. While a
+ * snapshot is being saved, the state machine goes on applying commands; these are not part of the snapshot. If a
+ * snapshot fails, the previous one stays in force.
  */
 export class SnapshotKeeper {
   /**
-   * Set once the log or a snapshot needs a newer version of the state machine. No more snapshots are taken, because
-   * they could be mislabelled: `applied` advances to a leader's snapshot even if the state machine was too old to
-   * restore it.
+   * Set once the log or a snapshot needs a newer version of the state machine. From then on, no snapshots are taken.
+   * The reason: a snapshot from the leader advances `applied` even if the state machine is too old to restore it. A new
+   * snapshot would then store the old state under that newer index.
    */
   outdated: OutdatedError | null = null;
   /** The last entry that the state machine has applied. */
@@ -29,7 +29,10 @@ export class SnapshotKeeper {
   /** The number and the size of the entries that were applied since the last snapshot began. */
   private entries = 0;
   private bytes = 0;
-  /** The size of each stretch of log between two snapshots. `through` is the last index of the stretch. */
+  /**
+   * For each snapshot: its last index, and the size of the entries that were applied since the snapshot before it.
+   * `compactionIndex` uses these sizes to estimate how much log a lagging peer still needs.
+   */
   private spans: { readonly through: LogIndex; readonly bytes: number }[] = [];
   /** Starts the requested snapshot. Set only while a snapshot is waiting to start. */
   private begin: (() => void) | null = null;
@@ -69,7 +72,8 @@ export class SnapshotKeeper {
     const isDue = policy !== null && (this.entries >= policy.entries || this.bytes >= policy.bytes);
     // An error needs no handling here, because a `SnapshotFailed` event reports it.
     if (isDue && this.taking === null && this.isTakeable) this.take("policy").catch(() => undefined);
-    // Under steady load, the end of a batch is the only moment at which an asynchronous state machine is idle.
+    // Start a waiting snapshot now. Under steady load, an asynchronous state machine is idle only at this moment,
+    // between two batches, so the polling in `beginWhenIdle` would never find it idle.
     if (this.isTakeable) this.begin?.();
   }
 
@@ -88,9 +92,9 @@ export class SnapshotKeeper {
   }
 
   /**
-   * False while a snapshot from the leader is being restored. Also false until the latest committed configuration entry
-   * is applied: a snapshot must record the configuration as of its last entry, and the core no longer has the older
-   * configuration.
+   * False while a snapshot from the leader is being restored. Also false while the latest committed configuration entry
+   * is not applied yet. A snapshot taken then would have to record the previous configuration, which the core no longer
+   * has.
    */
   private get isTakeable(): boolean {
     const { committedMembership, restoring } = this.node.core;
@@ -155,13 +159,15 @@ export class SnapshotKeeper {
       const meta = { last, configuration, configurationIndex: index };
       chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
       const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last.index), { replaceLog: false });
-      // A newer snapshot from the leader was saved in the meantime. `SnapshotReceiver` tells the core about it.
+      // If the indexes differ, storage has saved a newer snapshot from the leader in the meantime. `SnapshotReceiver`
+      // tells the core about that snapshot.
       if (saved.last.index !== last.index) return saved;
       loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms: clock.now() - startedAt });
       if (policy !== null) loop.enqueue({ type: "compact", through: this.compactionIndex(last.index, policy) });
       return saved;
     } catch (error) {
-      // Storage may fail before it reads a chunk. In another thread, the open stream would keep the old state forever.
+      // Close the stream, because storage may have failed before it read a chunk. If the state machine runs in another
+      // thread, an open stream would keep the snapshot's state in memory there forever.
       if (chunks !== undefined) closeChunks(chunks).catch(() => undefined);
       loop.report({
         type: "SnapshotFailed",
@@ -183,8 +189,9 @@ export class SnapshotKeeper {
   }
 
   /**
-   * Returns the index through which to compact the log after a snapshot at `last`. Keeps `keepEntries` entries. Also
-   * keeps the entries that peers need to catch up from an earlier snapshot, if they fit in `catchUpBytes`.
+   * Returns the index through which to compact the log after a snapshot at `last`. Keeps `keepEntries` entries. A peer
+   * that was sent an earlier snapshot still needs the entries after `catchUpIndex`. These are kept too, if they fit in
+   * `catchUpBytes`.
    */
   private compactionIndex(last: LogIndex, { keepEntries, catchUpBytes }: SnapshotPolicy): LogIndex {
     const { catchUpIndex } = this.node.core;

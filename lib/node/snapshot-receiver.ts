@@ -9,13 +9,16 @@ import type { NodeContext } from "./engine.js";
 import { ByteQueue, checkStorage, crc32, MACHINE_PACE_BYTES, paced } from "./snapshot-bytes.js";
 import type { SnapshotKeeper } from "./snapshot-keeper.js";
 
-/** While more than this many bytes await the disk, the receiver stops acknowledging, which pauses the leader. */
+/**
+ * If more than this many received bytes are waiting for storage, the receiver acknowledges no further bytes until
+ * storage has taken them. This makes the leader pause.
+ */
 const MAX_WAITING_BYTES = 1 << 20;
 
 /** How long to ignore chunks after running out of disk space. The leader resends them later. */
 const FULL_DISK_PAUSE_MS = 2_000;
 
-/** Cancels the reception of a snapshot, because ordinary replication has delivered the snapshot's entries. */
+/** The error that cancels a snapshot which is no longer needed, because appends have delivered the same entries. */
 const CAUGHT_UP = new Error("the log has caught up");
 
 /** A snapshot that is being received. */
@@ -118,8 +121,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Returns the reception that a chunk belongs to, or begins a new reception. Returns null if the chunk must wait
-   * because another snapshot is being installed.
+   * Returns the reception that a chunk belongs to, or begins a new reception. Returns null if another snapshot is
+   * complete and is being installed. The chunk is then discarded.
    */
   private receptionOf(from: NodeId, snapshot: SnapshotMeta): Reception | null {
     const { current } = this;
@@ -272,7 +275,10 @@ export class SnapshotReceiver {
   }
 }
 
-/** Records the sender's latest attempt. Compares the terms first, because each leader has its own attempt numbers. */
+/**
+ * Records the sender's latest attempt. Compares the terms first, because attempt numbers are ordered only within a
+ * term.
+ */
 function noteAttempt(reception: Reception, { term, attempt }: InstallSnapshot): void {
   if (term < reception.term || (term === reception.term && attempt <= reception.attempt)) return;
   reception.term = term;

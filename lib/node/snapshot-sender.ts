@@ -10,12 +10,12 @@ import type { NodeContext } from "./engine.js";
 import { crc32, paced } from "./snapshot-bytes.js";
 
 /**
- * A snapshot transfer fails after this many unanswered probes. The core begins a new transfer when it hears from the
- * peer again.
+ * If a peer stops replying, the sender probes it with an empty chunk. The transfer fails after this many unanswered
+ * probes. The core begins a new transfer when it hears from the peer again.
  */
 const MAX_PROBES = 4;
 
-/** A probe is an empty chunk. The peer replies to it with the number of bytes received so far. */
+/** The data of a probe. The peer replies to a probe with the number of bytes received so far. */
 const NO_BYTES = new Uint8Array(0);
 
 /** The outcome of a transfer that was not cancelled. */
@@ -59,8 +59,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Probes the peer after a new connection. Chunks that were sent over the old connection may be lost. If the peer has
-   * restarted, it has lost all chunks.
+   * After a reconnection, asks the peer how many bytes it has. Chunks that were sent over the old connection may be
+   * lost, and a peer that has restarted has lost all chunks.
    */
   handleConnection(peer: NodeId, up: boolean): void {
     const transfer = this.transfers.get(peer);
@@ -98,7 +98,8 @@ export class SnapshotSender {
     try {
       while (!transfer.isOver) {
         transfer.skipAhead();
-        // Keep sending the open snapshot only while the log still has the entries that the peer will need after it.
+        // After the snapshot, the peer will need the entries that follow it. If the log no longer has these entries,
+        // the open snapshot is of no use, and the code below opens the latest one.
         if (source?.canReadFrom(transfer.sent) === true && source.meta.last.index >= this.node.core.compactedIndex) {
           if (!(await this.sendChunks(transfer, source))) return "failed";
           continue;
@@ -111,7 +112,7 @@ export class SnapshotSender {
         source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
         transfer.meta ??= snapshot.meta;
         if (snapshot.meta.last.index !== transfer.meta.last.index && !transfer.isOver) return "superseded";
-        // Only faulty storage returns a snapshot older than the compaction point. Without this check, the loop would
+        // Only faulty storage returns a snapshot that ends before `compactedIndex`. Without this check, the loop would
         // reopen that snapshot forever.
         if (snapshot.meta.last.index < compactedIndex) return "failed";
       }
@@ -255,7 +256,8 @@ class SnapshotSource {
   }
 
   /**
-   * Closes the snapshot. Starts the generator if necessary, because `return()` on an unstarted one skips its cleanup.
+   * Closes the snapshot. A generator that has not started skips its `finally` blocks on `return()`, so this method
+   * starts the generator first.
    */
   async close(): Promise<void> {
     if (!this.hasBegun) await this.chunks.next();
@@ -274,8 +276,8 @@ export const WINDOW_BYTES = 1 << 20;
  *                                      in flight
  *
  * A new attempt begins each time the sender goes back. Each chunk carries its attempt number, and the reply echoes it.
- * The sender ignores the byte counts in replies to earlier attempts. So it goes back at most once in each round trip,
- * even if the network delays, duplicates or reorders messages.
+ * The sender ignores the byte counts in replies to earlier attempts. So the sender goes back at most once in each round
+ * trip, even if the network delays, duplicates or reorders messages.
  */
 export class SnapshotTransfer {
   /** The snapshot that is being sent; null until storage has opened it. */
@@ -311,8 +313,8 @@ export class SnapshotTransfer {
   }
 
   /**
-   * True if a chunk of this size may be sent now. The sender waits for the reply to the first chunk before it sends the
-   * second one. This reply tells how many bytes the peer already has.
+   * True if a chunk of this size may be sent now. The second chunk must wait for the reply to the first, because that
+   * reply may show that the peer already has many bytes from an earlier transfer.
    */
   hasRoom(bytes: number): boolean {
     const underWay = this.sent - this.acknowledged;

@@ -42,14 +42,15 @@ interface TurnLoopOptions {
 }
 
 /**
- * While a node has work, it pauses after this many ms, so that I/O and timers can run. A pause costs about 1 µs. The
- * limit is per node, so several nodes in one thread can together block the thread for longer than this.
+ * While a node has work, it pauses after this many ms, so that I/O and timers can run. A pause costs about 1 µs. Each
+ * node counts its own time, so several nodes in one thread can together block the thread for longer.
  */
 export const MAX_BUSY_MS = 2;
 
 /**
- * The smallest jump of the wall clock that counts as a suspension of the machine. Smaller jumps are noise: the wall
- * clock counts whole ms, and is not read at the same instant as the monotonic clock.
+ * If the wall clock jumps ahead of the monotonic clock by this many ms, the loop assumes that the computer was
+ * suspended. Smaller jumps are noise: the wall clock counts whole ms, and is not read at the same instant as the
+ * monotonic clock.
  */
 const MIN_SUSPENSION_MS = 5;
 
@@ -64,12 +65,12 @@ const SETTLED = Promise.resolve();
 export class TurnLoop {
   /** The monotonic time at which `noticeSuspension` last noticed a suspension. */
   suspendedAt = -Infinity;
-  /** The smallest difference between the wall clock and the monotonic clock since `suspendedAt`. */
+  /** The smallest value of `wallTime() - now()` since `suspendedAt`. A suspension makes this difference jump up. */
   private wallOffsetMs = Infinity;
   private phase: "idle" | "scheduled" | "running" | "closed" = "idle";
   private queue: QueuedInput[] = [];
   private reports: RaftEventBody[] = [];
-  /** True if the queue has an input from `enqueue`, so that the next turn must begin soon. */
+  /** True if the queue has an urgent input: one from `enqueue`, not from `enqueueLazily`. */
   private isTurnDue = false;
   /** True if `planLazyTurn` has planned a turn, which begins once pending I/O has run. */
   private isLazyTurnPlanned = false;
@@ -89,8 +90,8 @@ export class TurnLoop {
   }
 
   /**
-   * Queues an input that is not urgent for peers or callers. The input joins the next turn that runs for another
-   * reason. If no such turn comes first, it gets its own turn after pending I/O has run. When one caller proposes
+   * Queues an input that is not urgent. The input does not start a turn at once, but joins the next turn that runs
+   * anyway. If the input is still queued after pending I/O has run, it gets a turn of its own. When one caller proposes
    * commands one at a time, this saves a quarter of all turns.
    */
   enqueueLazily(input: Input): void {
@@ -107,7 +108,10 @@ export class TurnLoop {
     this.schedule();
   }
 
-  /** Runs at least one turn. Continues while there is work, but stops `MAX_BUSY_MS` after the last pause for I/O. */
+  /**
+   * Runs one turn, then further turns while there is work. Once `MAX_BUSY_MS` have passed since the last pause for I/O,
+   * it schedules the remaining work for later.
+   */
   run(now = this.options.clock.now()): void {
     if (this.phase === "running" || this.phase === "closed") return;
     this.phase = "running";
@@ -140,8 +144,8 @@ export class TurnLoop {
   }
 
   /**
-   * Removes and returns the reported events that were not published yet. After `close`, no turn publishes them, so
-   * `Engine.end` does.
+   * Removes and returns the events that `report` has queued. `Engine.end` calls this method to publish the last events,
+   * because no turn runs after `close`.
    */
   takeReports(): readonly RaftEventBody[] {
     const reports = this.reports;
@@ -150,9 +154,10 @@ export class TurnLoop {
   }
 
   /**
-   * If the machine was suspended, puts the input `suspended` at the front of the queue. During a suspension the
-   * monotonic clock may stand still, so the wall clock jumps ahead of it. If the wall clock is set forward, this also
-   * counts as a suspension.
+   * Checks whether the computer was suspended. If so, puts the input `suspended` at the front of the queue, so that a
+   * leader shortens its lease before it serves a read. The monotonic clock may stand still during a suspension, so the
+   * sign of a suspension is that the wall clock has jumped ahead of the monotonic clock. Setting the wall clock forward
+   * looks the same, and also counts as a suspension.
    */
   noticeSuspension(now: number): void {
     const { core, clock, stallThresholdMs } = this.options;
@@ -176,7 +181,7 @@ export class TurnLoop {
     try {
       carryOut(output, now);
     } catch (error) {
-      // The core's state has already changed, so the node must still publish these events when it ends.
+      // The node will fail, but the core's state has already changed. So `Engine.end` must publish these events.
       this.reports.unshift(...output.events);
       throw error;
     }
