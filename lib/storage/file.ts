@@ -19,13 +19,16 @@ export interface FileStorageOptions {
    */
   readonly path: string;
   /**
-   * A function that wraps the write of each new log record, except for the first record of a new directory. Tests use
-   * it to count writes and to make them fail. Default: none.
+   * A function that wraps each write to the log. Tests use it to count writes and to make them fail. It is not called
+   * for the write that initialises a new directory. Default: none.
    */
   readonly aroundWrite?: AroundWrite;
 }
 
-/** How long `close` waits for the disk. With the default `drainTimeoutMs`, a node thus stops within 5 s. */
+/**
+ * How long `close` waits for the disk. With this limit and the default `drainTimeoutMs`, a node stops within 5 s even
+ * if the disk hangs.
+ */
 const CLOSE_TIMEOUT_MS = 2_000;
 
 type State =
@@ -46,16 +49,16 @@ type State =
  * lock-…           a socket that keeps other processes out             file/directory.ts
  * ```
  *
- * Appends that arrive during a write are collected and then written together (file/log-writer.ts). The storage makes
- * its file calls in threads of its own (file/disk.ts).
+ * Appends that arrive during a write are collected and then written together (file/log-writer.ts). All calls to the
+ * file system run in the storage's own threads (file/disk.ts).
  *
  * **When the disk hangs,** `close` rejects after 2 seconds. The directory stays locked until the disk responds, because
- * a pending write may still complete. In the meantime, only a signal can end the process: even `process.exit()` waits
- * for the thread that is blocked on the disk.
+ * a pending write may still complete. Until then, only a signal can end the process: even `process.exit()` waits for
+ * the thread that is blocked on the disk.
  *
- * **When the disk is full,** `full` emits the error message, and an append that does not fit waits until there is
- * space. Calls also wait while the process has no free file descriptor (file/shortages.ts). `close` rejects the waiting
- * calls.
+ * **When the disk is full,** the observable `full` emits the system's error message. An append that does not fit waits
+ * until there is space. Likewise, a call that needs a file descriptor waits until one is free (file/shortages.ts).
+ * `close` makes the waiting calls reject.
  *
  * **When a write to the log fails** for another reason, the storage writes nothing more, and the node stops:
  *
@@ -68,13 +71,13 @@ type State =
  * ```
  *
  * **When the data of a snapshot can't be written,** `saveSnapshot` rejects, and the previous snapshot is kept. The
- * storage keeps working. But if the data is written and renaming the file fails, the storage writes nothing more, as
- * after a failed write to the log.
+ * storage keeps working. Only the last step, renaming the finished file, is critical. If it fails for a reason other
+ * than a full disk, the storage writes nothing more, as after a failed write to the log.
  *
  * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. Damaged
- * entries are never skipped. A write that a crash interrupted is not damage: `open` removes it (file/recovery.ts).
- * One kind of damage is not detected: if whole sectors of the last record turn into zeros, the record looks like an
- * interrupted write.
+ * entries are never skipped. If a crash interrupts a write, the incomplete record does not count as damage: `open`
+ * removes it (file/recovery.ts). One kind of damage is not detected: if whole sectors of the last record turn into
+ * zeros, the record looks like an interrupted write.
  *
  * @example
  * const storage = new FileStorage({ path: './data/a' });
@@ -87,7 +90,9 @@ export class FileStorage implements Storage {
   readonly full: Observable<string | null> = this.#disk.shortages.full;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
-  /** Settles when the latest `#publish` call has finished. The next call waits for this, so calls never overlap. */
+  /**
+   * Settles when the latest `#publish` call has finished. Each call waits for the previous one, so they never overlap.
+   */
   #publishing: Promise<unknown> = Promise.resolve();
   /** Resolves when all calls of `compact` have ended. */
   #compacting: Promise<unknown> = Promise.resolve();
@@ -233,7 +238,7 @@ export class FileStorage implements Storage {
     ]);
   }
 
-  /** Makes a prepared snapshot the latest one, unless the storage already has a newer snapshot. */
+  /** Replaces the stored snapshot with `prepared`, unless the stored snapshot is newer. */
   async #publish(prepared: PreparedSnapshot, replaceLog: boolean): Promise<SnapshotMeta> {
     let store: OpenedStore;
     try {
@@ -256,7 +261,8 @@ export class FileStorage implements Storage {
     }
     store.snapshot = prepared.meta;
     if (replaceLog) {
-      // A crash before the reset is safe: the next `open` resets a log that lacks the snapshot's last entry.
+      // The reset empties the log. A crash before the reset is safe: if the log lacks the snapshot's last entry, the
+      // next `open` empties the log.
       await store.writer.submit({ type: "reset", last: prepared.meta.last });
       await store.writer.removeCompacted();
     }

@@ -1,7 +1,7 @@
 import type { Entry, Term } from "../core/entry.js";
 import type { TermStart } from "../ports.js";
 
-/** Gathers the terms and configurations for `RecoveredState` while a store reads its log from front to back. */
+/** Collects `terms` and `configurations` for `RecoveredState`. A storage calls `add` for each entry, oldest first. */
 export class LogSummary {
   readonly terms: TermStart[] = [];
   readonly configurations: Entry[] = [];

@@ -10,9 +10,9 @@ import { LogSummary } from "./log-summary.js";
 const RESOLVED = Promise.resolve();
 
 export interface MemoryDiskOptions {
-  /** The clock used to wait for `syncLatencyMs`. Default: none, which makes each sync take one microtask. */
+  /** The clock that times the syncs. Default: none; then `syncLatencyMs` is ignored, and a sync takes one microtask. */
   readonly clock?: Clock;
-  /** The duration of each sync, or a function that returns it. Default 0. */
+  /** The duration of each sync (the simulated `fsync`), or a function that returns the duration. Default 0. */
   readonly syncLatencyMs?: number | (() => number);
   /** A number that identifies the data on this disk. Must be at least 1. Default: random. */
   readonly incarnation?: Incarnation;
@@ -27,7 +27,8 @@ interface Unsynced {
 
 /**
  * A simulated disk. The disk outlives the `MemoryStorage` that uses it, so a test can crash a node and start it again.
- * Synced operations survive a `crash`. By default, all unsynced operations are lost.
+ * An operation, such as an append, becomes durable in a "sync", the simulated `fsync`. Synced operations survive a
+ * `crash`. By default, all unsynced operations are lost.
  *
  * ```ts
  * const disk = new MemoryDisk();
@@ -83,7 +84,10 @@ export class MemoryDisk {
     this.#failNextSync = message;
   }
 
-  /** Limits the size of the log, as measured by `entryBytes`. Null removes the limit. */
+  /**
+   * Simulates a small disk: an append fails if it would make the log larger than `limitBytes`. Entries are measured
+   * with `entryBytes`. Null removes the limit.
+   */
   limitBytes(limitBytes: number | null): void {
     this.#limitBytes = limitBytes;
   }
@@ -194,7 +198,10 @@ export class MemoryDisk {
     }
   }
 
-  /** Rejects all unsynced operations, but keeps them in `#unsynced`: `crash` may let some of them reach the disk. */
+  /**
+   * Rejects all unsynced operations. They stay in `#unsynced`, because a write that has failed may still reach the
+   * disk: `crash({ survivingWrites })` simulates this.
+   */
   #fail(error: StorageError): void {
     this.#poison = error;
     for (const { reject } of this.#unsynced) reject(error);

@@ -12,8 +12,8 @@ const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 
 /**
  * A deterministic storage in memory, for tests, simulations and benchmarks. The data is in `disk`, a `MemoryDisk` that
- * can simulate faults and crashes. After `disk.crash()`, this instance behaves like a dead process: its pending writes
- * never settle, and neither do later reads and writes.
+ * can simulate faults and crashes. After `disk.crash()`, this instance behaves like a dead process: pending writes
+ * never settle, and later reads and writes don't settle either.
  *
  * ```ts
  * const storage = new MemoryStorage();
@@ -90,8 +90,8 @@ export class MemoryStorage implements Storage {
     if (this.#state === "new") this.#state = "closed";
     if (this.#state !== "open" || !this.disk.isHeldBy(this)) return;
     this.#state = "closed";
-    // Writes become durable in order, so this empty write waits for all earlier writes. If a write has failed, the disk
-    // rejects this write at once.
+    // Wait for all earlier writes by submitting an empty write: writes become durable in order. If an earlier write has
+    // failed, the disk rejects the empty write at once.
     await this.disk
       .submit({ type: "append", write: { id: -1, hardState: null, truncateAfter: null, entries: [] } })
       .catch(() => undefined);
@@ -147,7 +147,9 @@ export class MemoryStorage implements Storage {
   }
 }
 
-/** Returns what the log holds at `index` once `operation` is applied, given that it held `before` until then. */
+/**
+ * Returns the entry at `index` once `operation` is applied, or null. `before` is the entry that was there until then.
+ */
 function entryAfter(operation: MemoryOperation, index: LogIndex, before: Entry | null): Entry | null {
   switch (operation.type) {
     case "append": {

@@ -2,10 +2,13 @@ import type { LogIndex } from "../../core/entry.js";
 import { CorruptLogError } from "../../errors.js";
 
 /**
- * The advice for a server with damaged data. Restarting with an empty directory is safe: the cluster notices the data
- * loss, and the server can't vote until the leader has sent it the log. Restarting from an old copy is unsafe: the
- * server would still vote, although it has lost writes that it acknowledged. The operator must omit `peers`, or the
- * empty server could bootstrap a second cluster.
+ * The advice for the operator of a server with damaged data. The reasons behind it:
+ *
+ * - Restarting with an empty directory is safe. The cluster notices the data loss, and the server can't vote until the
+ *   leader has sent it the log.
+ * - Restarting from an old copy of the directory is unsafe. The server would still vote, although it has lost writes
+ *   that it acknowledged.
+ * - The option `peers` must be omitted, because an empty server with `peers` could bootstrap a second cluster.
  */
 export const START_EMPTY =
   "If the other voters have a leader (rxraft status), move this node's data directory aside, " +

@@ -20,13 +20,13 @@ const MAX_SOCKET_PATH_BYTES = 100;
  * Locks a directory, so that only one `FileStorage` on this machine uses it.
  *
  * The lock is a Unix socket in the directory. The holder of the lock listens on the socket, and other processes test
- * the lock by connecting to the socket. When the holder dies, even by `kill -9`, the kernel closes the socket. Its file
- * remains, but refuses connections: the file is "dead". (Node.js has no `flock`. A PID file would not work, because
- * each container numbers its processes separately.)
+ * the lock by connecting to the socket. When the holder dies, even by `kill -9`, the kernel closes the socket. The
+ * socket's file remains, but connections to it are refused: the file is "dead". (Node.js has no `flock`. A PID file
+ * would not work, because each container numbers its processes separately.)
  *
- * Taking over a dead file would be unsafe, because two processes could both find it dead and both take it over.
- * Instead, each process creates a socket with a new name ("announces" itself). Then it looks for the sockets of other
- * processes:
+ * A socket with a fixed name would be unsafe: two processes could both find its file dead, and both replace it.
+ * Instead, each process "announces" itself by creating a socket with a unique name. Then it looks for the sockets of
+ * other processes, and withdraws if one of them is alive:
  *
  * ```
  * A  announce ───── look ── sees B: withdraw
@@ -95,8 +95,8 @@ const NETWORK_FILE_SYSTEMS =
   /^(nfs4?|cifs|smb3|ceph|afs|lustre|gfs2|ocfs2|gpfs|beegfs|fuse\.(sshfs|glusterfs|ceph(-fuse)?|juicefs|s3fs|gcsfuse|rclone))$/;
 
 /**
- * The lock doesn't work across machines: a second machine can't connect to the socket, and would conclude that the
- * directory is free.
+ * Throws if the directory is on a network file system. The lock doesn't work across machines: a second machine can't
+ * connect to the socket, and would conclude that the directory is free.
  */
 async function refuseNetworkFileSystem(directory: string, files: Files): Promise<void> {
   const mounts = await fromProc(files.readFile("/proc/self/mounts", "utf8"));
@@ -129,7 +129,10 @@ async function fromProc<T>(call: Promise<T>): Promise<T | null> {
   }
 }
 
-/** @throws {StorageError} when another `DirectoryLock` holds the directory. */
+/**
+ * Checks that no other `lock-…` socket is alive, then removes the dead socket files.
+ * @throws {StorageError} when another `DirectoryLock` holds the directory.
+ */
 async function removeStaleSockets(directory: string, shortPath: string, own: string, files: Files): Promise<void> {
   const others = (await files.readdir(directory)).filter(
     (name) => name !== own && (name.startsWith(HELD) || name.startsWith(STARTING)),
@@ -144,14 +147,14 @@ async function removeStaleSockets(directory: string, shortPath: string, own: str
     );
   }
   // This process now holds the lock, so it may remove dead files. A socket that another process has just created also
-  // looks dead until it listens. Removing it is harmless: its owner would have failed to get the lock anyway.
+  // looks dead until it listens. Removing that socket is harmless: the other process can't get the lock anyway.
   for (const [i, name] of others.entries())
     if (alive[i] === false) await files.rm(join(directory, name), { force: true });
 }
 
 /**
- * Returns false only if the connection is refused or the file is missing. Any other error, such as a full backlog or a
- * denied permission, returns true, because a process may still be listening.
+ * Tests a socket by connecting to it. Returns false only if the connection is refused or the file is missing. After any
+ * other error, such as a full backlog or a denied permission, returns true, because a process may still be listening.
  */
 function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
@@ -169,7 +172,8 @@ function isListening(path: string): Promise<boolean> {
 async function listen(path: string, directory: string): Promise<Server> {
   const server = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve, reject) => {
-    // Use `on`, not `once`: the server may emit more errors later, when it has no file descriptor for a connection.
+    // Use `on`, not `once`: the server may emit more errors later, if it has no file descriptor for a connection. An
+    // `error` event without a listener would crash the process.
     server.on("error", (error: NodeJS.ErrnoException) => {
       const problem =
         error.code === "EADDRINUSE"
@@ -216,8 +220,8 @@ const FORMAT_VERSION = 3;
 
 /**
  * Reads `rxraft.json`, which names the format version, the cluster and the node. Returns null if the file is missing.
- * Every later version of rxraft must keep the field `formatVersion`, so that all versions can recognise each other's
- * directories. In a new directory, this file is written last.
+ * When a directory is initialised, this file is written last. Future versions of rxraft must keep the field
+ * `formatVersion`, so that every version can tell whether it can read a directory.
  * @throws {CorruptLogError} when the file is damaged
  * @throws {StorageError} when the directory has a different format version
  */

@@ -31,7 +31,10 @@ export interface OpenFile {
   close(): Promise<void>;
 }
 
-/** File calls that run in Node's thread pool. Used for work outside a `FileStorage`, such as backups and repairs. */
+/**
+ * The file system, accessed through Node's thread pool. Used for work outside a `FileStorage`, such as backups and
+ * repairs, and as a fallback if a disk thread can't start.
+ */
 export const POOL: Files = promises;
 
 /** After this long without calls or open files, a disk thread exits to free its memory. */
@@ -40,9 +43,9 @@ const IDLE_MS = 10_000;
 const RESTART_MS = 60_000;
 
 /**
- * The threads that make the file calls of one storage. The storage avoids Node's thread pool, because the application
- * can saturate it: with eight `crypto.scrypt` calls in the pool, an append takes 123 ms instead of 0.24 ms. Each thread
- * starts on first use.
+ * The threads in which one storage calls the file system. The storage avoids Node's thread pool, because the
+ * application can saturate it: with eight `crypto.scrypt` calls running, an append through the pool takes 123 ms
+ * instead of 0.24 ms. Each thread starts on first use.
  */
 export class Disk {
   readonly shortages = new Shortages();
@@ -50,7 +53,8 @@ export class Disk {
     /** Opens the storage and writes the log. */
     log: new DiskThread(this.shortages),
     /**
-     * Creates the next segment (log file) in advance. Appends will soon need it, so this must not queue behind reads.
+     * Creates the next segment (log file) in advance. This work has its own thread so that it never queues behind
+     * reads: appends will soon need the segment.
      */
     nextSegment: new DiskThread(this.shortages),
     /** Reads old entries, reads and writes snapshots, and removes segments. */
@@ -67,7 +71,7 @@ export class Disk {
   }
 }
 
-/** Makes file calls in a worker that runs only while it is needed. */
+/** Calls the file system in a worker thread. The worker starts on demand, and exits when it is idle. */
 class DiskThread implements Files {
   #worker: DiskWorker | null = null;
   #idleMs = IDLE_MS;
@@ -108,7 +112,10 @@ class DiskThread implements Files {
     return this.shortages.withDescriptor(() => this.#attempt(inWorker, inPool));
   }
 
-  /** Falls back to Node's pool if the worker can't start, as when the process has too many threads or open files. */
+  /**
+   * Runs a call in the worker. Falls back to Node's thread pool if the worker can't start, for example because the
+   * process has too many threads or open files.
+   */
   async #attempt<T>(inWorker: (worker: DiskWorker) => Promise<T>, inPool: () => Promise<T>): Promise<T> {
     if (performance.now() < this.#usesPoolUntil) return await inPool();
     let worker: DiskWorker | undefined;
@@ -129,16 +136,16 @@ class DiskThread implements Files {
 }
 
 /**
- * Memory shared between a worker and the thread that created it. Calls are normally sent as messages. As a shortcut, a
- * write is passed through this memory if its data fits and no other call is pending. This saves about a fifth of the
- * CPU time of a small append.
+ * Memory shared between a worker and the thread that created it. Calls normally reach the worker through `postMessage`.
+ * As a shortcut, a write uses this memory instead, if its bytes fit into `data` and no other call is pending. The
+ * shortcut saves about a fifth of the CPU time of a small append.
  */
 class SharedMemory {
   /** The worker sets this to 1 before its first call. */
   readonly started = new Int32Array(new SharedArrayBuffer(4));
   /** The number of calls that the worker has not begun. The worker sleeps while it is 0. */
   readonly calls = new Int32Array(new SharedArrayBuffer(4));
-  /** The arguments for writing `data`: descriptor, length, position. A length of 0 means that no such write waits. */
+  /** The arguments for writing `data`: descriptor, length, position. The length is 0 if there is nothing to write. */
   readonly write = new Float64Array(new SharedArrayBuffer(3 * 8));
   readonly data = new Uint8Array(new SharedArrayBuffer(2 * 1024 * 1024));
 }
@@ -172,7 +179,7 @@ for (;;) {
 }`;
 
 const CURRENT_POSITION = -1;
-/** Replaces the descriptor of a closed file. */
+/** Stands in for the descriptor once a file is closed. */
 const CLOSED = -1;
 
 type Answer = number | { readonly value: unknown } | { readonly error: { readonly message: string } };
@@ -216,9 +223,10 @@ class DiskWorker {
   }
 
   /**
-   * Opens a file. All calls on it run in this worker. They fail once the file is closed, because its descriptor may
-   * then be reused for an unrelated file. They also fail once the worker has exited, because Node then closes the
-   * worker's files.
+   * Opens a file. All methods of the returned object run in this worker. They fail in two cases:
+   *
+   * - The file is closed. Its descriptor may belong to an unrelated file by now.
+   * - The worker has exited. Node closes a worker's files when the worker exits.
    */
   async open(path: string, flags: string | number, mode?: number): Promise<OpenFile> {
     let fd = await this.call<number>("openSync", [path, flags, mode]);
@@ -279,7 +287,7 @@ class DiskWorker {
     return this.#wake();
   }
 
-  /** Tells the worker that it has another call, and returns the answer. */
+  /** Tells the worker that one more call is waiting. Resolves with the result of that call. */
   #wake<T>(): Promise<T> {
     return new Promise((resolve, reject) => {
       if (this.#ended !== null) return reject(this.#ended);

@@ -4,8 +4,9 @@ import { CorruptLogError } from "../../errors.js";
 import { damage } from "./damage.js";
 
 /**
- * Encodes and reads blocks. A block holds consecutive entries of a log record and has one checksum. Even if only one
- * entry is needed, its whole block is read and verified. log-record.ts describes the format.
+ * Encodes and reads blocks. A log record (one write to the log) stores its entries in blocks. A block holds consecutive
+ * entries and has one checksum. Even if only one entry is needed, its whole block is read and verified. log-record.ts
+ * describes the format.
  */
 
 const MAGIC = 0x31627872;
@@ -40,8 +41,8 @@ export function splitIntoBlocks(
 }
 
 /**
- * Encodes `entries[from]` to `entries[to - 1]` as one block. `bytes` must be aligned to 4 bytes, have the length of the
- * block and hold only zeros.
+ * Encodes `entries[from]` to `entries[to - 1]` as one block. The block is written into `bytes`, which must be
+ * zero-filled, aligned to 4 bytes and exactly as long as the block.
  */
 export function encodeBlock(entries: readonly Entry[], from: number, to: number, bytes: Uint8Array): void {
   const words = new Uint32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2);
@@ -93,7 +94,8 @@ export class BlockReader implements Entry {
   /**
    * @param bytes the block; must not change afterwards
    * @param first the index of the block's first entry
-   * @param through the index of the last entry to read; later entries of the block were truncated
+   * @param through the index of the last entry to read. After a truncation of the log, a block may still hold later
+   * entries, which must be ignored.
    * @throws {CorruptLogError} when the checksum does not match; the error names the index of the damaged entry
    */
   constructor(
@@ -132,7 +134,7 @@ export class BlockReader implements Entry {
     return new Uint8Array(this.bytes.buffer, this.bytes.byteOffset + this.#payloadOffset, this.#payloadLength);
   }
 
-  /** Returns the current entry as a new object, which `next` does not change. */
+  /** Returns the current entry as a separate object, which stays valid after further calls of `next`. */
   entry(): Entry {
     return { index: this.index, term: this.term, kind: this.kind, payload: this.payload };
   }

@@ -50,7 +50,10 @@ export class LogReader {
     throw missing(from + entries.length);
   }
 
-  /** Verifies the log against the given state. Gathers the terms and configurations that `Storage.open` returns. */
+  /**
+   * Reads the whole log. Verifies that all entries after `compacted` are present and intact, up to and including
+   * `last`. Collects the terms and configurations that `Storage.open` returns.
+   */
   async scan({ compacted, last }: LogState): Promise<LogSummary> {
     const summary = new LogSummary();
     let lastTerm = compacted.term;

@@ -17,11 +17,11 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  * block      │ block header │ entry │ entry │ entry │
  *
  *
- * record header   u32  CRC-32 of the next 36 bytes, seeded with the segment's salt and the record's offset
+ * record header   u32  CRC-32 of the next 36 bytes, seeded with the segment's random salt and the record's offset
  *                 u32  magic number
  *                 u32  length of the record, in bytes
- *                 u32  number of 512-byte sectors that hold only zeros
- *                 u32  flags: 1 if this is the end mark of a segment, otherwise 0
+ *                 u32  number of the record's 512-byte sectors that hold only zeros (see `isTorn`)
+ *                 u32  flags: 1 for the end mark, a special record that closes a full segment; otherwise 0
  *                 u32  length of the state, in bytes
  *                 f64  sequence number of the record
  *                 f64  index of the entry before the first entry of the record
@@ -53,8 +53,8 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  */
 export interface LogRecord {
   /**
-   * The index of the entry before the record's first entry. The record first removes all log entries after this index.
-   * Then it appends its own entries, if any.
+   * The index of the entry before the record's first entry. Writing the record has two effects: all log entries after
+   * this index are removed, and then `entries` are appended.
    */
   readonly previousIndex: LogIndex;
   readonly entries: readonly Entry[];
@@ -114,8 +114,8 @@ export function encodeRecord({ previousIndex, entries, state }: LogRecord): {
 }
 
 /**
- * Encodes the end mark, which follows the last record of a segment. The log continues in the next segment, whose first
- * record has the same sequence number as the end mark.
+ * Encodes the end mark, which follows the last record of a full segment and says that the log continues in the next
+ * segment. The first record of the next segment has the same sequence number as the end mark.
  */
 export function encodeEndOfSegment(): Uint8Array {
   const bytes = new Uint8Array(SECTOR_BYTES);
@@ -137,8 +137,8 @@ function writeHeader(
 }
 
 /**
- * The place of a record in the log. The header's checksum depends on these values, so a record that is copied to
- * another place fails its checksum.
+ * The place of a record in the log. The checksum of the record's header depends on these values, so a record that is
+ * copied to another place fails its checksum.
  */
 interface RecordPlace {
   /** A random number from the segment's header. */
@@ -187,8 +187,9 @@ export function readRecordHeader(segment: Uint8Array, salt: number, offset: numb
 
 /**
  * True if a crash interrupted the write of this record. A new segment is filled with zeros, so sectors that were not
- * written still hold zeros. The header stores how many all-zero sectors the complete record has. Finding more means
- * that some sectors were never written. This assumes that a disk never damages a sector by filling it with zeros.
+ * written still hold zeros. A complete record may contain all-zero sectors too, so its header stores their number. If
+ * the record on the disk has more all-zero sectors than that, some sectors were never written. This function assumes
+ * that disk damage never turns a whole sector into zeros.
  */
 export function isTorn(segment: Uint8Array, { offset, length, zeroSectors }: RecordHeader): boolean {
   return countZeroSectors(segment.subarray(offset, offset + length)) > zeroSectors;
@@ -214,9 +215,9 @@ export function blocksOf(
 }
 
 /**
- * Locates the blocks in `bytes`, a part of a segment. The part may span several records, but must not begin inside a
- * header, a state or a block. Checksums are not verified. If a header is damaged, blocks may be missing or have wrong
- * indexes, so the caller must verify the blocks and check that it got all entries.
+ * Locates the blocks in `bytes`, a part of a segment. The part may span several records, but must not begin in the
+ * middle of a block, or of a record's header or state. Checksums are not verified. If a header is damaged, blocks may
+ * be missing or have wrong indexes, so the caller must verify the blocks and check that it got all entries.
  * @param offset the offset of `bytes` in the segment
  * @param first the index of the first entry
  */
@@ -288,7 +289,7 @@ export function decodeState(bytes: Uint8Array): LogState {
   };
 }
 
-/** Counts the sectors that hold only zeros. Skips the first sector, which holds the header. */
+/** Counts the sectors of a record that hold only zeros. Skips the first sector, which holds the header. */
 function countZeroSectors(bytes: Uint8Array): number {
   const words = new Uint32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2);
   let count = 0;

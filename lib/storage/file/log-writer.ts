@@ -18,7 +18,7 @@ type Change =
   | { readonly type: "compact"; readonly compacted: LogId }
   /** Removes all entries. The next entry must follow `last`. */
   | { readonly type: "reset"; readonly last: LogId }
-  /** Changes nothing, but resolves only when all earlier changes are durable. */
+  /** Changes nothing. Submit a barrier to wait until all earlier changes are durable. */
   | { readonly type: "barrier" };
 
 interface PendingChange {
@@ -28,9 +28,9 @@ interface PendingChange {
 }
 
 /**
- * Writes changes to the log. While a record is being written, new changes wait. They then go into the next record
- * together (group commit), up to `MAX_GROUP_BYTES`. Changes become durable in the order of the `submit` calls, and the
- * promises of these calls resolve in the same order.
+ * Writes changes to the log. Each write to the disk is one "record" (log-record.ts). While a record is being written,
+ * new changes wait. They then go into the next record together (group commit), up to `MAX_GROUP_BYTES`. Changes become
+ * durable in the order of the `submit` calls, and the promises of these calls resolve in the same order.
  *
  * ```
  * submit     a    b c d           e
@@ -67,7 +67,9 @@ export class LogWriter {
     return this.#state;
   }
 
-  /** The error of the first failure, or the error that `finish` was given. Null while the log can be written. */
+  /**
+   * Why the log can't be written any more: the first error, or the argument of `finish`. Null while it can be written.
+   */
   get failure(): Error | null {
     return this.#failure;
   }
@@ -112,7 +114,7 @@ export class LogWriter {
     this.#failure ??= closed;
   }
 
-  /** Removes the segments whose entries are all compacted. */
+  /** Removes the segments (log files) whose entries are all compacted. */
   async removeCompacted(): Promise<void> {
     if (this.#failure !== null) throw this.#failure;
     try {
@@ -124,7 +126,7 @@ export class LogWriter {
 
   async #writeAll(): Promise<void> {
     while (this.#waiting.length > 0) {
-      // Let the current callbacks finish first. If they submit more changes, these go into the same record.
+      // Let the current callbacks finish first. Any changes that they submit can then go into the same record.
       await new Promise<void>((resolve) => process.nextTick(resolve));
       this.#writing = this.#takeGroup();
       try {
@@ -141,8 +143,8 @@ export class LogWriter {
   }
 
   /**
-   * Takes the changes for the next record. `MAX_GROUP_BYTES` limits them, so that encoding the record blocks the thread
-   * for a few milliseconds only.
+   * Takes the changes for the next record. Stops once they exceed `MAX_GROUP_BYTES`, so that encoding the record blocks
+   * the thread for only a few milliseconds.
    */
   #takeGroup(): readonly PendingChange[] {
     let size = 0;
@@ -263,7 +265,10 @@ class RecordBuilder {
     this.#previousIndex = Math.min(this.#previousIndex, index);
   }
 
-  /** Returns the id of the log's last entry after all changes, or null if its term must be read from the disk. */
+  /**
+   * Returns the index and term of the log's last entry after all changes. Returns null if the term is not in memory,
+   * which can happen after a truncation.
+   */
   #last(): LogId | null {
     const entry = this.#entries.at(-1);
     if (entry !== undefined) return { index: entry.index, term: entry.term };

@@ -51,11 +51,12 @@ const NEW_STATE: LogState = { hardState: { term: 0, votedFor: null }, compacted:
 
 /**
  * Opens a directory that this process has locked. If the directory is new, creates its files. Otherwise verifies all
- * entries and completes the work that a crash interrupted:
+ * entries and repairs the effects of a crash. The log consists of files ("segments"), and each write to a segment is
+ * one "record" (log-record.ts). The repairs are:
  *
- * - If the last record was written only in part ("torn"), it is overwritten with zeros. No caller was told that this
- *   record is durable.
- * - If the last record is complete, it is written again, because it may have reached only the page cache, not the disk.
+ * - If the last record was written only in part ("torn"), it is overwritten with zeros. This is safe, because no caller
+ *   was told that the record is durable.
+ * - The last complete record is written again, because it may have reached only the page cache, not the disk.
  * - If the log lacks the snapshot's last entry, or has a different term at that index, the whole log is discarded (§7).
  *
  * @throws {CorruptLogError} when anything else is damaged, or when the snapshot or a part of the log is missing. The
@@ -92,7 +93,7 @@ export async function recover(
     if (state === null) await segments.append({ previousIndex: 0, entries: [], state: NEW_STATE });
     let incarnation = owner?.incarnation;
     if (incarnation === undefined) {
-      // An earlier process may have created the directory and died before the directory was durable.
+      // An earlier process may have created the directory and died before syncing its parent.
       await syncDirectory(dirname(directory), files);
       ({ incarnation } = await createIdentity(identityFile, identity, files));
     }
@@ -138,8 +139,8 @@ async function verifyLog(
 }
 
 /**
- * True if the last entry of the snapshot is in the log, or is the last entry that was compacted. If neither, the caller
- * must empty the log (§7).
+ * True if the last entry of the snapshot is in the log, or is the last entry that was compacted. If the result is
+ * false, the caller must empty the log (§7).
  */
 async function containsEntry(
   { compacted, last }: LogState,
@@ -177,8 +178,8 @@ async function listSegments(directory: string, files: Files): Promise<number[]> 
 
 /**
  * Reads the records of all segments and opens the log for writing after the last record. The returned `state` comes
- * from the last record, and is null if there are no records. Most blocks are not verified yet: `LogReader.scan`
- * verifies them later.
+ * from the last record, and is null if there are no records. Most entries are not verified here: `LogReader.scan`
+ * verifies their checksums later.
  *
  * @param numbers the numbers of the segments, ascending; at least one
  * @throws {CorruptLogError} when an acknowledged record is damaged, or a segment is missing
@@ -247,12 +248,12 @@ class LogScan {
   sequence: number | null = null;
   /** The end of the log; null until `add` has reached the segment in which the log ends. */
   end: LogEnd | null = null;
-  /** The empty segment after the end of the log. */
+  /** The next segment, if an earlier run has created it in advance. It has no records yet. */
   ahead: SegmentHeader | null = null;
   /**
-   * The last record, or the end mark that closes a full segment, whichever was written later. If the process was killed
-   * or the disk failed during this write, the data may have reached only the page cache. All earlier writes are
-   * durable.
+   * The last write to the log: a record, or the end mark that closes a full segment. `openLog` repeats this write. If
+   * the process was killed or the disk failed during the original write, the data may have reached only the page cache.
+   * All earlier writes are durable.
    */
   lastWrite: Write | null = null;
   readonly #slice = new TimeSlice();
@@ -289,7 +290,7 @@ class LogScan {
     }
     if (endMark !== null) {
       this.#checkSequence(endMark, file);
-      this.sequence = endMark.sequence - 1; // the next record has the same number as the end mark
+      this.sequence = endMark.sequence - 1; // the next record has the same sequence number as the end mark
     }
     const write = endMark ?? last;
     if (write !== undefined)
@@ -303,9 +304,10 @@ class LogScan {
 }
 
 /**
- * Finds the end of the log, in a segment without an end mark. The caller has read `records` and stopped at `offset`,
- * where it found no valid header. If the last record is torn, removes it from `records`. Only the last record can be
- * torn, because each record is durable before the next record is written.
+ * Finds the end of the log in the active segment, which is the first segment without an end mark. The caller has read
+ * `records` and stopped at `offset`, where it found no valid header. If the last record is torn (written only in part),
+ * removes it from `records`. Only the last record can be torn, because each record is durable before the next record is
+ * written.
  */
 function findEnd(
   bytes: Uint8Array,

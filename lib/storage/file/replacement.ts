@@ -5,9 +5,10 @@ import { type Files, POOL } from "./disk.js";
 import { segmentNumber } from "./segment.js";
 
 /**
- * Replaces the data in a directory, and keeps the old data as a backup. Swapping in another directory by a rename is
- * not an option, because the directory may be a mount point. Instead, the new data is written to a subfolder. The
- * subfolder's name tracks the progress, so that the replacement can continue after a crash:
+ * Replaces the data in a directory, and keeps the old data as a backup. The directory may be a mount point, so it can't
+ * simply be renamed and replaced by a new directory. Instead, the new data is written to a subfolder. The subfolder's
+ * name records the progress, so that the replacement can continue after a crash. `<term>` is the Raft term of the new
+ * data:
  *
  * ```
  * recovery.tmp            the new data is incomplete; the old data is still in effect
@@ -19,8 +20,9 @@ import { segmentNumber } from "./segment.js";
 const INCOMPLETE = "recovery.tmp";
 
 /**
- * Lets `write` fill a folder with new data. The next `open` of the directory puts this data in place. The caller must
- * hold the lock of the directory, and must not write to the old data afterwards.
+ * Calls `write` to fill the subfolder with the new data. The next `FileStorage.open` of the directory replaces the old
+ * data with the new data. The caller must hold the lock of the directory, and must not write to the old data
+ * afterwards.
  */
 export async function prepareReplacement(
   directory: string,
@@ -48,7 +50,7 @@ export async function finishReplacement(directory: string, files: Files): Promis
     const [, term, step] = /^recovery-(\d+)\.(ready|moving)$/.exec(name) ?? [];
     if (term === undefined) continue;
     const moving = join(directory, `recovery-${term}.moving`);
-    await syncDirectory(directory, files); // an earlier process may have died before the folder's name was durable
+    await syncDirectory(directory, files); // an earlier process may have renamed the folder and died before syncing
     if (step === "ready") {
       const old = oldDataFolder(directory, Number(term));
       await makeDirectory(old, files);

@@ -55,7 +55,8 @@ export function isUnfinishedSegment(name: string): boolean {
 /**
  * A segment that is open for writing. The file is created at its full length and filled with zeros, for two reasons:
  *
- * - An append changes no metadata of the file system. So a small append takes half as long as in a growing file.
+ * - An append doesn't grow the file, so the file system has no metadata to sync. This halves the time of a small
+ *   append.
  * - After a crash, the sectors that were not written still hold zeros. This is how `isTorn` (log-record.ts) recognises
  *   an interrupted write.
  */
@@ -71,8 +72,9 @@ export class Segment implements SegmentHeader {
   ) {}
 
   /**
-   * Creates a segment durably and opens it. `files` creates the file; `writer` opens it and performs all later writes,
-   * possibly in another thread. Replaces any segment with the same number.
+   * Creates a segment durably and opens it. Replaces any segment with the same number.
+   * @param files used to create the file
+   * @param writer used to open the finished file and for all later writes; may run in a different thread from `files`
    */
   static async create(
     directory: string,
@@ -85,9 +87,9 @@ export class Segment implements SegmentHeader {
     const header: SegmentHeader = { number, length, salt: randomBytes(4).readUInt32LE() };
     const temporary = `${file}.tmp`;
     try {
-      // The zeros are written in pieces. On Linux, `O_DSYNC` syncs each piece separately. A concurrent append to the
-      // log then waits for the disk to sync one piece at most, rather than the whole file. This makes a series of 16 kB
-      // appends 20 % faster.
+      // The zeros are written in pieces. On Linux, `O_DSYNC` syncs each piece separately. Meanwhile, appends to the
+      // current segment compete for the same disk. Each of them waits for the sync of one piece at most, rather than of
+      // the whole file. This makes a series of 16 kB appends 20 % faster.
       const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC;
       const handle = await files.open(temporary, flags, FILE_MODE);
       try {

@@ -15,15 +15,15 @@ import { readPart, Segment, type SegmentHeader, segmentName } from "./segment.js
 import { isOutOfSpace, SPACE_RETRY_MS } from "./shortages.js";
 
 /**
- * Each segment is twice as long as the previous segment, within these bounds. If a record would not fit, the segment is
- * made long enough for the record.
+ * Each segment (log file) is twice as long as the previous segment, within these bounds. If a record would not fit, the
+ * segment is made long enough for the record.
  */
 const MIN_SEGMENT_BYTES = 256 * 1024;
 const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
 
 /**
- * The space at the end of each segment that is off limits to commands. When the disk is full, this reserve still has
- * room for the terms, votes and no-op entries of about 20 elections.
+ * Records that contain commands may not use the last 32 KiB of a segment. When the disk is too full for another
+ * segment, this reserve still has room for the terms, votes and no-op entries of about 20 elections.
  */
 const RESERVE_BYTES = 32 * 1024;
 
@@ -44,13 +44,13 @@ interface LogEnd {
 }
 
 /**
- * The log as a sequence of files, called segments. Records are appended to the active segment, one at a time. When the
- * active segment is half full, the next segment is created in the background. As a result, appends rarely wait for a
- * new file. This halves the p99.8 latency of 16 kB appends. The oldest segment is removed once all its entries are
- * compacted.
+ * The log as a sequence of files, called segments. Each write is one record (log-record.ts). Records are appended to
+ * the active segment, one at a time. When the active segment is half full, the next segment is created in the
+ * background. Appends then rarely wait for a new file, which halves the p99.8 latency of 16 kB appends. The oldest
+ * segment is removed once all its entries are compacted.
  *
  * The storage reports a full disk as soon as there is no space for the next segment. The node then refuses new
- * commands. Commands that it has already accepted can still use the rest of the active segment.
+ * commands. Commands that the node has already accepted can still go into the rest of the active segment.
  *
  * ```
  * log-0000000007   ├ record ┼ record ┼ record ┼ end ┤
@@ -67,7 +67,8 @@ export class Segments {
   #position: number;
   #sequence: number;
   /**
-   * The segment after the active segment; null if its creation has not begun. Resolves to null if the disk was full.
+   * The segment after the active segment. The field is null if its creation has not begun. The promise resolves to null
+   * if the disk had no space for the segment.
    */
   #next: Promise<Segment | null> | null = null;
   /** The timer that retries creating `#next` while the disk is full. */
@@ -109,15 +110,15 @@ export class Segments {
     const { bytes, blocks } = encodeRecord(record);
     const hasCommands = record.entries.some(({ kind }) => kind === "command");
     const needed = bytes.length + (hasCommands ? RESERVE_BYTES : 0);
-    // Keep one sector free for the end mark.
+    // Keep one sector free for the end mark, the special record that closes a full segment.
     if (this.#position + needed + SECTOR_BYTES > this.#active.length) await this.#beginNext(needed);
     const { number, salt, length } = this.#active;
     const offset = this.#position;
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
     await this.#active.write(bytes, offset);
 
-    // The disk may have been reported as full because the leader's snapshot did not fit. Clear that report: the log is
-    // advancing without the snapshot.
+    // The disk may have been reported as full because a snapshot from the leader did not fit. New entries show that the
+    // node no longer needs that snapshot, so clear the report.
     if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot");
     const isFirstOfSegment = this.#latest !== number;
     this.#latest = number;
@@ -133,8 +134,8 @@ export class Segments {
       });
     this.extents.compact(record.state.compacted.index);
     if (this.#position > length / 2) this.#next ??= this.#createAhead();
-    // Compaction normally removes old segments, but it runs only when the log gains entries. Segments can also fill up
-    // with nothing but terms and votes, so look for unused segments whenever a new segment begins.
+    // Old segments are normally removed after a compaction. But a node that writes only terms and votes fills segments
+    // without ever compacting. So also remove unused segments whenever a new segment begins.
     if (isFirstOfSegment) this.removeUnused().catch((error: unknown) => (this.#removalError = error as Error));
   }
 
@@ -165,12 +166,13 @@ export class Segments {
   }
 
   /**
-   * Removes the segments whose entries are all compacted. Begins with the oldest, so that a crash leaves no gap.
+   * Removes the segments whose entries are all compacted. Begins with the oldest, so that the remaining segments are
+   * consecutive even after a crash.
    * @throws {StorageError} when a segment can't be deleted
    */
   removeUnused(): Promise<void> {
-    // The last record holds the current term and vote, so its segment must stay. If the active segment is still empty,
-    // the last record is in the previous segment.
+    // The last record holds the current term and vote, so its segment (`#latest`) must stay. That is not always the
+    // active segment, which may still be empty.
     const firstUsed = Math.min(this.extents.get(0)?.segment ?? Infinity, this.#latest ?? 0);
     const removed = this.#inUse.then(() => this.#removeBefore(firstUsed));
     this.#inUse = removed.catch(() => undefined);
@@ -202,7 +204,10 @@ export class Segments {
     }
   }
 
-  /** Writes the end mark and makes the next segment active. The next segment has room for a record of `bytes` bytes. */
+  /**
+   * Writes the end mark and makes the next segment active. Ensures that a record of `bytes` bytes fits into the next
+   * segment.
+   */
   async #beginNext(bytes: number): Promise<void> {
     const ended = this.#active;
     const next = this.#nextOf(2 * SECTOR_BYTES + bytes, this.#next);
@@ -218,8 +223,8 @@ export class Segments {
   }
 
   /**
-   * Returns the segment that was created ahead. If there is none, or if it has fewer than `minBytes`, creates a
-   * segment.
+   * Returns the segment that was created in advance. If there is none, or if it is shorter than `minBytes`, creates a
+   * new segment.
    */
   async #nextOf(minBytes: number, createdAhead: Promise<Segment | null> | null): Promise<Segment> {
     const ready = await createdAhead;
@@ -232,8 +237,8 @@ export class Segments {
   #createAhead(): Promise<Segment | null> {
     const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
       if (!isOutOfSpace(error)) {
-        // This error surfaces only when an append needs the segment. Clear any earlier report of a full disk, or the
-        // node would keep refusing commands and that append might never come.
+        // The node sees this error only when an append needs the new segment. While the disk is reported as full, the
+        // node refuses commands, so such an append might never come. Therefore clear the report.
         this.disk.shortages.noteSpace("nextSegment");
         throw error;
       }
@@ -261,7 +266,10 @@ export class Segments {
 
 const MAX_EXTENT_BYTES = 64 * 1024;
 
-/** A contiguous part of one segment. It may span several records, and its blocks hold consecutive entries. */
+/**
+ * A byte range of one segment, from `offset` to `end`, that holds consecutive entries. The entries are stored in
+ * checksummed blocks (log-block.ts). An extent may span several blocks and several records.
+ */
 export interface Extent {
   readonly segment: number;
   readonly offset: number;
@@ -272,8 +280,9 @@ export interface Extent {
 }
 
 /**
- * Maps log indexes to places in the segments. The extents cover the log without a gap. Compared with a map of single
- * blocks, extents take less memory and make reading small records three times faster.
+ * Maps log indexes to places in the segments. Every entry of the log is in one extent. Neighbouring blocks share an
+ * extent. Compared with tracking each block separately, this takes less memory and makes reading small records three
+ * times faster.
  *
  * ```
  * segment 7   record [1 2 3] · record [4]       segment 8   record, previousIndex 3 [4' 5']
@@ -283,8 +292,8 @@ export interface Extent {
 export class Extents {
   #extents: Extent[] = [];
   /**
-   * True if the next block may join the last extent. False after a truncation, because truncated entries lie between
-   * the last extent and the next block.
+   * True if the next block may join the last extent. False after a truncation: the truncated entries stay in the file,
+   * and a joined extent would include them.
    */
   #isLastOpen = false;
 

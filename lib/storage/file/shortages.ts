@@ -7,15 +7,15 @@ import { BehaviorSubject, type Observable } from "rxjs";
 export const SPACE_RETRY_MS = 500;
 const DESCRIPTOR_RETRY_MS = 20;
 
-/** A write that the log needs in order to advance: a record, the next log file, or a snapshot from the leader. */
+/** The writes without which the log can't grow: a log record, the next log file, and a snapshot from the leader. */
 type Need = "record" | "nextSegment" | "snapshot";
 
 /**
  * Retries calls that fail for lack of disk space or file descriptors. To the node, such a call merely looks slow. There
- * are no retries while the storage opens or closes, because the node's `start()` and `stop()` must not hang.
+ * are no retries while the storage is opening or closing, because the node's `start()` and `stop()` must not hang.
  */
 export class Shortages {
-  /** The work that waits for space. */
+  /** The writes that have failed for lack of space. The disk counts as full until this set is empty. */
   readonly #unmet = new Set<Need>();
   readonly #full = new BehaviorSubject<string | null>(null);
   /** See `Storage.full`. */
@@ -48,8 +48,9 @@ export class Shortages {
   }
 
   /**
-   * Repeats the write of a record until the disk has space for it. `write` must write every byte again. After a failed
-   * sync, the system may have dropped the data, so a second sync alone would prove nothing.
+   * Repeats the write of a record until the disk has space for it. Each call of `write` must write the whole record
+   * again, not only repeat the sync. After a failed sync, the operating system may drop the data, and a second sync
+   * could then succeed although the data is not on the disk.
    */
   async withSpace(write: () => Promise<void>): Promise<void> {
     for (;;) {
@@ -64,7 +65,7 @@ export class Shortages {
     }
   }
 
-  /** Repeats a file call until it gets a descriptor. */
+  /** Repeats `call` for as long as it fails because no file descriptor is free. */
   async withDescriptor<T>(call: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
@@ -75,7 +76,7 @@ export class Shortages {
     }
   }
 
-  /** Returns false if the caller must give up. */
+  /** Waits before a retry. Returns false if the caller must give up, because the storage is opening or closing. */
   async #wait(ms: number): Promise<boolean> {
     return this.#isOpen && (await delay(ms, true, { signal: this.#closing.signal }).catch(() => false));
   }

@@ -23,8 +23,8 @@ import { isOutOfSpace } from "./shortages.js";
 export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 
 /**
- * A snapshot is synced every 4 MiB while it is written. Log reads share a thread with snapshot writes, so one large
- * sync at the end would stall them.
+ * A snapshot is synced every 4 MiB while it is written. One large sync at the end would stall reads of the log, which
+ * run in the same thread.
  */
 const CHUNKS_PER_SYNC = 16;
 
@@ -47,7 +47,9 @@ export interface PreparedSnapshot {
   discard(): Promise<void>;
 }
 
-/** Removes the temporary files that a crash has left. The caller must hold the lock of the directory. */
+/**
+ * Removes the temporary snapshot files that a crash has left behind. The caller must hold the lock of the directory.
+ */
 export async function removeTemporaries(directory: string, files: Files): Promise<void> {
   for (const name of await files.readdir(directory))
     if (name.startsWith(TEMPORARY)) await files.rm(join(directory, name), { force: true });
@@ -108,7 +110,10 @@ export async function openSnapshot(directory: string, files = POOL): Promise<Sna
   }
 }
 
-/** Opens snapshots for callers who may never read them to the end. `close` closes the files that are still open. */
+/**
+ * Opens snapshots for reading, and keeps track of the open files. A file closes itself once it is read, but a caller
+ * may abandon a snapshot before that. `close` closes these remaining files.
+ */
 export class SnapshotReaders {
   readonly #readers = new Set<SnapshotReader>();
   #isClosed = false;
