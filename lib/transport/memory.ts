@@ -48,9 +48,9 @@ const NO_FAULTS: LinkFaults = Object.freeze({
  * partitioned. All random choices come from one seed. Messages are not copied. Without faults, they are delivered at
  * once.
  *
- * Calls such as `isolate` make the affected transports emit on `connections` before the call returns. If the call comes
- * from inside a `connections` subscriber, the transports emit once that subscriber has returned. A delayed message is
- * lost if its link is down at the time of delivery.
+ * When a method such as `isolate` cuts or restores links, the affected transports emit on `connections` before the
+ * method returns. There is one exception: if a `connections` subscriber calls the method, the transports emit after
+ * that subscriber has returned. A delayed message is lost if its link is down at the time of delivery.
  *
  * @example
  * const network = new MemoryNetwork({ seed: 7 });
@@ -81,14 +81,16 @@ export class MemoryNetwork {
     this.#clock = options.clock ?? systemClock;
   }
 
-  /** Creates a transport for one run of one node. The transport joins the network when it is started. */
+  /**
+   * Creates a transport for one node. It joins the network when it is started. A restarted node needs a new transport.
+   */
   transport(): MemoryTransport {
     return new MemoryTransport(this);
   }
 
   /**
-   * Sets the faults of one direction of a link. Without `link`, sets the default for all links that have no setting of
-   * their own. Any fault missing from `faults` is turned off.
+   * Sets the faults of one direction of a link. If `link` is omitted, sets the default for all links that have no
+   * setting of their own. Faults that are not listed in `faults` are turned off.
    */
   setFaults(faults: Partial<LinkFaults>, link?: { readonly from: NodeId; readonly to: NodeId }): void {
     const whole = { ...NO_FAULTS, ...faults };
@@ -99,7 +101,8 @@ export class MemoryNetwork {
   }
 
   /**
-   * Calls `hook` for every message on a link that is not cut, before the link's faults apply. Null removes the hook.
+   * Calls `hook` for every message, before the link's faults apply. Messages on cut links never reach the hook. Null
+   * removes the hook.
    */
   intercept(hook: Intercept | null): void {
     this.#intercept = hook;
@@ -135,7 +138,7 @@ export class MemoryNetwork {
     this.refresh();
   }
 
-  /** Restores all links that were cut. The faults and the hook stay in force. */
+  /** Restores all links that were cut. Does not undo `setFaults` or `intercept`. */
   heal(): void {
     this.#blocked.clear();
     this.#isolated.clear();
@@ -210,7 +213,7 @@ export class MemoryNetwork {
     this.#isAnnouncing = false;
   }
 
-  /** Lets `peer` answer `transport`: adds a route from `peer` to `transport` if that route is missing. */
+  /** `transport` has a route to `peer`. If `peer` has no route back, adds one to its `guests`, so that it can reply. */
   #addWayBack(transport: MemoryTransport, peer: NodeId): void {
     const receiver = this.#receiver(transport, peer);
     const id = transport.identity?.nodeId;
@@ -278,7 +281,9 @@ interface Route {
 export class MemoryTransport implements Transport {
   /** The routes to the peers. */
   readonly routes = new Map<NodeId, Route>();
-  /** The routes for answers to guests. A guest lists this node as a peer, but this node does not list the guest. */
+  /**
+   * The routes for replies to guests. A guest is a node that has this node as a peer, but is not a peer of this node.
+   */
   readonly guests = new Map<NodeId, Route>();
   #identity: TransportIdentity | null = null;
   #isStopped = false;
@@ -354,7 +359,7 @@ export class MemoryTransport implements Transport {
     this.#connections.next(change);
   }
 
-  /** For `MemoryNetwork`: simulates a crash of the process. The streams stay open and go silent. @internal */
+  /** For `MemoryNetwork`: simulates a crash of the process. The observables go silent, but don't complete. @internal */
   disconnect(): void {
     this.#isStopped = true;
     this.routes.clear();

@@ -37,12 +37,12 @@ type State =
  * ```
  *
  * The peers are the nodes given to `setPeers`. Other nodes of the cluster, such as a new server, may connect too.
- * Messages to such a node use the connection that it has opened.
+ * Messages to such a node travel back on its incoming connection.
  *
  * `send` only queues a message. The queued messages are sent together when the node calls `flush()`, or at the latest
  * in the next microtask. Heartbeats, votes and replies are urgent: they overtake bulk messages, such as appends and
- * snapshots. They can even overtake a long message that is already partly sent. On each connection, urgent messages stay
- * in order among themselves, and so do bulk messages. A bulk message never overtakes an urgent message.
+ * snapshots. They can even overtake a long message that is already partly sent. Apart from this, the messages on one
+ * connection arrive in the order in which they were sent.
  *
  * Without `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
  * configuration mistakes, not against attackers.
@@ -144,8 +144,9 @@ export class TcpTransport implements Transport {
 
   send(to: NodeId, message: PeerMessage): void {
     if (this.#state.type !== "running") return;
-    // If our connection to the peer is down, fall back to the connection that the peer has opened to us. Our address
-    // for the peer may be outdated: while this node catches up, it takes addresses from old configurations.
+    // If our connection to the peer is down, fall back to the connection that the peer has opened to us. Our connection
+    // may be down only because we dial an outdated address: while this node catches up, it takes its peers' addresses
+    // from old configuration entries.
     const dialer = this.#dialers.get(to);
     const connection = dialer?.isDown === false ? dialer : (this.#state.listener.linkFrom(to) ?? dialer);
     if (connection === undefined || connection.queue === null) return;

@@ -27,13 +27,14 @@ import {
  * append           [5, …, term, round, previous.index, previous.term, commit, [index, term, kind, payload, index, …]]
  * installSnapshot  [10, …, term, round, last.index, last.term, configurationIndex, bytes, configuration,
  *                   attempt, offset, checksum, done, data]
- * forwardRequest   [12, …, id, operation, timeoutMs, payload]; a traced proposal has its traceparent before the payload
+ * forwardRequest   [12, …, id, operation, timeoutMs, payload]; if it is traced, a traceparent precedes the payload
  * forwardReply     [13, …, id, true, index, term, value] or [13, …, id, false, code, message, leaderId]
  * ```
  *
- * `…` stands for the header, which every message has: the fields `history` and `incarnation` of `MessageHeader`.
+ * The `…` after the kind stands for two numbers that every message has (`MessageHeader`): `history` identifies the
+ * cluster, and `incarnation` identifies the sender's stored data.
  *
- * The numbers below are part of the protocol. Never change or reuse them.
+ * The numbers below encode the kinds, and are part of the protocol. Never change or reuse them.
  */
 export const WIRE_KIND = Object.freeze({
   preVoteRequest: 1,
@@ -62,8 +63,8 @@ type FieldType<T> = T extends number ? "uint" : T extends boolean ? "boolean" : 
 type FieldTypes<T> = { readonly [Name in keyof T]: FieldType<T[Name]> };
 
 /**
- * The fields of each fixed message, in the order in which they are sent. A log id is sent as its index and its term.
- * A follower whose disk is full appends one extra element, `true`, to its `appendReply` and `heartbeatReply`.
+ * The fields of each fixed message, in the order in which they are sent. A log id is sent as its index and its term. If
+ * a follower's disk is full, it adds one more element, `true`, at the end of its `appendReply` and `heartbeatReply`.
  */
 const FIXED_FIELDS: {
   readonly [Type in FixedMessage["type"]]: FieldTypes<
@@ -108,7 +109,7 @@ const FORWARD_ERROR_CODES: readonly ForwardErrorCode[] = Object.freeze([
   "storageFull",
 ]);
 
-/** Limits for one message. */
+/** Upper limits on the contents of one message. */
 const MAX_ENTRIES = 1 << 20;
 const MAX_CONFIGURATION_BYTES = 1 << 20;
 const MAX_ERROR_TEXT_LENGTH = 1024;
@@ -120,10 +121,14 @@ export const MAX_PAYLOAD_OVERHEAD_BYTES = 128;
 const ENTRY_FIELDS = 4;
 
 /**
- * True if a message must not wait behind bulk data. Heartbeats, votes and acknowledgements are urgent. An append is
- * never urgent, even without entries: the leader sends an empty append to ask if the earlier appends have arrived, so
- * the empty append must not overtake them. A `forwardReply` is urgent so that later appends and heartbeats can't
- * overtake it: a follower must learn the index of its forwarded command before it applies that command.
+ * True if a message must not wait behind bulk data. Heartbeats, votes and acknowledgements are urgent. Two cases are
+ * less obvious:
+ *
+ * - An append is never urgent, even without entries. The leader sends an empty append to ask if the earlier appends
+ *   have arrived, so the empty append must not overtake them.
+ * - A `forwardReply` is urgent. It tells a follower the log index of a command that the follower has forwarded. The
+ *   follower needs this index before it applies the command, so later appends and heartbeats must not overtake the
+ *   reply.
  */
 export function isUrgent({ type }: PeerMessage): boolean {
   return type !== "append" && type !== "installSnapshot" && type !== "forwardRequest";
@@ -134,8 +139,9 @@ function isFixed(message: PeerMessage): message is FixedMessage {
 }
 
 /**
- * Encodes messages. Long data (entries, a chunk of a snapshot, a payload) is the last element of its message. The
- * encoder returns this data as a separate part, so that it is not copied into the buffer of the packer.
+ * Encodes messages. An encoded message is a list of buffers, its "parts". Long data (entries, a chunk of a snapshot, a
+ * payload) is always the last element of a message, and gets a part of its own. This avoids copying it into the buffer
+ * of `packer`, the MessagePack encoder.
  */
 export class WireEncoder {
   readonly #encodedEntries = new Map<readonly Entry[], Uint8Array>();
@@ -182,7 +188,7 @@ export class WireEncoder {
     }
   }
 
-  /** Clears the cache of `#encodeEntries`. Call this after each turn of the node, when its messages are encoded. */
+  /** Clears the cache of `#encodeEntries`. Call this once all messages of a turn of the node have been encoded. */
   endTurn(): void {
     if (this.#encodedEntries.size > 0) this.#encodedEntries.clear();
   }
@@ -214,8 +220,8 @@ export class WireEncoder {
   }
 
   /**
-   * In one turn, the leader often sends the same array of entries to several followers. This array is encoded only
-   * once.
+   * In one turn, the leader often sends the same array of entries to several followers. The cache ensures that such an
+   * array is encoded only once.
    */
   #encodeEntries(entries: readonly Entry[]): Uint8Array {
     let encoded = this.#encodedEntries.get(entries);
@@ -317,8 +323,8 @@ const TYPES: ReadonlyMap<unknown, PeerMessage["type"]> = new Map(
  * Decodes a message and checks the type and the range of every field. Whether the values make sense in Raft is checked
  * later, by the core.
  *
- * @param isOwned true if the caller hands over `bytes` for good, so the message may point into them. If false, the
- * bytes are copied where necessary.
+ * @param isOwned true if the caller will never reuse `bytes`. Payloads in the message are then views of `bytes`. If
+ * false, the payloads are copies.
  * @throws {Error} that says what is wrong
  */
 export function decodeMessage(packer: WirePacker, bytes: Uint8Array, isOwned: boolean): PeerMessage {

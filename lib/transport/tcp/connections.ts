@@ -42,7 +42,7 @@ type DialerState =
  */
 export class Dialer {
   #state: DialerState = { type: "waiting", timer: null };
-  /** The `up` field of the last `ConnectionChange` that was emitted; null before the first one. */
+  /** Whether the connection was last reported as up or as down in `connections`; null before the first report. */
   #isUp: boolean | null = null;
   /** How many reconnects were scheduled since the connection was last open. Each one doubles the next wait. */
   #failures = 0;
@@ -77,7 +77,7 @@ export class Dialer {
     this.link?.flush();
   }
 
-  /** Opens the connection now, if this dialer is waiting. */
+  /** Opens the connection now, without waiting for the timer. Does nothing unless the state is `waiting`. */
   dial(): void {
     if (this.#state.type !== "waiting") return;
     if (this.#state.timer !== null) clearTimeout(this.#state.timer);
@@ -95,8 +95,8 @@ export class Dialer {
         const problem = this.#problemOf(greeting);
         if (problem === "") return this.#connected(socket, queue, rest);
         socket.on("error", () => undefined).destroy();
-        // `connections` emits only changes, so it stays silent if the peer was already down. The user must still learn
-        // that the peer belongs to another cluster, so report this in `rejections`.
+        // The user must learn that the peer belongs to another cluster. `connections` would not emit this problem if
+        // the peer was already down, because it emits only changes between up and down. So report it in `rejections`.
         if (problem.endsWith(ANOTHER_CLUSTER) && !this.#hasMetAnotherCluster) {
           this.#hasMetAnotherCluster = true;
           this.context.rejections.next({ from: this.peer, reason: ANOTHER_CLUSTER });
@@ -130,7 +130,10 @@ export class Dialer {
     return state;
   }
 
-  /** Returns what is wrong with the peer's greeting, or an empty string if the connection is usable. */
+  /**
+   * Returns what is wrong with the peer's greeting (its first message, see greeting.ts), or an empty string if the
+   * connection is usable.
+   */
   #problemOf(greeting: Greeting): string {
     if (greeting.refusal !== "") return `refused by the peer: ${greeting.refusal}`;
     const refusal = refusalOf(greeting, this.context.identity);
@@ -167,12 +170,13 @@ export class Dialer {
   }
 }
 
-/** The time that a dialer waits for a look-up before it uses the last known addresses. */
+/** How long a dialer waits for a DNS look-up before it uses the last known IP addresses. */
 const LOOKUP_WAIT_MS = 20;
 
 /**
- * Returns the look-up function for one dialer. `dns.lookup` needs Node's thread pool, which the application may occupy
- * for seconds. If a look-up is slow or fails temporarily, the dialer uses the last known addresses.
+ * Returns the DNS look-up function for one dialer. `dns.lookup` needs Node's thread pool, which the application may
+ * occupy for seconds. If a look-up is slow or fails temporarily, the dialer uses the last known IP addresses of the
+ * host.
  *
  * Those addresses may be outdated, and dialing them can waste all of `handshakeTimeoutMs`. If the slow look-up
  * eventually returns different addresses, `giveUp` is called to abort the connection attempt, and the next attempt uses
@@ -203,8 +207,8 @@ function lookupWithFallback(giveUp: () => boolean): LookupFunction {
       const isOutdated = waiting === null && known !== null && sortedText(known[1]) !== sortedText(addresses);
       known = [null, addresses, family];
       answer(...known);
-      // Never abort two attempts in a row. If the name server returns different addresses each time, the dialer would
-      // otherwise never connect.
+      // Never abort two attempts in a row. A name server may return different addresses each time. If every change
+      // aborted an attempt, the dialer would never connect.
       hasGivenUp = isOutdated && !hasGivenUp && giveUp();
     });
   };
@@ -229,9 +233,11 @@ const MAX_GUEST_QUEUE_BYTES = 1 << 20;
  * accepted ──► stranger ──greeting──► link from a peer, or from a guest
  * ```
  *
- * - A **stranger** is a connection whose greeting has not been accepted yet.
- * - A **guest** is a node of the cluster that is not a peer of this node, such as a new server, or a server that was
- *   down while the membership changed. Guests may connect, because this node may not know the newest membership.
+ * - A **stranger** is a connection whose greeting has not been accepted yet. The greeting is the first message, in
+ *   which a node identifies itself (greeting.ts).
+ * - A **guest** is a node of the same cluster that is not among this node's peers. Examples are a new server, and a
+ *   server that was down while the membership changed. Guests are allowed because this node's list of peers may be
+ *   outdated.
  *
  * When there are too many connections, strangers are closed first, then the connections of guests. Connections of peers
  * stay open.
@@ -286,7 +292,8 @@ export class Listener {
   }
 
   /**
-   * Closes strangers immediately, and closes each link after its buffered data is sent. Resolves when all are closed.
+   * Closes strangers immediately, and closes each established connection after its buffered data is sent. Resolves when
+   * all connections are closed.
    */
   close(): Promise<void> {
     for (const giveUp of [...this.#pendingSockets.values()]) giveUp("stopping");
@@ -301,7 +308,7 @@ export class Listener {
     }
     const failed = (reason: string, isSilent: boolean): void => {
       this.#pendingSockets.delete(socket);
-      if (!isSilent) this.#reject(null, reason); // port checks connect without sending a byte; don't report them
+      if (!isSilent) this.#reject(null, reason); // don't report health checks, which connect but send nothing
     };
     const ready = (secured: Socket, verifyName: VerifyName): void => {
       const giveUp = awaitGreeting(secured, this.context.settings.handshakeTimeoutMs, {
@@ -354,14 +361,14 @@ export class Listener {
   }
 
   /**
-   * Decides what to do with a new connection from a node id that has a connection already. Probes the old connection:
+   * Handles a new connection from a node id that is already connected. Probes the old connection with a ping:
    *
    * - If the old connection does not answer, the node has restarted or lost its connection. The new connection replaces
    *   the old one.
-   * - If the old connection answers, a second node uses the same id by mistake. The new connection is refused. If it
-   *   were accepted, the two nodes would replace each other's connections again and again.
+   * - If the old connection answers, a second node uses the same id by mistake. The new connection is refused.
+   *   Accepting it would make the two nodes replace each other's connections again and again.
    *
-   * During the probe, the new connection is a stranger, and no data is read from it.
+   * During the probe, the new connection still counts as a stranger, and no data is read from it.
    */
   #resolveDuplicate(raw: Socket, known: Link, socket: Socket, greeting: Greeting, rest: Buffer): void {
     const { pingIntervalMs, handshakeTimeoutMs } = this.context.settings;
@@ -401,7 +408,7 @@ export class Listener {
         this.#openLinks -= 1;
         if (this.#links.get(from) === link) this.#links.delete(from);
       },
-      // All guests share one budget of `maxFrameBytes` for partly received frames.
+      // The partly received frames of all guests together may take at most `maxFrameBytes` of memory.
       mayHoldMore: () => this.context.isPeer(from) || this.#bytesHeldForGuests() <= settings.maxFrameBytes,
     });
     this.#openLinks += 1;
@@ -446,8 +453,8 @@ export interface AcceptOutcome {
   /** Called when `socket` is ready for data. */
   ready(socket: Socket, verifyName: VerifyName): void;
   /**
-   * Called when the connection was closed before it was ready. `isSilent` is true if the other side has sent no byte
-   * and this node did not cause the failure.
+   * Called when the connection was closed before it was ready. `isSilent` is true if the failure is not worth
+   * reporting: the other side has sent nothing, and the cause was not an error on this node.
    */
   failed(reason: string, isSilent: boolean): void;
 }
@@ -462,8 +469,9 @@ export interface DialTarget {
 export interface Sockets {
   readonly isSecure: boolean;
   /**
-   * Prepares an accepted connection. Returns a function that aborts the preparation: it closes the connection and
-   * reports the given reason. Returns null if the outcome has already been reported.
+   * Performs the TLS handshake of an accepted connection, if TLS is used, and reports the result to `outcome`.
+   * @returns a function that aborts the handshake: it closes the connection and passes its argument to
+   * `outcome.failed`. Null if `outcome` has already been called.
    */
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null;
   /** Connects to a peer. Calls `ready` when data may be written. After a failure, the socket emits `error`. */

@@ -1,7 +1,7 @@
 import { crc32 } from "node:zlib";
 
 /**
- * After the greeting, a connection carries frames:
+ * After the handshake (greeting.ts), a connection carries frames:
  *
  * ```
  * checksum │ length │ complement of the length │ type │ body
@@ -60,7 +60,10 @@ export function sealFrame(parts: readonly Uint8Array[], bytes: number, type: num
   writeUint32(first, 0, sum);
 }
 
-/** Adds `bytes` to a running checksum. Skips an empty array, for which `crc32` may reset the checksum. */
+/**
+ * Adds `bytes` to a running checksum. An empty array is skipped, because `crc32` may reset the checksum if it gets no
+ * bytes.
+ */
 function checksum(bytes: Uint8Array, before: number): number {
   return bytes.length === 0 ? before : crc32(bytes, before);
 }
@@ -108,7 +111,7 @@ function writeUint32(target: Uint8Array, at: number, value: number): void {
   target[at + 3] = value;
 }
 
-/** The first allocation for an incomplete frame. The buffer grows as bytes arrive. */
+/** The initial size of the buffer for an incomplete frame. The buffer grows as bytes arrive. */
 const FIRST_ALLOCATION_BYTES = 64 << 10;
 
 const NOTHING: Uint8Array = new Uint8Array(0);
@@ -142,7 +145,7 @@ export class FrameReader {
   #partial: Uint8Array | null = null;
   #filled = 0;
   #sum = 0;
-  /** The pieces of the message whose last piece has not arrived. */
+  /** The pieces of a long message that have arrived so far. */
   #pieces: Uint8Array[] = [];
 
   constructor(maxFrameBytes: number) {
@@ -184,7 +187,9 @@ export class FrameReader {
     return false;
   }
 
-  /** Keeps the current piece. Returns true if it completes a message, which then becomes the current frame. */
+  /**
+   * Stores the current frame, which is a piece. If it is the last piece, joins all pieces into `body` and returns true.
+   */
   #addPiece(): boolean {
     const bytes = this.#pieces.length * PIECE_BYTES + this.#length;
     if (bytes > this.#maxFrameBytes) throw new Error(`pieces of ${bytes} bytes; at most ${this.#maxFrameBytes}`);
@@ -205,7 +210,8 @@ export class FrameReader {
     if (this.#partial === null) {
       const available = this.#chunk.length - this.#at - FRAME_HEADER_BYTES;
       if (available < 0) {
-        // Copies the rest, so that the chunk can be freed. The `slice` of a `Buffer` would not copy.
+        // The header is incomplete. Copy the remaining bytes, so that the chunk can be freed. (`slice` would not copy a
+        // `Buffer`.)
         this.#chunk = this.#at === this.#chunk.length ? NOTHING : new Uint8Array(this.#chunk.subarray(this.#at));
         this.#at = 0;
         return false;

@@ -7,8 +7,8 @@ import type { TransportIdentity } from "../../ports.js";
 
 /**
  * The first message on a connection, in each direction. The dialing node sends its greeting first. The accepting node
- * answers with a greeting of its own. To refuse the connection, it puts the reason in `refusal`, which is otherwise
- * empty.
+ * answers with a greeting of its own. To refuse the connection, the accepting node puts the reason in `refusal`. In all
+ * other greetings, `refusal` is empty.
  *
  * ```
  * 'RXRF' │ version │ length │ checksum │ history │ clusterId │ from │ to │ refusal
@@ -19,7 +19,10 @@ import type { TransportIdentity } from "../../ports.js";
  * the same layout in every version of the protocol, so that a node can always detect a version mismatch.
  */
 export interface Greeting {
-  /** A random number that tells apart two clusters with the same `clusterId`; 0 if the sender doesn't know it yet. */
+  /**
+   * A random number that is chosen when a cluster is founded or recovered. It tells apart two clusters with the same
+   * `clusterId`. 0 if the sender doesn't know the number yet.
+   */
   readonly history: number;
   readonly clusterId: string;
   readonly from: NodeId;
@@ -48,7 +51,7 @@ export class OtherVersionError extends Error {
   }
 }
 
-/** The greeting with which this node opens or accepts a connection to `to`. */
+/** Returns this node's greeting to the node `to`. It is used both to open and to accept a connection. */
 export function greetingTo(to: NodeId, own: TransportIdentity): Greeting {
   return { history: own.history?.() ?? 0, clusterId: own.clusterId, from: own.nodeId, to, refusal: "" };
 }
@@ -125,13 +128,13 @@ export function refusalOf(greeting: Greeting, own: TransportIdentity): string {
   return "";
 }
 
-/** The `reason` that `GreetingOutcome.failed` gets if the other side closed the connection without an error. */
+/** The `reason` passed to `GreetingOutcome.failed` if the other side closes the connection cleanly before it greets. */
 export const CLOSED_EARLY = "closed before the greeting";
 
 interface GreetingOutcome {
   /**
-   * Called when a greeting has arrived. `rest` holds the bytes that have arrived after the greeting. From now on, the
-   * implementation of `greeted` is responsible for the socket.
+   * Called when a greeting has arrived. `rest` holds the bytes that have arrived after the greeting. From now on, this
+   * callback is responsible for the socket.
    */
   greeted(greeting: Greeting, rest: Buffer): void;
   /**

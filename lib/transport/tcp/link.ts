@@ -11,9 +11,10 @@ import { MAX_WINDOW_RECEIPTS, RECEIPT_BYTES, type SendQueue } from "./send-queue
 const MAX_HELD_BYTES = 64 << 10;
 
 /**
- * The most receipts that may wait to be written to the socket. (A receipt acknowledges bulk data, for flow control.) A
- * correct peer has at most `MAX_WINDOW_RECEIPTS` requests outstanding. The limit is twice that, because the peer may
- * read a receipt and request the next one before our socket reports the first as written.
+ * For flow control, the peer regularly requests a "receipt", an acknowledgement that its data has arrived
+ * (send-queue.ts). This constant limits the receipts that wait to be written to the socket. A correct peer has at most
+ * `MAX_WINDOW_RECEIPTS` requests outstanding. The limit is twice as high, because our count lags: the peer may read a
+ * receipt and request another before our socket reports that the first receipt was written.
  */
 const MAX_UNWRITTEN_RECEIPTS = 2 * MAX_WINDOW_RECEIPTS;
 
@@ -29,8 +30,8 @@ export class Link {
   readonly #reader: FrameReader;
   #silentIntervals = 0;
   /**
-   * The bytes received so far, minus `RECEIPT_BYTES` for each receipt that the peer has requested. A negative value
-   * means that the peer requests receipts more often than the protocol allows.
+   * The peer may request one receipt for every `RECEIPT_BYTES` that it sends. This field holds the bytes received so
+   * far, minus `RECEIPT_BYTES` for each request. A negative value means that the peer has requested too many receipts.
    */
   #bytesWithoutReceipt = 0;
   #unwrittenReceipts = 0;
@@ -85,9 +86,9 @@ export class Link {
   }
 
   /**
-   * Sends a ping. Closes the link if nothing has arrived for `maxSilentIntervals` ping intervals. Counting calls of
-   * this method, rather than elapsed time, avoids blaming the peer when this process stalls: even a long stall counts
-   * as one interval.
+   * Sends a ping. Closes the link if nothing has arrived for `maxSilentIntervals` ping intervals. The silence is
+   * measured in calls of this method, not in elapsed time. So if this process stalls, the peer is not blamed: even a
+   * long stall counts as one interval.
    */
   ping(): void {
     this.#silentIntervals += 1;
@@ -106,7 +107,8 @@ export class Link {
    */
   probe(timeoutMs: number, callback: (isAlive: boolean) => void): void {
     let isAsked = false;
-    // Data that arrived before the ping proves nothing. `setImmediate` lets the socket read this data first.
+    // Data may already be waiting in the socket, but it doesn't prove that the peer is still alive. `setImmediate` lets
+    // the socket read this old data before the ping is sent.
     const ask = setImmediate(() => {
       isAsked = true;
       this.#sendEmpty(FRAME_TYPE.ping);
@@ -146,7 +148,7 @@ export class Link {
     this.#probe?.(true);
     const reader = this.#reader;
     reader.push(chunk);
-    // A subscriber that gets a message may close the link.
+    // Check the state before each frame, because a subscriber of `messages` may close the link.
     while (this.#state !== "closed") {
       let message: PeerMessage | null = null;
       try {
@@ -166,16 +168,16 @@ export class Link {
   }
 
   /**
-   * Answers a ping. If the socket is still sending other data, no pong is needed, because this data also shows that
-   * this node is alive. Without this rule, pongs would pile up for a peer that never reads.
+   * Answers a ping. Skips the pong if the socket is still sending other data, because any data shows the peer that this
+   * node is alive. If every ping were answered, pongs would pile up for a peer that never reads.
    */
   #pong(): void {
     if (this.socket.writableLength === 0) this.#sendEmpty(FRAME_TYPE.pong);
   }
 
   /**
-   * Writes directly to the socket, because the queue drops frames when it is full. The peer would wait forever for a
-   * dropped receipt, which would permanently reduce how much data it may have in flight.
+   * Answers a request for a receipt. Bypasses the send queue, which drops frames when it is full. A receipt must never
+   * be dropped: the peer would count the data as in flight forever, and could send less from then on.
    */
   #sendReceipt(): void {
     this.#bytesWithoutReceipt -= RECEIPT_BYTES;

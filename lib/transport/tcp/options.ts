@@ -49,8 +49,8 @@ export interface TcpTransportOptions {
   readonly maxSilentIntervals?: number;
   /**
    * The maximum number of accepted connections. When this number is reached, the transport makes room for a new
-   * connection: it closes a connection whose sender has not identified itself yet, or is not a peer. If all connections
-   * belong to peers, the new connection is closed. Default 256.
+   * connection: it closes a connection from a node that has not identified itself yet, or else from a node that is not
+   * a peer. If all connections belong to peers, the new connection is closed. Default 256.
    */
   readonly maxConnections?: number;
 }
@@ -123,7 +123,8 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
     return problems;
   } catch (error) {
     const reason = messageOf(error);
-    // Report the reason as `value`, because the real value contains the private key.
+    // `value` appears in the error message. The option's real value contains the private key, so show the reason
+    // instead.
     return [
       {
         option: "tls",

@@ -8,22 +8,22 @@ import { emptyFrame, type Frame, FRAME_HEADER_BYTES, FRAME_TYPE } from "./frames
 const URGENT_EXTRA_BYTES = 256 << 10;
 
 /**
- * The approximate memory that a queued frame needs in addition to its bytes. The queue counts this overhead, because
- * millions of tiny frames would otherwise take far more memory than the queue's limit.
+ * The approximate memory that a queued frame needs in addition to its bytes. This overhead counts towards the queue's
+ * limit. If only the bytes counted, millions of tiny frames could take far more memory than the limit.
  */
 const FRAME_COST_BYTES = 128;
 
 /**
- * If the parts of a write are shorter than this on average, they are copied into one buffer. The copy costs less than a
- * system call with many buffers.
+ * One write to the socket consists of many buffers. If they are shorter than this on average, they are first copied
+ * into one buffer. The copy costs less than a system call with many buffers.
  */
 const COPY_BELOW_BYTES = 8 << 10;
 
 /**
  * The frames that wait to be sent on one connection, in two queues. Urgent frames, such as heartbeats, are sent first,
  * and bulk frames, such as appends, never overtake them. Bulk frames are moved to the socket only while the socket's
- * buffer holds less than `maxSocketBytes` and the `SendWindow` is open. This limits the data that can be ahead of a
- * heartbeat.
+ * buffer holds less than `maxSocketBytes` and the `SendWindow` is open. Both conditions limit how much bulk data a
+ * heartbeat may have to wait behind.
  */
 export class SendQueue {
   readonly window = new SendWindow();
@@ -83,12 +83,18 @@ export class SendQueue {
 
 /** Each time it has sent this much bulk data, the sender asks the peer for an acknowledgement, called a receipt. */
 export const RECEIPT_BYTES = 128 << 10;
-/** The bounds of the `SendWindow`, in outstanding receipts. They equal 512 KiB (42 ms at 100 Mbit/s) and 16 MiB. */
+/**
+ * The smallest and the largest size of the `SendWindow`, counted in unanswered requests for a receipt. They correspond
+ * to 512 KiB (42 ms at 100 Mbit/s) and 16 MiB of data in flight.
+ */
 const MIN_WINDOW_RECEIPTS = 4;
 export const MAX_WINDOW_RECEIPTS = 128;
 /** The longest that an urgent frame should have to wait behind bulk data. */
 const TARGET_DELAY_MS = 50;
-/** If no round trip has come close to the minimum round-trip time for this long, the minimum is measured afresh. */
+/**
+ * The `SendWindow` remembers the shortest round trip. If all round trips have been clearly slower for this long, it
+ * forgets that minimum and measures it afresh.
+ */
 const ROUND_TRIP_EXPIRY_MS = 30_000;
 
 /**
@@ -97,12 +103,13 @@ const ROUND_TRIP_EXPIRY_MS = 30_000;
  *
  * A fixed limit would be too large for a low-bandwidth link, or too small for a high-latency link. Instead, the limit
  * is the amount of data that the peer has acknowledged recently. "Recently" means within the minimum round-trip time
- * plus `TARGET_DELAY_MS`: with a 10 ms round trip, the last 60 ms. The window therefore grows until data spends about
+ * plus `TARGET_DELAY_MS`: with a 10 ms round trip, the last 60 ms. As long as a round trip takes less than this period,
+ * more data is acknowledged per period than is in flight, so the window grows. It stops growing when data spends about
  * `TARGET_DELAY_MS` in buffers along the way.
  *
- * Before the minimum round-trip time is measured afresh, the link is drained: the sender waits for all outstanding
- * receipts and restarts with the smallest window. Without draining, the measurement would include queueing delay, and
- * each new measurement would inflate the window further.
+ * The minimum round-trip time can expire (`ROUND_TRIP_EXPIRY_MS`). Before it is measured afresh, the link is drained:
+ * the sender waits for all outstanding receipts and restarts with the smallest window. Without draining, the
+ * measurement would include queueing delay, and each new measurement would inflate the window further.
  */
 class SendWindow {
   bytesUntilRequest = RECEIPT_BYTES;
@@ -126,7 +133,7 @@ class SendWindow {
     return (this.#receivedAt.at(-1 - unanswered) ?? -Infinity) > since; // recent receipts outnumber open requests
   }
 
-  /** Counts bulk data. Returns true if the caller must request a receipt now. */
+  /** Records that `bytes` of bulk data were sent. Returns true if the caller must request a receipt now. */
   recordSent(bytes: number): boolean {
     this.bytesUntilRequest -= bytes;
     if (this.bytesUntilRequest > 0) return false;
@@ -135,7 +142,7 @@ class SendWindow {
     return true;
   }
 
-  /** Returns false if no receipt was requested. */
+  /** Records that a receipt has arrived. Returns false if no receipt was requested. */
   recordReceipt(): boolean {
     const requestedAt = this.#requestedAt.shift();
     if (requestedAt === undefined) return false;

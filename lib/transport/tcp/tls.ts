@@ -10,9 +10,9 @@ import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connectio
 const CLOSED_IN_HANDSHAKE = "closed during the TLS handshake";
 
 /**
- * Mutual TLS: each side of a connection checks the other side's certificate. The dialing node knows which peer it
- * dials, so it expects the certificate of this peer. The accepting node learns the id of the dialing node from the
- * first message (greeting.ts). Then it checks that the certificate belongs to this id.
+ * Mutual TLS: each side of a connection checks the other side's certificate. The dialing node checks that the
+ * certificate names the peer that it has dialed. The accepting node learns the dialing node's id from the first message
+ * (greeting.ts), and then checks that the certificate names this id.
  */
 export class TlsSockets implements Sockets {
   readonly isSecure = true;
@@ -24,7 +24,7 @@ export class TlsSockets implements Sockets {
    * connections, so that `maxConnections` limits the number of handshakes, too.
    */
   readonly #server: tls.Server;
-  /** The current handshakes, by the remote address and port. */
+  /** The handshakes in progress, by remote address and port. Each value is the function that settles the handshake. */
   readonly #pending = new Map<string, (socket: tls.TLSSocket | null, reason: string) => void>();
   #options: TlsOptions;
   #context: tls.SecureContext;
@@ -53,9 +53,9 @@ export class TlsSockets implements Sockets {
 
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null {
     const end = remoteEnd(raw);
-    // An older handshake may have the same key in `#pending`: a connection that was reset has no address or port, and a
-    // new connection may reuse a port. Fail the older handshake now, because nothing could settle it once its entry is
-    // overwritten.
+    // `#pending` may already hold an older handshake under this key. A new connection may reuse a port, and connections
+    // that were reset all share one key, because they have no address or port. Fail the older handshake now: once its
+    // entry is overwritten, nothing could settle it.
     this.#pending.get(end)?.(null, CLOSED_IN_HANDSHAKE);
     const settle = (socket: tls.TLSSocket | null, reason: string, isOurFault = false): void => {
       if (this.#pending.get(end) !== settle) return;
@@ -111,8 +111,8 @@ export class TlsSockets implements Sockets {
   }
 
   /**
-   * Replaces the certificates if the source returns new options.
-   * @throws {Error} when the new options are invalid; no connection can be opened or accepted then
+   * Replaces the certificates if the `TlsSource` function returns a new object.
+   * @throws {Error} when the new options are invalid. New connections fail until the options are valid again.
    */
   #refresh(): void {
     const options = readTls(this.#source);
@@ -185,7 +185,10 @@ export function readTls(source: TlsSource): TlsOptions {
   return typeof source === "function" ? source() : source;
 }
 
-/** Session tickets are off, so that the other side must show its certificate on each connection. */
+/**
+ * Returns the options for `node:tls`. Session tickets are off, so that the other side must show its certificate on each
+ * connection.
+ */
 function contextOptions({ ca, cert, key, passphrase }: TlsOptions): SecureContextOptions {
   return {
     ca: authorities(ca),
@@ -247,8 +250,8 @@ function certificateIn(name: string, pem: Pem): X509Certificate {
 
 /**
  * Returns the URI that a node's certificate must contain. The URI contains the cluster id, so that one authority can
- * sign certificates for several clusters. Host names in a certificate are ignored. Otherwise a web server with a
- * certificate of the same authority could pose as a node.
+ * sign certificates for several clusters. Host names in a certificate are ignored. If they counted, a web server with a
+ * certificate from the same authority could pose as a node.
  */
 function nodeUri(clusterId: string, nodeId: NodeId): string {
   return `rxraft://${clusterId}/${nodeId}`;
@@ -263,8 +266,8 @@ function nameProblem(alternativeNames: string | undefined, uri: string): string 
 
 /**
  * Splits the subject alternative names, which Node.js joins with commas. Node.js quotes any name that contains a comma
- * or a quote. Each quoted name is replaced by a placeholder before the split. Otherwise the text between two commas
- * inside a name could pass for a node's URI. A node's URI is never quoted.
+ * or a quote. A forged name such as `"x, URI:rxraft://shop/a, y"` must not be split, or its middle part would pass for
+ * a node's URI. So each quoted name is replaced by a placeholder first. A real node's URI is never quoted.
  */
 function split(alternativeNames: string): string[] {
   return alternativeNames
