@@ -7,7 +7,7 @@ export interface MsgpackRules {
   readonly maxDepth: number;
   /** The maximum number of values, including map keys. It limits the memory that decoding uses. */
   readonly maxValues: number;
-  /** True if maps, `undefined`, dates and 64-bit integers are allowed too. */
+  /** True to allow maps, `undefined`, dates and 64-bit integers. All other supported types are always allowed. */
   readonly allowRich: boolean;
 }
 
@@ -30,15 +30,17 @@ const NO_BYTES = new Uint8Array(0);
 const MAX_PREALLOCATED = 1024;
 
 /**
- * Header sizes for the tokens 0xc0 to 0xdf. The token is the first byte of an item's header. For a numeric item, the
- * header also includes the value.
+ * Each MessagePack item begins with a type byte, its "token". This table has the size of the item's header, token
+ * included, for the tokens 0xc0 to 0xdf. The value of a number counts as part of its header.
  */
 const HEADER_BYTES = [1, 1, 1, 1, 2, 3, 5, 2, 3, 5, 5, 9, 2, 3, 5, 9, 2, 3, 5, 9, 1, 1, 1, 1, 1, 2, 3, 5, 3, 5, 3, 5];
 
 /**
- * Reads one MessagePack value from untrusted bytes. It uses an explicit stack instead of recursion, so it can stop at
- * the end of one chunk and resume with the next. Each item of MessagePack has a header that begins with a token byte.
- * Strings, bytes and extensions also have a body.
+ * Reads one MessagePack value from untrusted bytes. The decoder uses an explicit stack instead of recursion, so it can
+ * stop at the end of one chunk and resume with the next.
+ *
+ * The input is a sequence of "items". An item is a scalar, or the start of an array or map. Each item has a header that
+ * begins with a token (type byte). Strings, bytes and extensions also have a body.
  */
 export class Decoder {
   #bytes: Uint8Array = NO_BYTES;
@@ -47,7 +49,7 @@ export class Decoder {
   #at = 0;
   /** The position of `#bytes` in the whole input. */
   #offset = 0;
-  /** The beginning of an incomplete item, which needs at least `#missingBytes` more. */
+  /** The bytes of an item that has arrived only in part. At least `#missingBytes` more bytes must arrive. */
   #waiting: Uint8Array[] = [];
   #missingBytes = 0;
   #open: OpenContainer | null = null;
@@ -55,8 +57,10 @@ export class Decoder {
   #result: { readonly value: unknown } | null = null;
 
   /**
-   * @param mode with `views`, each `Uint8Array` in the result shares the memory of the input. Otherwise it is a copy.
-   * With `frozen`, all arrays and objects are frozen.
+   * @param mode how the result is built:
+   * - `views`: each `Uint8Array` in the result shares the memory of the input.
+   * - `copies`: each `Uint8Array` is a copy.
+   * - `frozen`: like `copies`, and all arrays and objects are frozen.
    */
   constructor(
     private readonly rules: MsgpackRules,
@@ -106,7 +110,9 @@ export class Decoder {
     return token >= 0xd4 && token <= 0xd8 ? 1 + (1 << (token - 0xd4)) : 0;
   }
 
-  /** The unsigned number between the token and the body. */
+  /**
+   * Reads the rest of the header after the token, as an unsigned number. `body` is the position where the header ends.
+   */
   #headerNumber(body: number): number {
     let number = 0;
     for (let at = this.#at + 1; at < body; at += 1) number = number * 256 + (this.#bytes[at] as number);
@@ -141,7 +147,7 @@ export class Decoder {
         container[key] = value;
         open.key = null;
       } else {
-        if (typeof value !== "string") throw this.#malformed("map key that is no string");
+        if (typeof value !== "string") throw this.#malformed("map key that is not a string");
         if (value === "__proto__") throw this.#malformed("key __proto__");
         open.key = value;
         return;
@@ -247,7 +253,7 @@ function readUtf16(view: DataView, start: number, end: number): string {
   return text;
 }
 
-/** MessagePack has three sizes of timestamps. Returns NaN for any other size. */
+/** Reads a MessagePack timestamp of 4, 8 or 12 bytes. Returns NaN for any other size. */
 function readTimestampMs(view: DataView, at: number, size: number): number {
   const ms = (seconds: number, nanoseconds: number): number => seconds * 1000 + Math.floor(nanoseconds / 1e6);
   if (size === 4) return ms(view.getUint32(at), 0);

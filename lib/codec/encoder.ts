@@ -1,10 +1,10 @@
 import { EncodingError } from "../errors.js";
 import { HOLE, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP } from "./plain-data.js";
 
-/** The extension types that rxraft uses. MessagePack itself defines only the timestamp. */
+/** The MessagePack extension types that rxraft uses. Only `timestamp` is part of the MessagePack standard. */
 export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, timestamp: 0xff });
 
-/** Small encoded values are copied into a shared buffer of this size. A new buffer for each is eight times slower. */
+/** Small results of `encode` share buffers of this size. Allocating a buffer for each result is eight times slower. */
 const POOL_BYTES = 8 << 10;
 /** If the working buffer grows beyond this size, it is replaced with a small one after use. */
 const MAX_KEPT_BYTES = 256 << 10;
@@ -23,8 +23,8 @@ interface OpenContainer {
 }
 
 /**
- * Writes plain data as MessagePack (https://msgpack.org). It keeps a stack instead of recursing, so that it can pause
- * between any two values.
+ * Writes plain data (see plain-data.ts) as MessagePack (https://msgpack.org). The encoder uses an explicit stack
+ * instead of recursion, so that it can pause between any two values.
  */
 export class Encoder {
   #bytes = new Uint8Array(POOL_BYTES);
@@ -47,7 +47,7 @@ export class Encoder {
     return this.#nextSlice(Infinity);
   }
 
-  /** Like `encode`, but pauses whenever it has written at least `sliceBytes`. */
+  /** Like `encode`, but yields the result in slices. Each slice except the last has at least `sliceBytes` bytes. */
   *slices(value: unknown, sliceBytes: number): Generator<Uint8Array> {
     this.#begin(value, 0);
     do yield this.#nextSlice(sliceBytes);
@@ -183,8 +183,8 @@ export class Encoder {
   }
 
   /**
-   * Writes a type byte, then `number` in as few bytes as possible: 1, 2 or 4. The type byte is `token`, `token + 1` or
-   * `token + 2`, respectively.
+   * Writes a type byte, then `number` in as few bytes as possible. The type byte is `token` if the number takes 1 byte,
+   * `token + 1` for 2 bytes, and `token + 2` for 4 bytes.
    */
   #writeShortest(token: number, number: number): void {
     if (number <= 0xff) this.#writeHeader(token, 1, number);

@@ -48,10 +48,12 @@ export function notPlainData(path: readonly (string | number)[], problem: string
 }
 
 /**
- * Checks that a state is plain data, and freezes all its arrays and objects. A snapshot can then read the state while
- * later actions are applied. JavaScript can't freeze the content of a `Date` or a `Uint8Array`.
- * @param previous an earlier, already checked state. A part shared with `previous` is not checked again if its parent
- * has the same path in both states.
+ * Checks that a reducer's state is plain data, and freezes all its arrays and objects. A frozen state can't change, so
+ * it can be written to a snapshot while the reducer applies later actions. JavaScript can't freeze the content of a
+ * `Date` or a `Uint8Array`.
+ * @param previous an earlier, already checked state. Objects that `state` shares with `previous` are not checked again,
+ * unless they have moved to a parent with another path. For example, the elements that remain in `state.todos` after a
+ * `filter` are skipped.
  * @throws {EncodingError} if a snapshot could not restore the state exactly.
  */
 export function freezeState<S>(state: S, previous?: S): S {
@@ -64,16 +66,20 @@ type Container = Readonly<Record<string | number, unknown>>;
 interface Walk {
   /** The keys that lead to the current value. */
   readonly path: (string | number)[];
-  /** The greatest depth at which each frozen part was checked. A state may contain the same part many times. */
+  /**
+   * The greatest depth at which each frozen object was checked. A state may contain the same object many times. It
+   * needs another check only if it occurs deeper than before, where it might exceed `MAX_DEPTH`.
+   */
   readonly depths: Map<object, number>;
 }
 
 function freeze(value: unknown, previous: unknown, walk: Walk): void {
   const { path } = walk;
   const kind = kindOf(value);
-  // Decoding turns a `Buffer` into a `Uint8Array`, and a null-prototype object into an ordinary one. That is harmless
-  // in a command, which every node decodes. But the state is decoded only when a node restores a snapshot, so that node
-  // would end up with a different state from the other nodes.
+  // Decoding turns a `Buffer` into a `Uint8Array`, and a null-prototype object into an ordinary one. In a command, this
+  // is harmless: every node decodes the command and gets the same value. But the state is decoded only by a node that
+  // restores a snapshot. That node's state would then differ from the other nodes' states, so both kinds of value are
+  // refused here.
   if (kind === null || (kind === "bytes" && classOf(value as object) === "Buffer"))
     throw notPlainData(path, problemOf(value));
   if (kind !== "array" && kind !== "object") return;
@@ -97,8 +103,10 @@ function freezeChildren(container: Container, previous: Container, walk: Walk): 
     if (typeof child === "object") {
       if (child === null || child === previous[key]) continue;
       if (Object.isFrozen(child)) {
-        // Being frozen does not prove that the child was checked, because the reducer may have frozen it. Skip it only
-        // if it moved within this container (as after `filter`), or was already checked at this depth or deeper.
+        // Being frozen does not prove that the child was checked, because the reducer may have frozen it. Skip the
+        // child only in two cases:
+        // - It was in `previous` under another key or index, as happens after `filter`.
+        // - This walk has already checked it, at this depth or deeper.
         previousChildren ??= new Set<unknown>(Array.isArray(previous) ? previous : Object.values(previous));
         if (previousChildren.has(child) || path.length <= (depths.get(child) ?? 0)) continue;
         depths.set(child, path.length);

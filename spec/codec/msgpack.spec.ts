@@ -185,7 +185,7 @@ describe("msgpackCodec", () => {
       Buffer.concat([Uint8Array.of(0x81, 0xd9, 9), Buffer.from("__proto__"), Uint8Array.of(0x80)]),
       /key __proto__/,
     ],
-    ["a key that is not a string", Uint8Array.of(0x81, 0x90, 0x01), /key that is no string/],
+    ["a key that is not a string", Uint8Array.of(0x81, 0x90, 0x01), /key that is not a string/],
     ["an array of 4 billion elements", Uint8Array.of(0xdd, 0xff, 0xff, 0xff, 0xff), /truncated/],
     ["a map of 4 billion entries", Uint8Array.of(0xdf, 0xff, 0xff, 0xff, 0xff), /truncated/],
     ["a string of 4 GiB", Uint8Array.of(0xdb, 0xff, 0xff, 0xff, 0xff), /truncated/],
