@@ -26,14 +26,14 @@ export interface BackupInfo {
   readonly last: LogId;
   /** When the backup was taken, in ISO 8601. */
   readonly takenAt: string;
-  /** The size of the state. */
+  /** The size of the state machine's snapshot, in bytes. */
   readonly bytes: number;
 }
 
 /**
  * Saves the state of a running node to a file. The backup contains every write that was acknowledged before the call.
- * With `consistency: 'stale'`, it contains only the entries that this node has applied, and needs no leader. An
- * existing file is replaced only by a complete backup.
+ * With `consistency: 'stale'`, the call needs no leader, but the backup contains only the entries that this node has
+ * applied. An existing file is replaced only by a complete backup.
  * @throws the errors of `node.exportSnapshot()`.
  * @throws {StorageError} if the file can't be written.
  */
@@ -59,8 +59,8 @@ export async function* encodeBackup({ meta, chunks }: ExportedSnapshot): AsyncGe
   const info: BackupInfo = { last: meta.last, takenAt: new Date().toISOString(), bytes: meta.bytes };
   let header = Buffer.from(`${JSON.stringify({ format: FORMAT, version: VERSION, ...info })}\n`);
   const hash = createHash("sha256").update(header);
-  // The header is yielded inside the loop, together with the first chunk. If the consumer stops early, `for await`
-  // closes `chunks`, but only once the loop has begun. A `yield` before the loop could therefore leave `chunks` open.
+  // Yield the header together with the first chunk, not before the loop. A consumer may stop at any `yield`. Inside the
+  // loop, `for await` then closes `chunks`. Before the loop, nothing would close it.
   for await (const chunk of chunks) {
     hash.update(chunk);
     yield Buffer.concat([header, chunk]);

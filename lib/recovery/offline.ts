@@ -57,9 +57,9 @@ export async function recoverAddresses(
         { option: "addresses", value: unknown.join(), allowed: `ids from ${members.join(", ")}` },
       ]);
     const moves = stored.identity?.moves ?? 0;
-    // The new addresses are saved outside the log, as a numbered "move" that overrides the addresses in the log. The
-    // move lists only addresses that have changed. If this node's log is behind, an entry that it receives later may
-    // update one of the other addresses. Listing that address in the move would undo the update.
+    // The new addresses are saved outside the log, as a numbered "move" that overrides the addresses in the log
+    // (core/move.ts). Unchanged addresses are left out of the move, because this node's log may be behind. An entry
+    // that arrives later may update such an address, and the move would override that update with the old address.
     const all = { ...(before === stored ? {} : state.move?.nodes), ...given };
     const moved = withMove(stored, { number: moves + 1, nodes: all });
     const nodes = Object.fromEntries(
@@ -76,7 +76,8 @@ export async function recoverAddresses(
       "If this directory is a copy, the original must never run again.",
     ];
     if (!(await confirm(statement.join("\n")))) return false;
-    // Skips the write if the log has already recorded this move, for example when a script runs the command again.
+    // Skip the write if an earlier move is already in the log and the addresses are the same. This happens when a
+    // script runs the command again.
     if (moves === 0 || before !== stored || !isDeepStrictEqual(after, stored))
       await writeMove(dataDir, { number: moves + 1, nodes });
     return true;
@@ -92,8 +93,8 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * Recovers a cluster after a majority of the voters have permanently lost their data. Starts a new cluster from the
  * data of one stopped node. **Acknowledged writes that never reached this node are lost.**
  *
- * The new cluster has a new identity, called its "history", and refuses nodes that still have the old cluster's data.
- * This node becomes the only voter. The other members rejoin when they start with empty directories.
+ * The new cluster gets a new random id, called its "history". It therefore refuses nodes that still have the old
+ * cluster's data. This node becomes the only voter. The other members rejoin when they start with empty directories.
  *
  * The old data is kept in a folder inside `dataDir`. The switch to the new data is atomic, even if the process crashes.
  * @throws {StorageError} if the node is running, or the directory has no data.
@@ -134,8 +135,8 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
 
 /**
  * Copies the snapshot and the log, replacing every configuration in them with `configuration`. The old configurations
- * carry the old cluster's identity. A member that received one while catching up would adopt that identity, and then
- * refuse the new leader.
+ * carry the old cluster's identity. If a member received an old configuration while catching up, it would adopt the old
+ * identity and then refuse the new leader.
  */
 async function copyData(
   from: Storage,
@@ -157,8 +158,8 @@ async function copyData(
 
 export interface RestoreOptions extends RecoveryOptions {
   /**
-   * The node that gets the backup. Its id must sort first among the ids in `peers`. This rule keeps a script that runs
-   * on every machine from creating several separate clusters.
+   * The node that gets the backup. Its id must sort first among the ids in `peers`. Without this rule, a script that
+   * restores the backup on every machine would create several separate clusters.
    */
   readonly id: NodeId;
   /** All nodes of the new cluster, this node included. Their ids and addresses may differ from the old cluster's. */
@@ -234,10 +235,12 @@ function howOthersJoin({ learners }: Pick<Configuration, "learners">): string[] 
 }
 
 /**
- * Chooses the first term of the recovered cluster. Terms serve as fencing tokens, so the new term must exceed every
- * earlier one. `known` may not be the highest: the old cluster may have held more elections, or the same backup may
- * have been restored before. The function therefore uses the number of seconds since 2020, assuming that a cluster
- * averages less than one election per second. The result is at least `known` + 1000, in case the clock is behind.
+ * Chooses the first term of the recovered cluster. Applications use terms as fencing tokens, so the new term must
+ * exceed every earlier term. `known`, the highest term in the recovered data, may be too low: the old cluster may have
+ * held more elections, or the same backup may have been restored before.
+ *
+ * The new term is therefore the number of seconds since 2020. This exceeds all earlier terms as long as a cluster
+ * averages less than one election per second. In case the clock is behind, the result is at least `known` + 1000.
  */
 function termAfter(known: Term): Term {
   return Math.max(known + 1000, Math.floor((Date.now() - Date.UTC(2020, 0)) / 1000));
@@ -247,7 +250,7 @@ function setTerm(storage: Storage, { hardState }: RecoveredState, term: Term): P
   return storage.append({ id: 0, hardState: { ...hardState, term, votedFor: null }, truncateAfter: null, entries: [] });
 }
 
-/** @throws {ConfigError} unless every node has a valid id, valid settings and a TCP address of its own. */
+/** @throws {ConfigError} if a node's id, settings or TCP address is invalid, or if two nodes share an address. */
 function checkedNodes(option: string, given: Readonly<Record<NodeId, NewNode>>): Configuration["nodes"] {
   const plan = planChange(NO_CONFIGURATION, { voters: Object.keys(given), nodes: given });
   if ("refusal" in plan)
@@ -268,7 +271,9 @@ async function ownerOf(dataDir: string): Promise<StorageIdentity> {
   throw new StorageError("recover", `${dataDir} is not a data directory: it has no ${IDENTITY_FILE}; check the path`);
 }
 
-/** Holds the lock of the directory during `use`, so that the node can't start meanwhile. */
+/**
+ * Opens the storage, calls `use`, and closes the storage. Meanwhile the directory is locked, so the node can't start.
+ */
 async function withStorage<T>(
   path: string,
   identity: StorageIdentity,
