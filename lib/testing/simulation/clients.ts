@@ -27,8 +27,11 @@ interface Request {
 type Session = ClientSession<TaggedCommand, unknown>;
 
 /**
- * Simulated clients, which propose and read at random times. Most calls go to a single node, either without a session
- * or in a session shared by that node's clients. A `RoamingClient` has its own session, and retries on different nodes.
+ * Simulated clients, which propose and read at random times. There are two kinds:
+ * - An ordinary client sends its call to a single node. It proposes either without a session, or in a session that all
+ *   clients of that node share.
+ * - A `RoamingClient` has its own session, and retries on different nodes.
+ *
  * `cluster.history` checks every answer.
  */
 export class Clients {
@@ -58,7 +61,7 @@ export class Clients {
     for (const client of this.#roaming) client.end();
   }
 
-  /** Closes the sessions of all nodes, so that they send no more keep-alive commands. */
+  /** Closes the shared session of each node, because an open session keeps sending keep-alive commands. */
   closeSessions(): void {
     for (const run of this.cluster.servers.flatMap(({ callable }) => callable ?? [])) {
       const session = this.#sessions.get(run);
@@ -219,7 +222,10 @@ export function isRefusal(error: unknown): boolean {
   return REFUSALS.some((kind) => error instanceof kind);
 }
 
-/** The answer of a node; null if no node answered in time, or if all the nodes that were asked returned errors. */
+/**
+ * The outcome of one attempt of a `RoamingClient`. Null if the attempt timed out, or if every node that was asked
+ * returned an error.
+ */
 type Answer = SessionResult<unknown> | null;
 
 /**
@@ -231,7 +237,9 @@ export class RoamingClient {
   #session: SessionId | null = null;
   #sequence = 0;
   #isActive = true;
-  /** True if an unanswered attempt may have put the current command in the log. */
+  /**
+   * True once the client has missed the result of an attempt. That attempt may have put the current command in the log.
+   */
   #mayBeInLog = false;
 
   constructor(
@@ -336,7 +344,8 @@ export class RoamingClient {
           "session command",
           run.node.propose(build(), { timeoutMs }),
           ({ value }) => {
-            unanswered = 0; // otherwise the timer would set `#mayBeInLog` during a later command
+            // The timer above still fires, perhaps during a later command. It must not set `#mayBeInLog` then.
+            unanswered = 0;
             resolve(value as SessionResult<unknown>);
           },
           (error) => {

@@ -51,7 +51,10 @@ const CALM_LINK = Object.freeze({ lossRate: 0, duplicateRate: 0, delayMs: Object
 export class Faults {
   /** True once all faults have ended for good. */
   isOver = false;
-  /** Counts the calls of `healLater`, which uses the count to tell whether a newer cut has happened. */
+  /**
+   * How often `healLater` was called, which is once for each fault that cuts links (except `flapping link`).
+   * `healLater` uses this count to notice that a newer fault has cut links while it was waiting.
+   */
   cuts = 0;
   readonly #dice: Dice;
   readonly #restarts: Dice;
@@ -99,8 +102,8 @@ export class Faults {
   }
 
   /**
-   * Restarts a server after a delay. Unlike `later`, this keeps working after the faults have ended, because an earlier
-   * fault can still bring a server down.
+   * Restarts a server after a delay. Unlike `later`, this method still works after the faults have ended. That is
+   * needed because some faults, such as `failing fsync`, bring a server down only later.
    */
   restartLater(server: SimulatedServer): void {
     this.cluster.clock.schedule(this.isOver ? 1 : this.#restarts.between([0, 500]), () => {
@@ -111,8 +114,8 @@ export class Faults {
   #injectLater(): void {
     const { faults, faultGapMs } = this.cluster.plan;
     this.later(this.#dice.between(faultGapMs), () => {
-      // Skip 90 % of the faults until the cluster has formed. Forming requires all servers to be reachable, which could
-      // take most of the run at the full fault rate.
+      // Skip 90 % of the faults until the cluster has formed. A new cluster forms only when all its servers are
+      // reachable. At the full fault rate, most of the run could pass before that happens.
       const isDue = this.cluster.isFounded || this.#dice.chance(0.1);
       if (isDue && faults.length > 0) this.#inject(this.#dice.pick(faults));
       this.#injectLater();
@@ -222,9 +225,10 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     return true;
   },
   /**
-   * Isolates the leader, and tries to make the other servers elect a new leader before the old leader's lease ends. To
-   * that end, it slows down the leader's clock and speeds up all other clocks. In half of the cases, the other servers
-   * also restart, so they forget that they heard from the old leader.
+   * Isolates the leader, and tries to make the other servers elect a new leader before the old leader's lease ends. The
+   * leader's clock runs slowly, so that its lease lasts longer. All other clocks run fast, so that their election
+   * timeouts expire sooner. In half of the cases, the other servers also restart, which makes them forget when they
+   * last heard from the old leader.
    */
   coup(cluster, dice) {
     const leader = cluster.servers.find(({ isLeading }) => isLeading);
@@ -248,7 +252,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     server.pause();
     later(cluster, dice, [10, 1000], () => server.resume());
   }),
-  /** The machine sleeps: its monotonic clock stands still, and its links are cut until they are healed. */
+  /** The host goes to sleep: its monotonic clock stands still, and its links are cut until shortly after it wakes. */
   suspend: onServer((server, cluster, dice) => {
     const sleepMs = dice.between([10, 1000]);
     server.pause("suspend");
@@ -278,7 +282,7 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     later(cluster, dice, [50, 600], () => server.disk.releaseSync());
   }),
   "failing fsync": onServer((server, cluster) => {
-    if (server.disk.failure !== null) return; // an fsync has already failed, but the paused process has not noticed
+    if (server.disk.failure !== null) return; // an fsync has already failed, but the node has not noticed yet
     server.expectedErrors.add("EIO");
     server.disk.failNextSync();
     cluster.note(`the next fsync of ${server.id} fails`);
@@ -299,8 +303,8 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
   "foreign cluster": foreignCluster,
   /** A client proposes without a pause, and does not wait for the answers. */
   flood(cluster, dice) {
-    // Skip user-supplied state machines: with this many concurrent commands, their linearizability check might not
-    // finish.
+    // Flood only the built-in state machines. For a user's machine, the linearizability check might not finish with so
+    // many concurrent commands.
     if (!cluster.hasBuiltInMachine) return false;
     const server = cluster.servers.find(({ isLeading }) => isLeading) ?? dice.pick(cluster.servers);
     cluster.note(`a client floods ${server.id}`);
@@ -331,8 +335,8 @@ function later(cluster: SimulatedCluster, dice: Dice, delayMs: Range, callback: 
 }
 
 /**
- * A fault that hits one healthy server, often the leader. The fault is usually skipped if it would leave no healthy
- * quorum, since a cluster without a quorum makes no progress.
+ * Builds a fault that calls `act` on one healthy server, often the leader. If the other healthy servers don't form a
+ * quorum, the fault is skipped nine times out of ten, since a cluster without a quorum makes no progress.
  */
 function onServer(act: (server: SimulatedServer, cluster: SimulatedCluster, dice: Dice) => void): Fault {
   return (cluster, dice) => {
@@ -373,7 +377,10 @@ function flap(cluster: SimulatedCluster, dice: Dice, from: NodeId, to: NodeId, t
   });
 }
 
-/** Restores all links after a delay, unless a newer fault has cut links by then. That fault will restore them. */
+/**
+ * Restores all links after a delay. Does nothing if a newer fault has called `healLater` in the meantime, since the
+ * newer call will restore the links.
+ */
 function healLater(cluster: SimulatedCluster, dice: Dice, durationMs: Range = [20, 1000]): void {
   const cut = (cluster.faults.cuts += 1);
   later(cluster, dice, durationMs, () => {
@@ -397,9 +404,9 @@ function driftFor(cluster: SimulatedCluster, dice: Dice, server: SimulatedServer
 }
 
 /**
- * Crashes a server and flips a bit of an acknowledged entry on its disk. The server must refuse to start, and an
- * operator replaces it by another server. Because the server is lost for good, the fault is injected only if the other
- * servers form a healthy quorum and no membership change is under way.
+ * Crashes a server and flips a bit of an acknowledged entry on its disk. The server must then refuse to start. Later,
+ * an operator replaces it with another server. Because the server is lost for good, the fault is injected only if the
+ * other servers form a healthy quorum and no membership change is under way.
  */
 function bitRot(cluster: SimulatedCluster, dice: Dice): boolean {
   const { servers, configuration } = cluster;
@@ -471,8 +478,8 @@ function fickleSubscriber(cluster: SimulatedCluster, dice: Dice): boolean {
 }
 
 /**
- * The node's reporter throws at every event. Subscribers of `events` need no equivalent fault, because RxJS catches
- * their exceptions before they reach the node.
+ * The node's `reporter` throws at every event. There is no similar fault for subscribers of `node.events`: RxJS catches
+ * a subscriber's exception, so the node never sees it.
  */
 function throwingReporter(cluster: SimulatedCluster, dice: Dice): boolean {
   const up = cluster.servers.filter(({ callable }) => callable !== null);

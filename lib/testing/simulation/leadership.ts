@@ -2,11 +2,11 @@
 import type { SimulatedCluster } from "../simulated-cluster.js";
 
 /**
- * How many election timeouts to wait until the dummy job runs steadily on a leader. Each simulated node registers this
- * job with `whileLeader`.
+ * Each simulated node registers a dummy job with `whileLeader`, so the job runs while the node leads. This job must run
+ * steadily on a leader within this many election timeouts.
  */
 const JOB_TIMEOUTS = 20;
-/** Replaces `JOB_TIMEOUTS` while the disks are slow. */
+/** With slow disks, a new leader must start the dummy job within this many election timeouts. */
 const SLOW_DISK_TIMEOUTS = 100;
 
 /**
@@ -29,7 +29,7 @@ export async function expectRunningJob(cluster: SimulatedCluster): Promise<void>
 
 /**
  * Makes every disk sync take longer than an election timeout, and makes the leader step down. The cluster must still
- * elect a leader, which must start the job of `whileLeader`.
+ * elect a leader, and this leader must start the dummy job.
  */
 export async function electWithSlowDisks(cluster: SimulatedCluster): Promise<void> {
   const { clock, electionTimeoutMs, syncLatencyMs } = cluster;

@@ -12,7 +12,7 @@ import { type SimulatedServer, SnapshotFault } from "./server.js";
 /**
  * A state machine for `simulate` to run on every node, and the calls that its clients make. The clients propose
  * commands (with and without sessions), retry them, and send queries. The simulation checks every answer against the
- * log. If there is a `model`, it also checks that the history is linearizable.
+ * log. If you give a `model`, the simulation also checks that the clients' calls are linearizable.
  *
  * @example
  * const bank: SimulatedMachine<Transfer, Balance, Account, Balance> = {
@@ -24,7 +24,7 @@ import { type SimulatedServer, SnapshotFault } from "./server.js";
 export interface SimulatedMachine<C, R, Q = never, A = never> {
   /** Creates an empty machine. Called whenever a node starts, and once more at the end to replay the log. */
   create(): StateMachine<C, R, Q, A>;
-  /** Generates a client's next command. Take all randomness from `dice`. Otherwise the seed can't replay the run. */
+  /** Generates a client's next command. Take all randomness from `dice`, so that the same seed gives the same run. */
   nextCommand(dice: Dice): C;
   /** Generates a client's next query. Default: clients don't read. */
   nextQuery?(dice: Dice): Q;
@@ -35,16 +35,21 @@ export interface SimulatedMachine<C, R, Q = never, A = never> {
    * simulation compares the bytes. Default: MessagePack.
    */
   readonly valueCodec?: Codec<unknown>;
-  /** Describes the machine for the linearizability check. Without a model, answers are checked only against the log. */
+  /**
+   * A specification of the machine for the linearizability check. Without it, answers are checked only against the log.
+   */
   readonly model?: Model<unknown, C | Q, R | A>;
-  /** Returns the name under which an operation is counted in `SimulationCounts.checked`. Default: "call". */
+  /** Names the kind of a command or query, such as "put", for the table `SimulationCounts.checked`. Default: "call". */
   kindOf?(operation: C | Q): string;
 }
 
 /** A simulated machine of any type. */
 export type AnyMachine = SimulatedMachine<unknown, unknown, unknown, unknown>;
 
-/** A command with the id of the client's call. Every retry has the id of the first attempt. */
+/**
+ * A command, tagged with an id that lets the checks recognize it in the log. A retry has the same id as the first
+ * attempt.
+ */
 export interface TaggedCommand {
   readonly id: number;
   readonly command: unknown;
@@ -66,8 +71,11 @@ export function machineOptions(
 }
 
 /**
- * Adds client sessions to the simulated machine. Also delays batches by `plan.applyLatencyMs`, splits snapshots into
- * small chunks, and reports every batch, result and restore to the invariants.
+ * The state machine that a simulated node runs. It wraps the machine under test, and:
+ * - adds client sessions,
+ * - delays each batch by `plan.applyLatencyMs`,
+ * - splits snapshots into small chunks, and
+ * - reports every batch, result and restore to the invariant checks.
  */
 class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
   readonly notices: Observable<MachineNotice>;
@@ -147,8 +155,8 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
 }
 
 /**
- * Records each command, and passes it to the machine without its id. Retries never get here, because `withSessions`
- * filters them out.
+ * Sits between the session layer (`withSessions`) and the machine under test. Records each `TaggedCommand`, strips its
+ * id, and passes the bare command to the machine. Retries never get here, because the session layer filters them out.
  */
 class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, unknown> {
   /** The commands that reached the machine during the last batch, by index. */

@@ -21,8 +21,8 @@ interface OpenChange {
 }
 
 /**
- * An operator who adds and removes servers, and wipes servers that are removed for good. A server is
- * wiped only when no configuration can contain it any more.
+ * A simulated operator who changes the membership. The operator also "wipes" removed servers: shuts them down for good
+ * and discards their disks. A server is wiped only when no current or pending configuration can contain it any more.
  */
 export class MembershipOperator {
   readonly history: ChangeHistory;
@@ -33,7 +33,10 @@ export class MembershipOperator {
     this.history = new ChangeHistory(cluster.invariants.log.configurations.committed);
   }
 
-  /** Asks the node for a change, or for two at once. Returns false if there is no suitable server to change. */
+  /**
+   * Asks the node of `run` for the kind of change that `name` describes. Returns false if the change is not possible
+   * right now, for example because there is no suitable server.
+   */
   change(name: MembershipOperationName, run: ServerRun, dice: Dice): boolean {
     if (this.cluster.servers.some(({ isDamaged }) => isDamaged)) return false; // a corrupt server is replaced first
     if (name !== "two changes at once") return this.#ask(run, MEMBERSHIP_CHANGES[name], dice);
@@ -45,8 +48,8 @@ export class MembershipOperator {
   }
 
   /**
-   * If the disk of a server is corrupt, asks the leader to replace this server. Wipes the server once it is removed for
-   * good.
+   * Takes the next step in replacing a server whose disk is corrupt, if there is such a server. If the server is
+   * already removed for good, wipes it. If not, asks the leader to replace it.
    */
   repair(leader: ServerRun, dice: Dice): void {
     const rotten = this.cluster.servers.find(({ isDamaged, isRetired }) => isDamaged && !isRetired);
@@ -98,7 +101,9 @@ export class MembershipOperator {
     const open: OpenChange = { run, names, isForwarded: !run.server.isLeading };
     this.#open.add(open);
     const timeoutMs = dice.pick([20, 500, 2000, 5000]);
-    const force = dice.chance(0.5) && isIntact(cluster); // forcing could make the quorum depend on a lost server
+    // `force` skips the leader's check that the new voters have a working majority. Use it only while all disks are
+    // intact, so that the new majority can't depend on a server whose data is lost.
+    const force = dice.chance(0.5) && isIntact(cluster);
     const condition = expected === null ? "" : `, if the configuration is at ${expected}`;
     cluster.note(`${run.server.id} is asked for ${JSON.stringify(change)}${condition}`);
     run.follow(
@@ -118,8 +123,8 @@ export class MembershipOperator {
   }
 
   /**
-   * Returns up to `atMost` servers outside the configuration: former members with their data, and new servers with
-   * empty disks.
+   * Returns up to `atMost` servers outside the configuration: former members that still have their data, and new
+   * servers with empty disks. May start a new server for this purpose.
    */
   #outsiders(members: readonly NodeId[], atMost: number, dice: Dice): NodeId[] {
     const { cluster } = this;
@@ -148,7 +153,7 @@ export class MembershipOperator {
 
   /**
    * True if the server is removed for good: it is absent from the newest committed configuration, from all
-   * configurations that may still be committed, and from all open changes.
+   * configurations that may still be committed, and from all requested changes that may still be appended.
    */
   #isGoneForGood(id: NodeId): boolean {
     const { configurations } = this.cluster.invariants.log;
@@ -183,13 +188,14 @@ function keysOf(table: Readonly<Record<NodeId, unknown>> = {}): NodeId[] {
 /** The information from which the operator builds a change. */
 interface MembershipView {
   readonly dice: Dice;
-  /** The node that is asked. */
+  /** The node that will get the request. */
   readonly asked: NodeId;
-  /** The configuration in force on that node, and its index. It may be out of date. */
+  /** The latest configuration that `asked` knows, which may be out of date. `index` is its log index. */
   readonly configuration: Configuration;
   readonly index: LogIndex;
   /**
-   * Returns up to `atMost` servers that are not in the configuration: new servers, and former members with their data.
+   * Returns up to `atMost` servers that are not in the configuration: new servers, and former members that still have
+   * their data.
    */
   readonly outsiders: (atMost: number) => readonly NodeId[];
   /**
@@ -221,7 +227,7 @@ const MEMBERSHIP_CHANGES: Readonly<
     const [id] = outsiders(1);
     return id === undefined ? null : { change: { add: { [id]: { ...describe(id), autoPromote: false } } }, marked: id };
   },
-  /** The change ends only when the new members are voters. */
+  /** Adds servers and promotes them in one request. The change is complete only once they are voters. */
   "add voters"({ dice, outsiders, describe }) {
     const ids = outsiders(dice.whole(1, 2));
     const [first] = ids;
@@ -266,7 +272,10 @@ const MEMBERSHIP_CHANGES: Readonly<
       ? null
       : { change: { voters, learners, nodes: described([...voters, ...learners], describe) }, marked: first };
   },
-  /** Half of the time, `expected` is the node's current configuration index. Otherwise it is deliberately wrong. */
+  /**
+   * The node must refuse the change unless `expected` is the index of the current configuration. In half of the cases,
+   * `expected` is the index that the node knows. In the other half, it is deliberately wrong.
+   */
   "change with a precondition"(view) {
     const { dice, index } = view;
     const wanted = dice.pick([MEMBERSHIP_CHANGES.move, MEMBERSHIP_CHANGES.remove, MEMBERSHIP_CHANGES.add])(view);
@@ -288,11 +297,12 @@ const MEMBERSHIP_CHANGES: Readonly<
 };
 
 /**
- * Replaces a lost server by another server. If no other server is available, only removes the lost server.
+ * Builds a change that replaces `lost`, a server with a corrupt disk. If no other server is available, the change only
+ * removes `lost`.
  *
- * A plain removal carries no mark, because the mark would have to go into the address of a remaining member. With one
- * voter lost, the leader may find it unsafe to change another voter's address. The change would then wait until its
- * timeout, and block all later attempts to repair.
+ * Unlike `removal`, this function does not mark a plain removal (see `MembershipView.describe`). The mark would change
+ * the address of a remaining member. With one voter already lost, the leader may find it unsafe to change another
+ * voter's address. The change would then wait until its timeout, and block all later attempts to repair.
  */
 function replacement(view: MembershipView, lost: NodeId): WantedChange | null {
   const [id] = view.outsiders(1).filter((outsider) => outsider !== lost);
@@ -304,7 +314,10 @@ function replacement(view: MembershipView, lost: NodeId): WantedChange | null {
 /** The id of a server that is in no configuration and never runs. */
 const STRANGER = "stranger";
 
-/** Removes the servers. Also marks the address of one remaining member, so that the change can be found in the log. */
+/**
+ * Builds a change that removes the servers. The change also puts its mark into the address of one remaining member, so
+ * that it can be found in the log (see `MembershipView.describe`).
+ */
 function removal({ dice, configuration, describe }: MembershipView, removed: readonly NodeId[]): WantedChange | null {
   const staying = membersOf(configuration).filter((id) => !removed.includes(id));
   if (staying.length === 0) return null;

@@ -1,6 +1,6 @@
 /**
- * Faults that operators and container platforms cause. Each function returns false if the cluster's current state does
- * not allow its fault.
+ * Faults that operators and container platforms cause. `lostDisk` and `foreignCluster` each inject one fault. They
+ * return false if the fault is not possible in the cluster's current state.
  */
 import { msgpackCodec } from "../../codec.js";
 import { incarnationOf } from "../../core/configuration.js";
@@ -17,13 +17,14 @@ import { Process } from "./process.js";
 import type { SimulatedServer } from "./server.js";
 
 /**
- * A server loses its data and starts again under its old id, as a container without a volume does. It may be a voter, a
- * learner, or a removed server that is added again later. The fault hits only one member at a time, because data lost
- * by a majority can't be recovered.
+ * A server loses its data and starts again under its old id, as a container without a volume does. The server may be a
+ * voter, a learner, or a removed server that is added again later. The fault hits only one member at a time, because
+ * data lost by a majority can't be recovered.
  */
 export function lostDisk(cluster: SimulatedCluster, dice: Dice): boolean {
   const victim = dice.pick(cluster.servers);
-  // At least one founder (initial member) must keep its data. If all were empty, they would bootstrap a new cluster.
+  // At least one founder (initial member) must keep its data. If all founders had empty disks, they would bootstrap a
+  // new cluster.
   const isFounderLeft = cluster.servers.some((other) => other !== victim && other.isFounder && hasData(other));
   if (victim.isRetired || !isFounderLeft || !canSpareAServer(cluster)) return false;
   victim.crash("crashes");
@@ -39,8 +40,9 @@ export function canSpareAServer(cluster: SimulatedCluster): boolean {
 }
 
 /**
- * True if every member has data, no disk is corrupt, and no voter's disk has been replaced. A replaced disk has a
- * different id (incarnation) from the one recorded in the configuration.
+ * True if every member has data, no disk is corrupt, and no voter's disk has been replaced. Each disk has a random id,
+ * its "incarnation", and the configuration records this id for each voter. A voter's disk has been replaced if the two
+ * ids differ.
  */
 export function isIntact({ configuration, members, servers }: SimulatedCluster): boolean {
   const isListed = ({ id, disk }: SimulatedServer): boolean =>
@@ -59,8 +61,9 @@ function hasData({ disk }: SimulatedServer): boolean {
  */
 export function foreignCluster(cluster: SimulatedCluster, dice: Dice): boolean {
   const ids = dice.shuffled(cluster.members.map(({ id }) => id)).slice(0, 2);
-  // Skip clusters that began with one server: on meeting another cluster's leader, that server would suspect that it
-  // had founded its cluster by accident, and stop (see `checkFoundedAlone`).
+  // Skip this fault if the simulated cluster began with a single server. If that server heard from another cluster, it
+  // would suspect that it had founded its own cluster by accident, and would stop (see `checkFoundedAlone` in
+  // `core/identity.ts`).
   if (ids.length < 2 || cluster.nodes === 1 || cluster.foreigners.size > 0) return false;
   cluster.note(`another cluster with the ids ${ids.join(" ")} has the addresses of this cluster`);
   const process = new Process(cluster.clock, 0, 1);

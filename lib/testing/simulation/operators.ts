@@ -45,7 +45,10 @@ export const OPERATION_NAMES = Object.freeze([
 
 export type OperationName = (typeof OPERATION_NAMES)[number];
 
-/** Operators who take snapshots, move the leadership, pause elections and change the membership at random times. */
+/**
+ * Simulated human operators, who take snapshots, transfer the leadership, pause elections and change the membership at
+ * random times.
+ */
 export class Operators {
   readonly membership: MembershipOperator;
   /** Decides when the operators act, and which operation they choose. */
@@ -60,8 +63,8 @@ export class Operators {
   }
 
   /**
-   * Starts operations at random times, until `end`. Also starts replacing servers that have a corrupt disk; these
-   * repairs continue until the simulation shuts down.
+   * Performs operations at random times, until `end` is called. Also starts replacing servers that have a corrupt disk.
+   * These repairs continue after `end`, until the simulation shuts down.
    */
   begin(): void {
     if (this.cluster.plan.operations.length > 0) this.#actLater();
@@ -108,7 +111,7 @@ export class Operators {
     if (this.#do(name, run, dice)) cluster.count("operations", name);
   }
 
-  /** Returns false if the operation is not possible right now. */
+  /** Starts the operation on the node of `run`. Returns false if the operation is not possible right now. */
   #do(name: OperationName, run: ServerRun, dice: Dice): boolean {
     const { node } = run;
     switch (name) {

@@ -27,15 +27,18 @@ export type SimulatedNodeOptions = Omit<
 /** A fault at planned times, in addition to the random faults. */
 export interface ScheduledFault {
   readonly fault: FaultName;
-  /** The virtual time of the first fault. Default 0. */
+  /** The virtual time at which the fault first occurs. Default 0. */
   readonly fromMs?: number;
-  /** The time between two faults. Default: the fault occurs once. */
+  /** The fault repeats, each time after a random delay from this range. Default: the fault occurs once. */
   readonly everyMs?: Range;
-  /** No fault comes after this virtual time. Default: the time at which all faults end. */
+  /** The fault does not occur after this virtual time. Default: the time at which all faults end. */
   readonly untilMs?: number;
 }
 
-/** The conditions of a simulation. `planOf` draws them from the seed; `simulate` can replace any of them. */
+/**
+ * The conditions of a simulation. `planOf` derives them from the seed, and `SimulationOptions.plan` can override any of
+ * them. A `Range` is a pair `[low, high]`, from which the simulation draws a random value each time it needs one.
+ */
 export interface SimulationPlan {
   /** The baseline loss, duplication and delay of every link. Faults override these values temporarily. */
   readonly link: LinkFaults;
@@ -44,15 +47,21 @@ export interface SimulationPlan {
   readonly syncLatencyMs: Range;
   /** The time that the state machine takes for a batch; null if it applies batches synchronously. */
   readonly applyLatencyMs: Range | null;
-  /** Due times are rounded up to a multiple of this value, so that timers coincide. 0 means no rounding. */
+  /**
+   * Each timer's due time is rounded up to a multiple of this value, so that timers often fire at the same instant.
+   * 0 means no rounding.
+   */
   readonly granularityMs: number;
   /** The probability that a node processes simultaneous inputs in one batch instead of one by one. */
   readonly mergeRate: number;
   /** Each time a node starts, its clock speed is picked from this list. 1 is normal speed. */
   readonly clockRates: readonly number[];
-  /** True if the clocks differ by less than `leaseDriftMargin`. Only then do the invariants check leases. */
+  /**
+   * True if clock drift and clock jumps stay within the node option `leaseDriftMargin`. If false, two leaders may hold
+   * a lease at once, so the invariants don't check leases.
+   */
   readonly areLeasesSafe: boolean;
-  /** The size of a `clock jump` fault. */
+  /** How far a `clock jump` fault moves a clock ahead. */
   readonly clockJumpMs: Range;
   /** The kinds of random faults. `faultGapMs` is the time between two faults. */
   readonly faults: readonly FaultName[];
@@ -65,7 +74,7 @@ export interface SimulationPlan {
   readonly readShare: number;
   /** Snapshots are written and read in chunks of at most `chunkBytes`, with a pause of `chunkDelayMs` before each. */
   readonly snapshot: { readonly chunkBytes: number; readonly chunkDelayMs: Range };
-  /** The actions of the simulated operators. `operationGapMs` is the time between two operations. */
+  /** The kinds of operations that simulated operators perform. `operationGapMs` is the time between two operations. */
   readonly operations: readonly OperationName[];
   readonly operationGapMs: Range;
   /** How many servers the cluster may have in addition to the servers of the first configuration. */
@@ -75,16 +84,19 @@ export interface SimulationPlan {
   /** Which built-in state machine to run, unless `SimulationOptions.machine` is set. */
   readonly workload: "journal" | "key-value";
   readonly sessions: SessionLimits;
-  /** The share of commands that clients propose in a session. Clients don't retry the other commands. */
+  /** The share of commands that clients propose in a session. A command without a session is never retried. */
   readonly sessionShare: number;
-  /** The number of clients that go from node to node. `roamingGapMs` is the pause between two commands of a client. */
+  /**
+   * The number of roaming clients. A roaming client has its own session, and retries each command on random nodes until
+   * it gets an answer. `roamingGapMs` is its pause between two commands.
+   */
   readonly roamingClients: number;
   readonly roamingGapMs: Range;
   /** At each start, a node multiplies its election timeouts and its heartbeat interval by one of these factors. */
   readonly timeoutFactors: readonly number[];
   /** True if operators forget to resume the elections that they have paused. */
   readonly forgetsToResume: boolean;
-  /** True if the run ends with an election in which every sync takes longer than an election timeout. */
+  /** True if the run ends with an election during which every disk sync takes longer than an election timeout. */
   readonly endsWithSlowElection: boolean;
   readonly node: SimulatedNodeOptions;
 }
@@ -101,7 +113,8 @@ export function planOf(seed: number): SimulationPlan {
   const granularityMs = dice.pick([0, 0, 0.5, 1, 5]);
   const electionTimeoutMinMs = dice.pick([100, 150, 300]);
   const leaseDriftMargin = dice.pick([0.01, 0.1, 0.3, 0.5]);
-  // Timers fire up to `granularityMs` late, which uses up part of the lease's margin. The rest is left for clock drift.
+  // Timers fire up to `granularityMs` late, which uses up part of `leaseDriftMargin`. `margin` is the part that is left
+  // for clock drift and clock jumps.
   const margin = leaseDriftMargin - granularityMs / electionTimeoutMinMs;
   const areLeasesSafe = margin > 0 && dice.chance(0.6);
   const drift = 0.9 * (margin / (2 - margin));
@@ -117,8 +130,8 @@ export function planOf(seed: number): SimulationPlan {
     mergeRate: dice.pick([0, 0.5, 0.9]),
     clockRates: areLeasesSafe ? [1 - drift, 1, 1 + drift] : [0.1, 0.3, 1, 1, 3],
     areLeasesSafe,
-    // Clock drift uses at most 90 % of `margin`, and a jump at most 5 %. A clock jumps at most once per lease, so the
-    // total stays within `margin`.
+    // If `areLeasesSafe`, clock drift uses at most 90 % of `margin`, and a jump at most 5 %. A clock jumps at most once
+    // per lease, so drift and jump together stay within `margin`.
     clockJumpMs: areLeasesSafe ? [0, 0.05 * margin * electionTimeoutMinMs] : [1, dice.pick([100, 3000])],
     faults: FAULT_NAMES.filter(() => dice.chance(0.6)),
     faultGapMs: [0, 2 * faultGapMs],
@@ -132,8 +145,9 @@ export function planOf(seed: number): SimulationPlan {
     ...electionsOf(seed),
     node: {
       electionTimeoutMinMs,
-      // Thesis §9.3: the range of timeouts must be wider than a round trip, or votes are split for ever. Rounding to
-      // `granularityMs` makes ties more likely, so widen the range further.
+      // Thesis §9.3: the range of election timeouts must be wider than a round trip, or every election may end in a
+      // split vote. Rounding to `granularityMs` makes simultaneous timeouts more likely, so the range grows with
+      // `granularityMs`.
       electionTimeoutMaxMs: Math.max(
         electionTimeoutMinMs * dice.pick([1.05, 1.2, 2]),
         electionTimeoutMinMs + 20 + 10 * granularityMs,
@@ -192,7 +206,7 @@ function workloadOf(
   };
 }
 
-/** Most runs take frequent snapshots and keep few entries. */
+/** In most runs, nodes take snapshots often and keep few log entries afterwards. Null turns automatic snapshots off. */
 function policyOf(seed: number): Partial<SnapshotPolicy> | null {
   const dice = new Dice(seed, "snapshot policy");
   if (dice.chance(0.15)) return null;
@@ -219,16 +233,16 @@ function limitsOf(dice: Dice): SimulatedNodeOptions {
 }
 
 /**
- * The families of random decisions: faults, operations, and client calls. A `call` decision starts a burst of calls, or
- * a client that goes from node to node. The decisions of each family are numbered from 1.
+ * The families of random decisions: faults, operations, and client calls. A `call` decision starts either a burst of
+ * calls or a roaming client (see `SimulationPlan.roamingClients`). The decisions of each family are numbered from 1.
  */
 export type DecisionFamily = "fault" | "operation" | "call";
 
-/** A random decision of a simulation. */
+/** One fault, one operation, or one action of the clients. `SimulationOptions.skip` can leave it out. */
 export interface Decision {
   readonly family: DecisionFamily;
   readonly number: number;
-  /** The name of the fault or the operation; `calls` or `roaming client` for clients. */
+  /** The name of the fault or the operation; in the `call` family, the name is "calls" or "roaming client". */
   readonly name: string;
 }
 
@@ -315,8 +329,8 @@ function isNumbered(token: string): boolean {
 }
 
 /**
- * Random numbers from a seed and a name. Each part of a simulation uses its own name, so that editing one part does not
- * change the random numbers of the others.
+ * A random number generator whose sequence depends on both a seed and a name. Each part of a simulation has its own
+ * generator with its own name. So if one part draws more or fewer numbers, the other parts still get the same numbers.
  */
 export class Dice {
   readonly #random: Random;
@@ -330,7 +344,7 @@ export class Dice {
     this.#random = new Random(mixed);
   }
 
-  /** A seed for another generator. */
+  /** Derives a seed for another generator. The result depends only on this generator's seed and on `name`. */
   seedFor(name: string): number {
     return Math.floor(new Dice(this.seed, name).#random.next() * 0xffffffff);
   }

@@ -21,8 +21,8 @@ const TIMER_LATE_MS = 1e-6;
 /**
  * A simulated process with its own clock. The process can be paused and killed. The clock may run fast or slow.
  *
- * Timers, messages and results of disk operations reach the program through `run`. They wait while the process is
- * paused, and are lost once the process is dead.
+ * Every timer, message and result of a disk operation reaches the node as a callback that is passed to `run`. `run`
+ * queues these callbacks while the process is paused, and drops them once the process is dead.
  */
 export class Process implements Clock {
   #state: "running" | "paused" | "dead" = "running";
@@ -33,7 +33,7 @@ export class Process implements Clock {
   #rate: number;
   /** The monotonic time at `suspend`; `resume` sets the clock back to this time. Null while not suspended. */
   #suspendedAt: number | null = null;
-  /** The wall time minus the monotonic time. Both clocks run at the same speed, as on a real machine. */
+  /** `wallTime()` minus `now()`. The wall clock drifts together with the monotonic clock, as on a real machine. */
   #wallOffsetMs: number;
 
   /**
@@ -131,7 +131,10 @@ export class Process implements Clock {
     this.#base += ms;
   }
 
-  /** Wraps a promise from outside the process. The returned promise settles only while the process runs. */
+  /**
+   * Wraps a promise from outside the process, such as the result of a disk write. While the process is paused, the
+   * returned promise stays pending. Once the process is dead, it never settles.
+   */
   promise<T>(outside: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       outside.then(
@@ -147,7 +150,7 @@ export class Process implements Clock {
  */
 export class ProcessStorage implements Storage {
   /**
-   * @param slowly splits a snapshot into small chunks and delays each one.
+   * @param slowly a function that splits a snapshot into small chunks and delays each chunk. `readSnapshot` uses it.
    * @param onClose called before the storage closes.
    */
   constructor(

@@ -15,7 +15,9 @@ import { machineOptions } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
 import { Process, ProcessStorage, ProcessTransport } from "./process.js";
 
-/** A fault that a disk reports: a failed fsync, no space left, or data that differs from what was written. */
+/**
+ * A word in an error message that identifies a disk fault: a failed fsync, a full disk, or corrupt data.
+ */
 type DiskError = "EIO" | "ENOSPC" | "checksum";
 
 export type SimulatedNode = RaftNode<unknown, unknown, unknown, unknown>;
@@ -37,20 +39,20 @@ export class SnapshotFault extends Error {
 export class SimulatedServer {
   disk: MemoryDisk;
   readonly dice: Dice;
-  /** Null while the server is down. */
+  /** The current run, which lasts from the node's start to its stop or crash. Null while the server is down. */
   run: ServerRun | null = null;
   /** Multiplies the latency of every disk sync. */
   diskSlowness = 1;
-  /** Errors that were injected and may stop the node. Any other error fails the simulation. */
+  /** The disk errors that faults have injected. If the node stops with any other error, the simulation fails. */
   readonly expectedErrors = new Set<DiskError>();
   /**
    * True once an acknowledged entry on the disk is corrupt. The node must then refuse to start, and the server is
    * replaced.
    */
   isDamaged = false;
-  /** True while the reporter of the node's events throws. */
+  /** While true, the node's `reporter` throws at every event. */
   isReporterThrowing = false;
-  /** True while the state machine can't complete a snapshot. */
+  /** While true, the state machine throws a `SnapshotFault` at the end of each snapshot. */
   isSnapshotFailing = false;
   /** While true, the server does not start. */
   staysOff = false;
@@ -61,7 +63,7 @@ export class SimulatedServer {
   #disks = 0;
   #isRetired = false;
 
-  /** @param founders the first configuration; null for a server that waits to be added. */
+  /** @param founders the members of the first configuration; null for a server that waits to be added. */
   constructor(
     readonly id: NodeId,
     readonly cluster: SimulatedCluster,
@@ -96,7 +98,7 @@ export class SimulatedServer {
     this.cluster.invariants.replaceDisk(this.id, this.disk.image);
   }
 
-  /** Delivers a message that was meant for a server of another cluster. */
+  /** Delivers a message that comes from another cluster. Used by the `foreign cluster` fault. */
   receive(from: NodeId, message: PeerMessage): void {
     this.#transport?.receive(from, message);
   }
@@ -120,14 +122,16 @@ export class SimulatedServer {
     return this.callable !== null && this.expectedErrors.size === 0;
   }
 
-  /** True once the server was removed for good: it stops, and its disk is wiped. */
+  /** True once `retire` was called. A retired server never starts again. */
   get isRetired(): boolean {
     return this.#isRetired;
   }
 
   /**
-   * Starts a node with the data on the disk. Does nothing if the server is retired, if `staysOff` is set, or if the
-   * node has already refused to start because its disk is corrupt.
+   * Starts a node with the data on the disk. Does nothing if:
+   * - the server is retired,
+   * - `staysOff` is set, or
+   * - an earlier start has already failed because the disk is corrupt.
    */
   boot(): void {
     if (this.#isRetired || this.#hasRefusedToStart || this.staysOff) return;
@@ -150,7 +154,7 @@ export class SimulatedServer {
         if (this.isDamaged) cluster.fail(new Error(`${runId} starts although its disk is corrupt`));
         if (run.state === "starting") run.state = "running";
       },
-      () => undefined, // the stream of events fails with the same error, and `#observe` handles it
+      () => undefined, // `node.events` fails with the same error, which `#observe` handles
     );
   }
 
@@ -187,7 +191,7 @@ export class SimulatedServer {
     });
   }
 
-  /** The timeouts may change with each restart, as when an operator changes the options one node at a time. */
+  /** Picks new timeouts at each start. This imitates an operator who reconfigures the cluster one node at a time. */
   #timeoutsOf(runId: string): SimulatedNodeOptions {
     const { seed, plan } = this.cluster;
     const factor = new Dice(seed, `timeouts of ${runId}`).pick(plan.timeoutFactors);
@@ -204,10 +208,10 @@ export class SimulatedServer {
     whileLeader(run.node, ({ term }) => {
       run.job = { term, startedAt: cluster.clock.now() };
       return NEVER.pipe(finalize(() => (run.job = null)));
-    }).subscribe({ error: () => undefined }); // the stream of events fails with the same error
+    }).subscribe({ error: () => undefined }); // `node.events` fails with the same error, which is handled below
     run.node.metrics.subscribe({
       next: (metrics) => cluster.guard(() => cluster.invariants.observeMetrics(id, metrics)),
-      error: () => undefined, // the stream of events fails with the same error
+      error: () => undefined, // `node.events` fails with the same error, which is handled below
     });
     run.node.events.subscribe({
       next: (event: RaftEvent) => {
@@ -219,7 +223,7 @@ export class SimulatedServer {
     });
   }
 
-  /** The same bytes in small chunks, with a pause before each. */
+  /** Splits the chunks of a snapshot into smaller chunks, and pauses before yielding each one. */
   async *slowChunks(chunks: AsyncIterable<Uint8Array>, process: Process): AsyncGenerator<Uint8Array> {
     const { chunkBytes, chunkDelayMs } = this.cluster.plan.snapshot;
     for await (const chunk of chunks) {
@@ -317,8 +321,8 @@ export class SimulatedServer {
   }
 
   /**
-   * Moves the server's clock forward. Does nothing within two election timeouts after another jump, so that the clock
-   * never jumps twice during one lease.
+   * Moves the server's clock forward. Does nothing if the last jump was less than two election timeouts ago, so that
+   * the clock never jumps twice during one lease.
    */
   jump(ms: number): void {
     const { run, cluster } = this;
@@ -344,7 +348,10 @@ export class SimulatedServer {
     else this.expectedErrors.delete(injected);
   }
 
-  /** After a failed sync, any number of the waiting writes may have reached the disk. */
+  /**
+   * Called when the storage closes. If a sync has failed, it is unknown which writes have reached the disk. To simulate
+   * that, this method keeps a random prefix of the unsynced writes and drops the rest.
+   */
   #losePoisonedWrites(): void {
     if (this.disk.failure !== null) this.disk.crash({ survivingWrites: this.dice.whole(0, this.disk.unsyncedWrites) });
   }
@@ -353,7 +360,7 @@ export class SimulatedServer {
 /** One run of a server's node, from its start to its stop or crash. */
 export class ServerRun {
   state: "starting" | "running" | "stopping" | "failed" = "starting";
-  /** The job of `whileLeader`; null while it does not run. */
+  /** Every simulated node runs a dummy job through `whileLeader`. This field is set while the job is running. */
   job: { readonly term: Term; readonly startedAt: number } | null = null;
   /** Names of the calls that wait for an answer. */
   readonly #calls = new Set<{ readonly name: string }>();
@@ -366,7 +373,8 @@ export class ServerRun {
   ) {}
 
   /**
-   * Waits for the answer to a call. A node must answer every call before it stops. After a crash neither callback runs.
+   * Tracks a call to the node, and passes its outcome to `onDone` or `onError`. If the node crashes first, neither
+   * callback runs. If the node stops normally without answering, the simulation fails.
    *
    * @param name the label for this call in `SimulationCounts.calls`.
    */

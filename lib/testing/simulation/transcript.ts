@@ -68,7 +68,7 @@ export class Transcript {
     return this.#tail.map((line) => (typeof line === "string" ? line : describeTurn(line)));
   }
 
-  /** The run from the beginning: faults, operations, answers, leaders, commits. */
+  /** A summary of the whole run, oldest line first: faults, operations, answers, changes of role, and commits. */
   story(): string[] {
     return this.#story.map((line) =>
       typeof line === "string" ? line : `${atText(line.at)}  ${line.runId} ${describeEvent(line.event)}`,
@@ -81,7 +81,7 @@ export class Transcript {
   }
 }
 
-/** The events that appear in a story. */
+/** The events that `Transcript.story` includes. */
 const STORY_EVENTS: ReadonlySet<RaftEventBody["type"]> = new Set([
   "RoleChanged",
   "VoteGranted",
@@ -185,7 +185,10 @@ function describeEvent(event: RaftEventBody): string {
   }
 }
 
-/** How often each thing happened, by family and name. `addCounts` sums up several runs. */
+/**
+ * Statistics of a simulation. Each field maps a name, such as the name of a fault, to how often it occurred.
+ * `addCounts` sums up several runs.
+ */
 export interface SimulationCounts {
   readonly events: Record<string, number>;
   readonly faults: Record<string, number>;
@@ -222,7 +225,7 @@ export function addCounts(sum: SimulationCounts, more: SimulationCounts): void {
   }
 }
 
-/** The counts as a table, one family after the other. */
+/** Formats the counts as a table, with one section for each field of `SimulationCounts`. */
 export function countsText(counts: SimulationCounts): string {
   const width = Math.max(...FAMILIES.flatMap((family) => Object.keys(counts[family]).map(({ length }) => length)), 28);
   const sections = FAMILIES.map((family) => {
@@ -235,14 +238,18 @@ export function countsText(counts: SimulationCounts): string {
   return sections.join("\n\n");
 }
 
-/** Looked up once: test runners make every access to a global slow. */
+/** Cached, because test runners make every access to a global such as `Math` slow. */
 const imul = Math.imul.bind(Math);
 /**
- * The index of a float64's lower 32 bits in a `Uint32Array`. Makes the hash independent of the machine's byte order.
+ * When a float64 is viewed as two 32-bit words, this is the index of the low word: 0 on little-endian machines, 1 on
+ * big-endian ones. Hashing the low word first gives the same hash on both.
  */
 const LOW_WORD = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1 ? 0 : 1;
 
-/** Values such as `true` and `null` are hashed as this offset plus a small code, so that `true` and 1 differ. */
+/**
+ * Values such as `true` and `null` are hashed as this offset plus a small code, so that they don't get the same hash as
+ * small numbers such as 1.
+ */
 const NO_NUMBER = 0x5bd1e995;
 
 /** A 64-bit hash of a stream of plain data. It covers all values, the field names and the order of the fields. */

@@ -24,10 +24,11 @@ interface JournalState {
 const EMPTY_JOURNAL: JournalState = Object.freeze({ count: 0, digest: 0 });
 
 /**
- * With fewer keys, each key's history would be too long to check. With more, clients would rarely contend for a key.
+ * The number of keys in the key-value store. With fewer keys, each key would get too many calls for the linearizability
+ * check. With more keys, clients would rarely contend for a key.
  */
 const KEYS = 12;
-/** Few values, so that a precondition on the value often holds. */
+/** The number of different values. It is small, so that a compare-and-set often finds the value that it expects. */
 const VALUES = 4;
 
 type Get = KeyValueOperation & { readonly type: "get" };
@@ -39,8 +40,8 @@ const jsonCodec: Codec<unknown> = {
 };
 
 /**
- * Counts and hashes its commands. Each result depends on all commands before it, so a lost, repeated or misplaced
- * command changes the result.
+ * A state machine that counts and hashes its commands. Each result depends on all commands before it, so a lost,
+ * repeated or misplaced command changes the result.
  */
 const journal: SimulatedMachine<JournalCommand, JournalState, null, JournalState> = {
   create: () => new Journal(),
