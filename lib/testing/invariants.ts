@@ -59,9 +59,10 @@ interface InvariantsOptions {
 }
 
 /**
- * Checks the properties of Raft over a whole cluster. Most properties are functions in `invariants/protocol.ts` and
- * `invariants/events.ts`. Every node reports its turns (`turnObserver`), events and metrics. The checks also look at
- * the disks. If a property does not hold, the method that checks it throws an `InvariantViolation`.
+ * Checks the properties of Raft over a whole cluster. The caller passes in every node's turns (from the node option
+ * `turnObserver`), events and metrics. The checks also read the disks. If a property does not hold, the method that
+ * checks it throws an `InvariantViolation`. Most checks are functions in `invariants/protocol.ts` and
+ * `invariants/events.ts`.
  *
  * A "run" lasts from a server's start until it stops or crashes. In a "turn", a node processes its queued inputs.
  */
@@ -83,7 +84,8 @@ export class Invariants {
 
   /**
    * Call this when a server has lost its data and starts again with an empty disk. The server is allowed to forget its
-   * term. The checks remember its earlier votes, because a candidate may still use them to win an election.
+   * term. But the checks keep the votes that it granted earlier, because a candidate that received such a vote may
+   * still win with it.
    */
   replaceDisk(id: NodeId, image: DiskImage): void {
     this.#servers.set(id, new ServerRecord(id, image, this.#server(id).votes));
@@ -134,7 +136,8 @@ export class Invariants {
   }
 
   /**
-   * Call this when the process of a node has crashed or stopped. Checks that its disk has kept the term and the vote.
+   * Call this when the process of a node has crashed or stopped. Checks that the term and the vote on its disk have not
+   * gone back.
    */
   endRun(id: NodeId): void {
     const server = this.#server(id);
@@ -172,7 +175,9 @@ export class Invariants {
     if (before === null) run.log = new ShadowLog(server.image.compacted, server.image.entries);
     turnsLeaveNothingDue(id, turn);
     leaderAppendOnly(id, before, turn);
-    electionSafety(this.#leaders, id, turn); // before logMatching, which would report only a symptom of two leaders
+    // Check this before `logMatching`. Two leaders in one term can break both properties, and Election Safety is the
+    // cause.
+    electionSafety(this.#leaders, id, turn);
     logMatching(this.log, id, run, turn.output);
     run.status = status;
     run.isSuspended = false;
@@ -191,8 +196,8 @@ export class Invariants {
   }
 
   /**
-   * State Machine Safety (§5.4.3): "no other server will ever apply a different log entry for the same index". Called
-   * before a batch is applied.
+   * State Machine Safety (§5.4.3): "no other server will ever apply a different log entry for the same index". Call
+   * this before a node applies a batch.
    */
   stateMachineSafety(id: NodeId, batch: readonly { readonly index: LogIndex; readonly term: Term }[]): void {
     const property = "State Machine Safety (§5.4.3)";
@@ -214,12 +219,15 @@ export class Invariants {
         must(
           entry.term === term,
           property,
-          () => `${id} applies ${index} of term ${term}, committed is ${nameOf(entry)}`,
+          () => `${id} applies ${index} of term ${term}, but ${nameOf(entry)} is committed`,
         );
     }
   }
 
-  /** State Machine Safety for a snapshot whose last entry is `last`. Called before later entries are applied. */
+  /**
+   * Call this when a node has restored its state machine from a snapshot, before it applies later entries. Checks that
+   * the snapshot's last entry, `last`, is committed, and that the node had not applied this entry yet.
+   */
   stateMachineRestored(id: NodeId, last: LogId): void {
     const run = this.#run(id);
     const { appliedIndex } = run;
@@ -268,7 +276,7 @@ export class Invariants {
         must(
           own !== undefined && committed !== undefined && isSame(own, committed),
           "every server applies the same log",
-          () => `${id} holds ${nameOf(own)}, committed is ${nameOf(committed)}`,
+          () => `${id} holds ${nameOf(own)}, but ${nameOf(committed)} is committed`,
         );
       }
     }
@@ -306,7 +314,11 @@ export class InvariantViolation extends RaftError {
   }
 }
 
-/** @param finding describes the contradiction; called only if `holds` is false. @throws {InvariantViolation} */
+/**
+ * Asserts that a property holds.
+ * @param finding builds the description of the violation; called only if `holds` is false.
+ * @throws {InvariantViolation} if `holds` is false.
+ */
 export function must(holds: boolean, property: string, finding: () => string): asserts holds {
   if (!holds) throw new InvariantViolation(property, finding());
 }
@@ -322,26 +334,29 @@ export interface DiskImage {
   readonly snapshot: { readonly meta: SnapshotMeta } | null;
 }
 
-/** One run of a server, from its start to its stop or crash. */
+/** The checks' record of one run of a server, from its start to its stop or crash. */
 export interface RunRecord {
   readonly runId: string;
   readonly metrics: () => RaftMetrics;
   /** Metrics that are computed from the published events alone, independently of the node's own metrics. */
   readonly fold: MetricsFold;
-  /** Caches comparisons for `foldEqualsState`: maps a configuration in the metrics to an equal one in the core. */
+  /**
+   * A cache for `foldEqualsState`. Maps a configuration object from the metrics to the core's configuration object,
+   * once the two have been found equal.
+   */
   readonly equalConfigurations: Map<unknown, unknown>;
-  /** The node's state according to its events. */
+  /** The node's state, rebuilt from the events that it has published. */
   readonly told: ReportedState;
   /** The sequence number of the last event. */
   seq: number;
   /** The `seq` of the most recently emitted metrics. */
   metricsSeq: number;
   turns: number;
-  /** The state of the core after the last turn; null before the first. */
+  /** The state of the core after the last turn; null before the first turn. */
   status: CoreStatus | null;
   /** A copy of the node's log. It starts with the entries on disk, and is updated with every write. */
   log: ShadowLog;
-  /** The configuration in force on the server, according to its events. */
+  /** The latest configuration in the server's log, committed or not, according to the server's events. */
   inForce: Configuration;
   /** True between LeadershipAcquired and LeadershipLost. */
   isLeading: boolean;
@@ -350,7 +365,7 @@ export interface RunRecord {
   hasEnded: boolean;
   /** The membership changes and leadership transfers that the core has not answered yet. */
   readonly unanswered: Set<string>;
-  /** The index of the last entry that the state machine got. */
+  /** The index of the last entry that was passed to the state machine, in a batch or in a snapshot. */
   appliedIndex: LogIndex;
 }
 
@@ -365,7 +380,7 @@ export class ServerRecord {
   constructor(
     readonly id: NodeId,
     readonly image: DiskImage,
-    /** The server's vote in each term, from its replies and its own candidacies. */
+    /** The candidate that this server voted for in each term. A vote request counts as a vote for the server itself. */
     readonly votes = new Map<Term, NodeId>(),
   ) {}
 
@@ -388,7 +403,7 @@ export class ShadowLog {
     this.#entries = [...entries];
   }
 
-  /** The last entry before the beginning of the log. */
+  /** The index and term of the entry that precedes the first entry of this log. */
   get base(): LogId {
     return this.#base;
   }
@@ -402,7 +417,7 @@ export class ShadowLog {
     return this.#entries[index - this.#base.index - 1];
   }
 
-  /** Returns false and removes nothing if `index` is below `base`. */
+  /** Removes the entries after `index`. If `index` is below `base`, removes nothing and returns false. */
   truncateAfter(index: LogIndex): boolean {
     if (index < this.#base.index) return false;
     this.#entries.length = Math.min(this.#entries.length, index - this.#base.index);
@@ -413,7 +428,7 @@ export class ShadowLog {
     this.#entries.push(entry);
   }
 
-  /** Replaces the whole log by a snapshot. */
+  /** Empties the log, because a snapshot that ends at `base` has replaced it. */
   restart(base: LogId): void {
     this.#base = base;
     this.#entries.length = 0;

@@ -20,8 +20,9 @@ interface Known {
 
 /**
  * Records every entry that any server has appended, and which entries are committed. To check Log Matching (§5.3), this
- * class compares any two entries with the same index and term. They must be equal, and their predecessors must have the
- * same term. By induction, the two logs are then equal up to these entries.
+ * class compares any two entries with the same index and term. The two entries must be equal, and their predecessors
+ * must have the same term. The predecessors then have the same index and term too, so the same check applies to them.
+ * By induction, the two logs are equal up to these entries.
  */
 export class AgreedLog {
   readonly #known = new Map<number, Known>(); // by index and term
@@ -102,7 +103,8 @@ export function isSameBytes(a: Uint8Array, b: Uint8Array): boolean {
 }
 
 /**
- * The committed configurations, and the appended ones that may still be committed.
+ * Tracks the configurations of the whole cluster: the committed ones, and the pending ones. A pending configuration is
+ * in some server's log and may still be committed.
  */
 class AgreedConfigurations {
   /** In log order. */
@@ -142,8 +144,11 @@ class AgreedConfigurations {
 
 /**
  * §6: from one configuration to the next "there is no time when both the old and the new can make decisions
- * independently". So `voters` changes only through a joint configuration. Example: voters a b c, then voters c d e with
- * outgoing voters a b c, then voters c d e alone.
+ * independently". So the set of voters may change only by way of a joint configuration. This function checks one step,
+ * from `before` to `configuration`.
+ *
+ * For example, a change from the voters {a b c} to {c d e} must pass through a configuration that has the voters {c d
+ * e} and the outgoing voters {a b c}.
  */
 export function decisionsOverlap(server: string, before: Configuration, { index, configuration }: Membership): void {
   if (before.voters.length === 0) return; // the previous configuration is unknown
@@ -182,11 +187,14 @@ export interface MembershipCall {
   readonly node: NodeId;
   readonly change: MembershipChange;
   /**
-   * A marker for finding this change in the log: the change assigns this address to a member, and no other change does.
-   * Null for an invalid change, and for the removal of a lost server.
+   * An address that this change gives to a member, and that no other change uses. The checks look for this address to
+   * find the change in the log. Null if the change sets no such address: it is deliberately invalid, or it only removes
+   * a server with a corrupt disk.
    */
   readonly uniqueAddress: string | null;
-  /** The precondition: the index of the configuration that the operator wants to change. Null for no precondition. */
+  /**
+   * The change may happen only if the current configuration has this log index. Null for an unconditional change.
+   */
   readonly expected: LogIndex | null;
 }
 
@@ -235,7 +243,7 @@ export class ChangeHistory {
       "target" in plan && isSameConfiguration(plan.target, configuration),
       property,
       () =>
-        `${node} answers ${describeConfiguration(configuration)} at ${index} to ${JSON.stringify(change)} of ${describeConfiguration(before.configuration)}`,
+        `${node} answers ${describeConfiguration(configuration)} at ${index}, which is not the result of applying ${JSON.stringify(change)} to ${describeConfiguration(before.configuration)}`,
     );
     must(
       expected === null || expected === before.index,
@@ -273,7 +281,10 @@ function isSameConfiguration(a: Configuration, b: Configuration): boolean {
   return asEntry(a) === asEntry(b);
 }
 
-/** The configuration as a log entry stores it: with sorted lists, and without nodes that are not members. */
+/**
+ * Returns the configuration as text, in a form that can be compared. Encoding it as a log entry and decoding it again
+ * sorts the lists, and drops nodes that are not members.
+ */
 function asEntry(configuration: Configuration): string {
   const { voters, votersOutgoing, learners, nodes } = configuration;
   return JSON.stringify(decodeConfiguration(encodeConfiguration({ voters, votersOutgoing, learners, nodes })));

@@ -11,7 +11,10 @@ export interface CommandCall {
   readonly client: string;
   readonly id: number;
   readonly command: unknown;
-  /** The highest index acknowledged to any client before this call began. The command must get a higher index. */
+  /**
+   * The highest log index of any command that was acknowledged before this call began. This call's command must get a
+   * higher index.
+   */
   readonly floor: LogIndex;
   readonly handle: CallHandle<unknown>;
 }
@@ -21,7 +24,7 @@ interface QueryCall {
   readonly query: unknown;
   /** The answer must reflect all entries through this index. */
   readonly floor: LogIndex;
-  /** Null for a read that need not be linearizable. */
+  /** Records the call's end for the linearizability check. Null for a read that need not be linearizable. */
   readonly handle: CallHandle<unknown> | null;
 }
 
@@ -55,8 +58,9 @@ export class ClientHistory {
     valueCodec: Codec<unknown>,
     private readonly commitIndex: () => LogIndex,
   ) {
-    // In the history, a command's call ends when the command takes effect, not when its answer arrives. Otherwise a
-    // call with a late or lost answer would overlap all later calls, and the linearizability check would take too long.
+    // For the linearizability check, a command's call ends when the first server applies the command, not when the
+    // answer arrives. If the call ended with the answer, a late or lost answer would make it overlap many later calls,
+    // and the check would take too long.
     this.applied = new AppliedCommands(valueCodec, (id) => this.#open.get(id)?.handle.tookEffect());
   }
 
@@ -73,8 +77,8 @@ export class ClientHistory {
   }
 
   /**
-   * @param appliedIndex null for a linearizable read. For any other read, the applied index of the node that gets the
-   * query.
+   * @param appliedIndex null for a linearizable read. For any other read, pass the applied index of the queried node;
+   * the answer must not be older than that index.
    */
   beginQuery(client: string, query: unknown, appliedIndex: LogIndex | null): QueryCall {
     return appliedIndex === null
@@ -82,7 +86,7 @@ export class ClientHistory {
       : { client, query, floor: appliedIndex, handle: null };
   }
 
-  /** A node answered that the command was applied at `index` with the result `value`. */
+  /** Call this when a node answers that the command was applied at `index` with the result `value`. */
   acknowledged(
     { id, client, floor, handle }: CommandCall,
     { index, value }: { readonly index: LogIndex; readonly value: unknown },
@@ -114,7 +118,7 @@ export class ClientHistory {
     this.#acknowledgedThrough = Math.max(this.#acknowledgedThrough, index);
   }
 
-  /** A node answered that the command had no effect and never will. */
+  /** Call this when a node answers that the command had no effect and never will. */
   refused({ id, handle }: CommandCall, errorName: string): void {
     this.#open.delete(id);
     this.#refused.set(id, errorName);
@@ -168,8 +172,8 @@ export class ClientHistory {
   }
 
   /**
-   * Applies the log to a fresh machine. Each command must have the same result as it had in the cluster. Each answer to
-   * a query must match the machine's answer in some state from `floor` to `ceiling`.
+   * Applies the log to a fresh machine. Each command must have the same result as it had in the cluster. For each
+   * answered query, the machine must give the same answer at some log index between the query's `floor` and `ceiling`.
    */
   async #replay(): Promise<void> {
     const machine = this.machine.create();
@@ -230,8 +234,8 @@ interface AppliedEntry {
 }
 
 /**
- * The outcome of every applied entry. The first server that applies an entry sets its outcome; all other servers must
- * agree.
+ * The outcome of every applied entry. An entry's outcome is recorded when the first server applies it. Every other
+ * server must get the same outcome.
  */
 class AppliedCommands {
   readonly #entries = new Map<LogIndex, AppliedEntry>();
@@ -245,7 +249,7 @@ class AppliedCommands {
     private readonly onEffect: (id: number) => void,
   ) {}
 
-  /** A server has applied an entry, for the first time or again after a restart. */
+  /** Call this whenever a server applies an entry, also when it applies the entry again after a restart. */
   observe(server: NodeId, { index, term }: LogId, value: unknown, command: TaggedCommand | null): void {
     const result = this.valueCodec.encode(value);
     const agreed = this.#entries.get(index);

@@ -12,7 +12,8 @@ export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus):
   const property = "folding the events gives the state";
   const own = run.metrics();
   const known = run.equalConfigurations;
-  if (run.turns % 64 === 0) known.clear(); // the cache would hide a configuration that was mutated in place
+  // Clear the cache now and then. It remembers that two objects were equal, and would not notice if one was mutated.
+  if (run.turns % 64 === 0) known.clear();
   const difference =
     differenceOf(statusOf(own), status, known) ?? differenceOf(statusOf(run.fold.snapshot()), status, known);
   must(difference === null, property, () => `${id}${String(difference)}`);
@@ -22,7 +23,7 @@ export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus):
   must(told === folded, property, () => `${id}: metrics are ${told}, an independent fold is ${folded}`);
 }
 
-/** Sequence numbers count from 1 without a gap, in every run. */
+/** Checks that after each start of a node, the sequence numbers of its events count from 1 without a gap. */
 export function eventsAreGapless(id: NodeId, run: RunRecord, event: RaftEvent): void {
   const property = "events are gapless";
   must(event.seq === run.seq + 1, property, () => `${id}: ${event.type} has seq ${event.seq} after ${run.seq}`);
@@ -46,8 +47,9 @@ export function metricsAreCurrent(id: NodeId, run: RunRecord, event: RaftEvent):
 }
 
 /**
- * Checks that metrics are emitted only once per turn (one batch of inputs), so that subscribers never see a state that
- * reflects only some of the turn's events.
+ * Checks that subscribers never see metrics that reflect only some of a turn's events. A node must emit its metrics
+ * once per turn (one batch of inputs), and then publish that turn's events. So when new metrics arrive, the previous
+ * metrics must have the same `seq` as the last published event.
  */
 export function metricsAreWhole(id: NodeId, run: RunRecord, { seq }: RaftMetrics): void {
   must(
@@ -102,7 +104,8 @@ function statusOf(metrics: RaftMetrics): CoreStatus {
 }
 
 /**
- * The first field in which the two values differ, as `.path: values`; null if they are equal.
+ * Describes the first field in which the two values differ, such as `.lastLog.index: the events say 4, the state is 5`.
+ * Returns null if the values are equal.
  * @param known caches pairs of equal configurations, which saves 10 % of a simulation's running time.
  */
 function differenceOf(told: unknown, actual: unknown, known: Map<unknown, unknown>): string | null {

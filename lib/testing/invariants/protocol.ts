@@ -160,8 +160,8 @@ export function persistedStateNeverGoesBack(server: ServerRecord): void {
 }
 
 /**
- * Terms (§5.1) and commit indexes (§5.3) only grow while a server is up. After a restart, the term is at least as high
- * as the term of every message that the server has sent.
+ * While a server is up, its term (§5.1) and its commit index (§5.3) never decrease. After a restart, the term is at
+ * least as high as the term of every message that the server has sent.
  */
 export function termAndCommitAreMonotonic(server: ServerRecord, before: CoreStatus | null, status: CoreStatus): void {
   const property = "terms and commit indexes only grow (§5.1, §5.3)";
@@ -190,7 +190,10 @@ export function termAndCommitAreMonotonic(server: ServerRecord, before: CoreStat
   );
 }
 
-/** A turn (one step of the core) must handle every timer that is due. Otherwise the node would spin in a busy loop. */
+/**
+ * A turn (one step of the core) must handle every timer that is due. If a due timer were left, the node would take the
+ * next turn at once, and could spin in a busy loop.
+ */
 export function turnsLeaveNothingDue(id: NodeId, { now, wakeAt }: ObservedTurn): void {
   must(
     wakeAt > now,
@@ -200,8 +203,8 @@ export function turnsLeaveNothingDue(id: NodeId, { now, wakeAt }: ObservedTurn):
 }
 
 /**
- * Log Matching (§5.3): logs that share an entry of the same index and term are identical up to this entry. Also applies
- * the turn's writes to the checker's copy of this server's log.
+ * Log Matching (§5.3): logs that share an entry of the same index and term are identical up to this entry. This
+ * function also applies the turn's write to `RunRecord.log`, the checks' copy of this server's log.
  */
 export function logMatching(agreed: AgreedLog, id: string, { log }: RunRecord, { write, events }: TurnOutput): void {
   const property = "Log Matching (§5.3)";
@@ -274,9 +277,12 @@ export function snapshotsAreOfWhatIsCommitted(agreed: AgreedLog, id: string, { i
 }
 
 /**
- * One change at a time (thesis §4.1). A leader appends a configuration only once the previous configuration is
- * committed. The leader must also have committed an entry of its own term. Until then, an earlier leader's
- * configuration entry could survive on another server and be committed later, in conflict with the new configuration.
+ * One change at a time (thesis §4.1). Checks that a leader appends a configuration only if:
+ * - the previous configuration is committed, and
+ * - the leader has committed an entry of its own term. Before that commit, another server may hold an uncommitted
+ *   configuration from an earlier leader. That configuration could still be committed, and would conflict with the new
+ *   one.
+ *
  * Also checks that every configuration has voters.
  */
 export function configurationsFollowOneAnother(
@@ -326,7 +332,7 @@ type Deciding = Pick<RunRecord, "inForce" | "log">;
  * log at that moment (thesis §4.1).
  */
 export class Quorums {
-  /** The configuration whose quorum committed the last entry. */
+  /** The configuration that the leader used when it committed the last committed entry. */
   #decidedIn: Configuration | null = null;
 
   constructor(
@@ -334,7 +340,10 @@ export class Quorums {
     private readonly servers: ReadonlyMap<NodeId, ServerRecord>,
   ) {}
 
-  /** Checks the elections and commits of a turn. The configuration in force may change between two events. */
+  /**
+   * Checks the elections and commits of a turn. The server's configuration may change within the turn, so each event is
+   * checked against the configuration at that point.
+   */
   observeTurn(
     server: ServerRecord,
     run: Deciding,
@@ -361,15 +370,17 @@ export class Quorums {
    * Checks that both of the following quorums have the last committed entry on disk. This must hold at all times, even
    * after a crash.
    *
-   * 1. A quorum of the configuration that committed the entry. A crash loses no durable entry, and the servers of this
-   *    quorum may be wiped only after a later configuration is committed.
-   * 2. A majority of the `voters` in the newest committed configuration. Every candidate needs such a majority to win.
-   *    That includes a candidate whose log already has the next configuration, because consecutive configurations
-   *    overlap (see `decisionsOverlap`).
+   * 1. A quorum of the configuration that committed the entry. This quorum still has the entry, because a crash loses
+   *    nothing that is durable, and because a server's disk is wiped only after a later configuration has removed the
+   *    server.
+   * 2. A majority of the `voters` in the newest committed configuration. No candidate can win without the votes of a
+   *    majority of these voters. This is true even if the candidate's log already has the next configuration, because
+   *    the next configuration also requires a majority of the same voters (see `decisionsOverlap`).
    *
-   * The outgoing voters are not checked in the second quorum. Example: a joint configuration with voters a, b, c and
-   * outgoing voters x, y, z is committed, and the leader appends the final configuration {a b c}. From then on, two of
-   * a, b and c are enough to commit an entry; x, y and z may lack the entry.
+   * The second check ignores the outgoing voters of a joint configuration, because they may lack the entry. For
+   * example, a joint configuration with voters a, b, c and outgoing voters x, y, z is committed, and the leader appends
+   * the final configuration {a b c}. From then on, two of a, b and c are enough to commit an entry, although the joint
+   * configuration is still the newest committed one.
    */
   committedEntriesSurvive(): void {
     const property = "committed entries survive (§5.4)";
@@ -411,8 +422,9 @@ export class Quorums {
   }
 
   /**
-   * §5.2, §6: a leader has the votes of a majority. If its configuration is joint, it has the votes of both majorities.
-   * The leader's own vote is on its disk. The other votes are in the voters' `ServerRecord`s.
+   * §5.2, §6: a new leader must have the votes of a majority. If its configuration is joint, it needs a majority of the
+   * old voters and a majority of the new voters. The check reads the leader's own vote from its disk, and the other
+   * votes from each voter's `ServerRecord.votes`.
    */
   #isElectedByAQuorum({ id, image }: ServerRecord, inForce: Configuration, term: Term): void {
     const { hardState } = image;
@@ -428,8 +440,9 @@ export class Quorums {
   }
 
   #isOnAQuorum(property: string, configuration: Configuration, { index, term }: LogId): void {
-    // A voter that has lost its data counts as holding the entry. This is safe: the voter grants no votes, so it can't
-    // help to elect a leader that lacks the entry.
+    // A voter that has lost its data counts as holding the entry. This is safe: that voter's votes no longer count, so
+    // it can't help to elect a leader that lacks the entry. A voter has lost its data if its disk's id (`incarnation`)
+    // differs from the one recorded in the configuration.
     const hasLostData = (id: NodeId): boolean => {
       const expected = ofNode(configuration.identity?.incarnations, id);
       return expected !== undefined && this.servers.get(id)?.image.incarnation !== expected;
@@ -464,8 +477,8 @@ function configurationAfter(inForce: Configuration, event: RaftEventBody): Confi
 }
 
 /**
- * The core answers each membership change and each transfer at most once. When a node stops, the simulation also checks
- * that no answer is missing.
+ * Checks that the core answers each request for a membership change or a leadership transfer at most once. Missing
+ * answers are found elsewhere, by `ServerRun.everyCallIsAnswered` when the node stops.
  */
 export function operatorsAreAnsweredOnce(
   id: NodeId,

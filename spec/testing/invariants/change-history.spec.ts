@@ -39,7 +39,7 @@ describe("a change that a node reports as done", () => {
       "the change is invalid",
       { ...CALL, uniqueAddress: null, change: { voters: [] } },
       DONE,
-      'answers {a b} at 6 to {"voters":[]} of {a b c}',
+      'answers {a b} at 6, which is not the result of applying {"voters":[]} to {a b c}',
     ],
     [
       "the change has another result",
