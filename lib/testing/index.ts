@@ -1,6 +1,6 @@
 /**
- * Tools to test your service, state machine or adapter: a cluster in memory, compliance suites, a virtual clock,
- * clusters that are simulated from a seed, and a linearizability checker.
+ * Tools to test your service, state machine or adapter: a cluster in memory, test suites for adapters and state
+ * machines, a virtual clock, reproducible simulations of clusters with faults, and a linearizability checker.
  */
 export { type DiskImage, Invariants, InvariantViolation, type ObservedRun } from "./invariants.js";
 export {

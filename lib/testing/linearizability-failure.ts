@@ -4,7 +4,9 @@ import { type Call, endOf, type Model, type ModelWords } from "./linearizability
 /** A non-linearizable history after shrinking. */
 interface HistoryFailure<Operation, Result> {
   readonly calls: readonly Call<Operation, Result>[];
-  /** The first call whose answer made the history non-linearizable. Null if finding it took too many steps. */
+  /**
+   * The first call whose answer made the history non-linearizable. Null if the search for this call reached a limit.
+   */
   readonly culprit: Call<Operation, Result> | null;
 }
 
@@ -12,12 +14,13 @@ interface HistoryFailure<Operation, Result> {
  * Shrinks a non-linearizable history, so that a person can see what is wrong.
  *
  * First, the shrinker finds the culprit: the first call whose answer makes the history non-linearizable. Then the
- * shrinker removes groups of other calls, large groups first. It removes a group only if two conditions hold:
- * - The history still fails if the removed calls are put back with unknown outcomes. This guards against creating a new
- *   failure, for example by removing a write whose value a later read returns.
+ * shrinker removes groups of other calls, large groups first. A group is removed only if both of these conditions hold:
+ * - The failure does not depend on the removed calls. To test this, the shrinker puts them back with unknown outcomes,
+ *   so that each may or may not have happened, and checks that the history still fails. Without this test, removing a
+ *   write could create a new failure: a later read would return a value that nobody wrote.
  * - The culprit is still the only wrong call. To test this, the shrinker lets the culprit take effect at any time, and
- *   checks that the remaining calls become linearizable. (If the culprit's result is impossible at every point in the
- *   history, the test gives the culprit an unknown outcome instead.)
+ *   checks that the remaining calls become linearizable. (Some results are impossible at any time, such as a read of a
+ *   value that was never written. In that case, the test gives the culprit an unknown outcome instead.)
  */
 export class HistoryShrinker<State, Operation, Result> {
   #stepsLeft: number;
@@ -34,7 +37,10 @@ export class HistoryShrinker<State, Operation, Result> {
     this.#stepsLeft = maxShrinkSteps;
   }
 
-  /** @param calls all calls on one part of the state, such as one key. They have no linearizable order. */
+  /**
+   * @param calls all calls on one part of the state, such as one key. The calls must already be known to be
+   * non-linearizable.
+   */
   shrink(calls: readonly Call<Operation, Result>[]): HistoryFailure<Operation, Result> {
     const { calls: kept, culprit } = this.#firstFailure(calls);
     if (culprit === null) return { calls: kept, culprit };
@@ -50,8 +56,8 @@ export class HistoryShrinker<State, Operation, Result> {
     let left = [...kept].sort((a, b) => a.start - b.start);
     let dropped: readonly Call<Operation, Result>[] = [];
     for (let size = Math.ceil(left.length / 2), before = Infinity; size > 0 && this.#stepsLeft > 0;) {
-      // Starts at the end: calls depend on earlier calls, so later calls must be removed first. Groups overlap, since
-      // some neighbours can only be removed together.
+      // Start at the end, because a call can often be removed only after the later calls that depend on it. Successive
+      // groups overlap, so that two neighbours that can only be removed together end up in the same group.
       for (let end = left.length; end > 0; end = Math.min(end - Math.ceil(size / 2), left.length)) {
         const group = left.slice(Math.max(0, end - size), end).filter((call) => call !== culprit);
         const rest = left.filter((call) => !group.includes(call));
@@ -74,8 +80,8 @@ export class HistoryShrinker<State, Operation, Result> {
   }
 
   /**
-   * The same calls with unknown outcomes: each may have taken effect between its start and its end, or never. Reads are
-   * left out, since a read without a result proves nothing.
+   * Returns copies of the calls with unknown outcomes: each may have taken effect between its start and its end, or
+   * never. Reads are left out, since a read without a result proves nothing.
    */
   #forgotten(calls: readonly Call<Operation, Result>[]): Call<Operation, Result>[] {
     return calls.flatMap((call) => {
@@ -112,8 +118,8 @@ export class HistoryShrinker<State, Operation, Result> {
 }
 
 /**
- * The history as it was known after the first `count` answers. Calls that were still waiting for an answer get an
- * unknown outcome.
+ * Returns the history as it was known after the first `count` answers. Calls that started later are left out. Calls
+ * that were still waiting for an answer get an unknown outcome.
  */
 function beginning<Operation, Result>(
   calls: readonly Call<Operation, Result>[],
@@ -130,14 +136,15 @@ function opened<Operation, Result>(call: Call<Operation, Result>): Call<Operatio
   return call.outcome.type === "open" ? call : { ...call, outcome: { type: "open" } };
 }
 
-/** A timeline shows at most this many calls, the ones that started last. */
+/** A timeline shows at most this many calls. If there are more, it omits the earliest. */
 const MAX_CALLS = 40;
 /** The width of one time step in a timeline, in characters. */
 const COLUMN = 3;
 
 /**
  * Draws a failure as a timeline, with one line per call. The text below the timeline explains where the search got
- * stuck: it lists the longest valid order, the resulting state, and the state required by each call that could follow.
+ * stuck: it lists the longest valid order of calls and the state after these calls. Then, for each call that could come
+ * next, it names the state that the call would need.
  *
  * ```
  *   a  put "1"  ├──┤               stored

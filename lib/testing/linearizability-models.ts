@@ -1,8 +1,12 @@
 import type { Model } from "./linearizability.js";
 
 /**
- * The precondition of a write: the key is absent, the key is present, the key's revision is in the given list, or the
- * key has the given value. With a revision or a value, a put is a compare-and-set.
+ * The precondition of a write:
+ * - `"absent"` or `"present"`: the key must be absent, or must be present.
+ * - A list of numbers: the key's revision must be in the list.
+ * - `{ value }`: the key must have this value.
+ *
+ * With a list or a value, a put is a compare-and-set.
  */
 export type KeyValueExpectation = "absent" | "present" | readonly number[] | { readonly value: string };
 
@@ -27,7 +31,10 @@ export type KeyValueResult =
 export interface KeyValueState {
   /** Null if the key is absent. */
   readonly value: string | null;
-  /** Null if the key is absent or its revision is unknown. An unknown revision is above `floor`. */
+  /**
+   * Null if the key is absent, or if no answer has revealed its revision. In the second case, all that is known is that
+   * the revision is above `floor`.
+   */
   readonly revision: number | null;
   /** The highest known revision of the key so far. Every later write has a higher revision. */
   readonly floor: number;
@@ -35,7 +42,10 @@ export interface KeyValueState {
 
 type KeyValueWrite = KeyValueOperation & { readonly type: "put" | "delete" };
 
-/** The key-value store of `rxraft serve`: get, put and delete, with and without preconditions. */
+/**
+ * A model of the key-value store of `rxraft serve`, for `checkLinearizable`: get, put and delete, with and without
+ * preconditions.
+ */
 export const keyValueModel: Model<KeyValueState, KeyValueOperation, KeyValueResult> = Object.freeze({
   initial: Object.freeze({ value: null, revision: null, floor: 0 }),
   partition: ({ key }) => key,
@@ -70,7 +80,10 @@ function step(state: KeyValueState, operation: KeyValueOperation, result: KeyVal
   }
 }
 
-/** The state after a write, or undefined if the write is impossible. `revision` is the answer's revision, if any. */
+/**
+ * The state after a write, or undefined if the write is impossible. `revision` is the revision that the store returned
+ * for this write, if any.
+ */
 function written(
   state: KeyValueState,
   operation: KeyValueWrite,
@@ -83,10 +96,11 @@ function written(
 }
 
 /**
- * Returns the key's `floor`, assuming that the precondition `expect` holds. Returns undefined if it can't hold.
+ * Returns a lower bound for the key's revision (the new `floor`), assuming that the precondition `expect` holds.
+ * Returns undefined if the precondition can't hold in this state.
  *
- * For example, if the key's revision is unknown and `expect` is [5, 9], the floor is 5. Guessing 9 would wrongly rule
- * out a later write at revision 7.
+ * If several revisions are possible, the bound is the lowest. For example, if the key's revision is unknown and
+ * `expect` is [5, 9], the bound is 5. A bound of 9 would wrongly rule out a later write at revision 7.
  */
 function floorWhere(state: KeyValueState, expect: KeyValueExpectation | undefined): number | undefined {
   if (expect === undefined) return state.floor;
@@ -99,9 +113,11 @@ function floorWhere(state: KeyValueState, expect: KeyValueExpectation | undefine
 }
 
 /**
- * The state after a conflict, or undefined if a conflict is impossible. The model does not remember which revisions a
- * conflict rules out. Suppose the key's revision is unknown, and a write that expects revision 5 is refused. The model
- * still allows a later read to return revision 5.
+ * The state after a write was refused because its precondition did not hold; undefined if the precondition must hold in
+ * this state, or if `revision` contradicts the state.
+ *
+ * The model is lenient here: it does not remember which revisions a refusal rules out. Suppose the key's revision is
+ * unknown, and a write that expects revision 5 is refused. The model still allows a later read to return revision 5.
  */
 function refused(
   state: KeyValueState,
@@ -124,7 +140,10 @@ function mayHave({ value, revision: known, floor }: KeyValueState, revision: num
   return known === null ? revision > floor : revision === known;
 }
 
-/** Revisions only increase. For example, once a key is at revision 7, a result with revision 5 can never fit. */
+/**
+ * Returns false if the result is impossible in this state and in every later state. For example, once a key is at
+ * revision 7, no call can return revision 5 any more, because revisions only increase.
+ */
 function isStillPossible(state: KeyValueState, _: KeyValueOperation, result: KeyValueResult): boolean {
   const revision =
     result.type === "entry" ? result.entry?.revision : result.type === "deleted" ? undefined : result.revision;

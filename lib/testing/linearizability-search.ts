@@ -30,11 +30,12 @@ interface KnownState<State> {
 
 /** A call that may come next in the order, and the state after it. */
 interface Successor<State> {
-  /** The call's number; null at the beginning, before the first call. */
+  /** The call's position in `Search.#calls`; null at the root of the search, where the order is still empty. */
   readonly call: number | null;
   readonly state: KnownState<State>;
   /**
-   * If the call is open (its outcome is unknown), the state before the call; otherwise null. See rule 2 of `Search`.
+   * The state before the call. Set only if the call is open, that is, if its outcome is unknown. Rule 2 of `Search`
+   * needs this state to find out whether the open call matters.
    */
   readonly before: KnownState<State> | null;
 }
@@ -43,33 +44,34 @@ interface Successor<State> {
 interface SearchFrame<State> {
   readonly call: number | null;
   /**
-   * The latest start time among the calls in the order so far. An open call with an earlier deadline (`until`) can no
-   * longer be added.
+   * The latest start time among the calls in the order so far. A call with an unknown outcome can no longer be added if
+   * its deadline (`until`) is before this time.
    */
   readonly latestStart: number;
   readonly successors: Iterator<Successor<State>, void>;
 }
 
-/** The approximate size of an entry in a `Set` or `Map`, without its characters. */
+/** The approximate overhead of one entry in a `Set` or `Map`, not counting the characters of its key. */
 const BYTES_PER_ENTRY = 64;
 
 /**
  * Searches for a linearizable order of calls. The algorithm is Wing & Gong's with Lowe's cache ("Testing for
- * linearizability", 2017): the search backtracks, and never explores the same combination of ordered calls and state
- * twice.
+ * linearizability", 2017): the search appends one call after another to the order, and backtracks when no call fits. A
+ * cache remembers each pair of a set of ordered calls and a state, so that no pair is explored twice.
  *
  * A call is "placed" once it has a position in the order, and "open" if its outcome is unknown. An open call may have a
- * deadline for taking effect, `until`. Two rules prune the search without changing its verdict. Without rule 1,
- * simulated histories take a hundred times as many steps. Without rule 2, each call with an unknown outcome doubles the
- * work.
+ * deadline for taking effect, `until`.
  *
- * 1. If a read has the right result and does not change the state, the search places the read at once and tries no
- *    other call at this position. This is safe because any valid order stays valid when the read is moved up to this
- *    position. Exception: if an open call's deadline is before the read's start, placing the read would rule out the
- *    open call, so the search tries the alternatives too.
- * 2. An open call is placed only if it matters to the next call, by making that call's result possible or by changing
- *    the state after it. For example, an open put matters to a get that returns its value, but not to a put that
- *    overwrites the value.
+ * Two rules prune the search without changing its verdict. Without rule 1, simulated histories take a hundred times as
+ * many steps. Without rule 2, each call with an unknown outcome doubles the work.
+ *
+ * 1. If a read's result fits the current state and the read does not change that state, the search places the read at
+ *    once and tries no other call at this position. This is safe because any valid order stays valid when the read is
+ *    moved up to this position. Exception: an open call whose deadline is before the read's start can't be placed after
+ *    the read. If there is such a call, the search tries the alternatives too.
+ * 2. An open call is placed only if it matters to the next call in the order. It matters if, without it, the next call
+ *    would be impossible or would lead to a different state. For example, an open put matters to a get that returns its
+ *    value, but not to a put that overwrites the value.
  */
 export class Search<State, Operation, Result> {
   /**
@@ -133,7 +135,10 @@ export class Search<State, Operation, Result> {
     this.#frames.push({ call, latestStart, successors: this.#successors(state, before, latestStart) });
   }
 
-  /** Yields the calls that may come next. Calls with a result come first, since most orders need few open calls. */
+  /**
+   * Yields the calls that may come next. Calls with a result are tried before open calls, since a valid order usually
+   * needs few open calls.
+   */
   *#successors(
     state: KnownState<State>,
     before: KnownState<State> | null,
@@ -198,8 +203,11 @@ export class Search<State, Operation, Result> {
   }
 
   /**
-   * The state after the call. Null if the model rejects the call. Also null if the previous call is open and makes no
-   * difference to this call (rule 2 of `Search`).
+   * Returns the state after the call, or null if the model rejects the call.
+   *
+   * Also applies rule 2 of `Search`. If the previous call is open, `before` is the state before that open call. If
+   * `call` leads to the same state from both `before` and `state`, the open call does not matter, so the method returns
+   * null.
    */
   #after(state: KnownState<State>, before: KnownState<State> | null, call: number): KnownState<State> | null {
     const after = this.#step(state, call);
@@ -261,8 +269,8 @@ export class Search<State, Operation, Result> {
 
   /**
    * Encodes the set of placed calls as a cache key. An open call that has missed its deadline is encoded as placed,
-   * since either way the search can no longer use it. To stay short, the key omits the leading words of `#placed` that
-   * are all ones and the trailing words that are all zeros.
+   * since either way the search can no longer use it. To keep the key short, the 16-bit words at the start of `#placed`
+   * are replaced by their count if all their bits are set. Words of zeros at the end are dropped.
    */
   #placedText(latestStart: number): string {
     const words = this.#placed.slice();
@@ -275,7 +283,7 @@ export class Search<State, Operation, Result> {
     return `${from},${String.fromCharCode(...words.subarray(from, to))}`;
   }
 
-  /** How many words at the beginning of `#placed` have all bits set. */
+  /** How many 16-bit words at the beginning of `#placed` have all bits set. */
   #fullWords(): number {
     const end = this.#placed.findIndex((word) => word !== 0xffff);
     return end === -1 ? this.#placed.length : end;

@@ -7,12 +7,16 @@ import { Search, type SearchLimits } from "./linearizability-search.js";
  * `Model.partition`).
  */
 export interface LinearizabilityOptions {
-  /** The search gives up after this many steps of the model. Default: 5,000,000. */
+  /**
+   * The search gives up after this many steps. A step is one call of `Model.step` or `Model.stepOpen`.
+   * Default: 5,000,000.
+   */
   readonly maxSteps?: number;
   /** The search gives up when it uses about this much memory. Default: 256 MiB. */
   readonly maxMemoryBytes?: number;
   /**
-   * The maximum number of model steps spent on shrinking a failing history. Default: 5,000,000. 0 turns shrinking off.
+   * If a history fails, the checker shrinks it to a few calls that show the failure. This is the maximum number of
+   * steps spent on shrinking. Default: 5,000,000. 0 turns shrinking off.
    */
   readonly maxShrinkSteps?: number;
 }
@@ -29,15 +33,15 @@ export type Linearizability<Operation, Result> = {
       readonly type: "not linearizable";
       /** The first part of the state (such as a key) that failed the check. */
       readonly part: string;
-      /** A few of the part's calls. They are enough to show the failure. */
+      /** A few of the calls on `part`, enough to show the failure. */
       readonly calls: readonly Call<Operation, Result>[];
       /** The call whose answer is wrong. Null if identifying it took too many steps. */
       readonly culprit: Call<Operation, Result> | null;
       readonly otherParts: readonly string[];
     }
   /**
-   * The search reached a limit in these parts, and the other parts are linearizable. It is unknown whether the whole
-   * history is linearizable.
+   * The search gave up on some parts of the state. `parts` maps each of them to the limit that was reached. The other
+   * parts are linearizable. It is unknown whether the whole history is linearizable.
    */
   | { readonly type: "undecided"; readonly parts: ReadonlyMap<string, keyof SearchLimits> }
 );
@@ -168,8 +172,8 @@ function count(options: LinearizabilityOptions, name: keyof LinearizabilityOptio
 /** How a call ended. */
 export type Outcome<Result> =
   /**
-   * The call returned `result` at the time `at`. `at` is `Infinity` if the client never got the answer, and the result
-   * is known from another source, such as the log.
+   * The call returned `result` at the time `at`. If the client never got the answer but the result is known from
+   * another source, such as the log, `at` is `Infinity`.
    */
   | { readonly type: "returned"; readonly at: number; readonly result: Result }
   /**
@@ -185,7 +189,7 @@ export function endOf({ outcome }: Call<unknown, unknown>): number {
 
 /**
  * A call of a client. All calls of a history must take their times from the same clock. If one call starts exactly when
- * another ends, the two overlap.
+ * another ends, the two count as concurrent.
  */
 export interface Call<Operation, Result> {
   readonly client: string;
@@ -198,9 +202,9 @@ export interface Call<Operation, Result> {
  * Describes the system under test as if it handled one call at a time. A state is immutable plain data.
  *
  * A state may leave some details unknown. For example, after a write that was never answered, the key's revision is
- * unknown until a read reveals it; `step` then fills in the revision. In such a model, the state from `stepOpen` must
- * cover every result that the operation could have had: any call that is valid after `step` must also be valid after
- * `stepOpen`.
+ * unknown until a read reveals it; `step` then fills in the revision. In such a model, `stepOpen` must return a state
+ * that is vague enough to cover every result the operation could have had. That is, if a later call is valid after
+ * `step` with some result, it must also be valid after `stepOpen`.
  */
 export interface Model<State, Operation, Result> {
   readonly initial: State;
@@ -215,7 +219,10 @@ export interface Model<State, Operation, Result> {
    * which makes the search much shorter. Default: the state has one part.
    */
   partition?(operation: Operation): string;
-  /** True if a call with this result never changes the system. This shortens the search. Default: always false. */
+  /**
+   * True if a call with this result never changes the system, such as a get or a refused write. Knowing this shortens
+   * the search. Default: always false.
+   */
   isRead?(operation: Operation, result: Result): boolean;
   /**
    * Returns false if this result is impossible in this state and in all later states. The search then abandons the
@@ -248,13 +255,17 @@ function wordsOf<State, Operation, Result>(
   );
 }
 
-/** Records how a call ended. A call can end only once. A call whose end is never recorded counts as `unknown`. */
+/**
+ * Records how a call ended. Use at most one of `done`, `happened`, `failed` and `unknown`, and only once. If you use
+ * none, the call counts as `unknown`.
+ */
 export interface CallHandle<Result> {
   /** The call has just returned `result`. */
   done(result: Result): void;
   /**
-   * The call has taken effect, but its answer is still on its way. If `done` or `happened` later gives the result, the
-   * checker places this call before all calls that start after `tookEffect()`.
+   * The call has taken effect, but its answer is still on its way. Report the result later, with `done` or `happened`.
+   * The history then uses the time of `tookEffect()` as the call's end, so the call precedes all calls that start after
+   * that time.
    */
   tookEffect(): void;
   /** The client never got an answer, but other evidence shows that the call took effect with this result. */

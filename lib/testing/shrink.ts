@@ -7,20 +7,21 @@ export interface ShrinkOptions {
   /** The search ends after this many runs. Default 200. */
   readonly maxRuns?: number;
   /**
-   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the number of faults,
-   * operations and client calls in the smallest failing simulation found before this run.
+   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the size of the smallest
+   * failing simulation so far: its number of faults, operations and client calls. This number does not yet reflect the
+   * run that has just ended.
    */
   readonly onProgress?: (runs: number, decisions: number) => void;
 }
 
 /** The smallest failing simulation that was found. */
 export interface ShrunkFailure<C = unknown, R = unknown, Q = unknown, A = unknown> {
-  /** `simulate(options)` fails in the same way. */
+  /** With these options, `simulate` fails in the same way as the original simulation. */
   readonly options: SimulationOptions<C, R, Q, A>;
   readonly error: SimulationError;
   /** The faults, operations and client calls of this simulation. */
   readonly decisions: readonly Decision[];
-  /** The most important events of the whole run, one per line. */
+  /** A summary of this simulation, with one line for each fault, operation, answer and important event. */
   readonly transcript: readonly string[];
   readonly runs: number;
 }
@@ -74,7 +75,8 @@ class SimulationShrinker<C, R, Q, A> {
       await this.#leaveOut("call");
     }
     const { options } = this.smallest;
-    const error = (await failureOf(options)) ?? this.smallest.error; // rerun to get the final options into the message
+    // Run the simulation once more, so that the error message shows the final options.
+    const error = (await failureOf(options)) ?? this.smallest.error;
     return { options, error, decisions: error.decisions, transcript: error.story, runs: this.#runs };
   }
 
@@ -121,8 +123,8 @@ class SimulationShrinker<C, R, Q, A> {
   }
 
   /**
-   * Runs the simulation with the changed options. If it fails in the same way and is smaller, the changed run replaces
-   * `smallest`, and the method returns true.
+   * Runs the simulation with the changed options. If this run fails in the same way as `smallest` and is smaller,
+   * stores it as the new `smallest` and returns true.
    */
   async #try(change: Partial<SimulationOptions<C, R, Q, A>>): Promise<boolean> {
     if (this.#runs >= this.#maxRuns) return false;
@@ -149,8 +151,8 @@ function turnsOf({ turns = 2000 }: { readonly turns?: number }): number {
 }
 
 /**
- * The option `turns` is per node: faults go on until all nodes together have taken `turns * nodes` turns. Returns the
- * smallest value of `turns` for which this period includes the failure.
+ * Returns the smallest value of the option `turns` that keeps the faults going until the turn of the failure. The
+ * error's `turn` counts the turns of all nodes together, while the option counts turns per node.
  */
 function turnsFor({ nodes = 5 }: { readonly nodes?: number }, { turn }: SimulationError): number {
   return Math.floor(turn / nodes) + 1;
@@ -167,8 +169,9 @@ async function failureOf<C, R, Q, A>(options: SimulationOptions<C, R, Q, A>): Pr
 }
 
 /**
- * For an `InvariantViolation`, returns the broken property. For other errors, returns the error's text with `#` in
- * place of node names and numbers. Two simulations fail in the same way if these texts are equal.
+ * Returns a text that identifies the kind of failure: two simulations "fail in the same way" if their texts are equal.
+ * For an `InvariantViolation`, the text is the name of the broken property. For any other error, it is the error's name
+ * and message, with `#` in place of node ids and numbers.
  */
 function propertyOf({ cause }: SimulationError): string {
   if (cause instanceof InvariantViolation) return cause.property;

@@ -11,21 +11,22 @@ import type { SimulatedServer } from "./simulation/server.js";
 import { atText, type SimulationCounts } from "./simulation/transcript.js";
 
 export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = unknown> {
-  /** Determines the whole run. */
+  /** The source of all randomness: the same seed and options always give the same run. */
   readonly seed: number;
   /** The number of nodes in the first configuration. Default 5. */
   readonly nodes?: number;
   /**
-   * How long to inject faults: they end once the nodes have taken `turns * nodes` turns in total. In one turn, a node
-   * processes all its queued inputs. Default 2000.
+   * How long to inject faults, measured in turns per node. In one turn, a node processes all its queued inputs. The
+   * faults end once all nodes together have taken `turns * nodes` turns. Default 2000.
    */
   readonly turns?: number;
-  /** Replaces parts of `planOf(seed)`. */
+  /** Overrides fields of `planOf(seed)`, which chooses the kinds of faults, the latencies and the nodes' options. */
   readonly plan?: Partial<SimulationPlan>;
-  /** The state machine on every node. Default: a journal or a key-value store, chosen by the seed. */
+  /** The state machine on every node. Default: the built-in machine that `plan.workload` names. */
   readonly machine?: SimulatedMachine<C, R, Q, A>;
   /**
-   * Random decisions to leave out. The other decisions stay the same. Examples:
+   * Random decisions to leave out. A decision is one fault, one action of an operator, or one action of the clients.
+   * Leaving out a decision does not change the random numbers of the others. Examples:
    *
    * - `crash`: all crashes.
    * - `f3-9`: the faults 3 to 9.
@@ -62,7 +63,7 @@ export class SimulationError extends RaftError {
     message: string,
     /** The random decisions up to the failure. `SimulationOptions.skip` can leave them out. */
     readonly decisions: readonly Decision[],
-    /** The most important events of the whole run, one per line. */
+    /** A summary of the whole run, with one line for each fault, operation, answer and important event. */
     readonly story: readonly string[],
     options: ErrorOptions,
   ) {
@@ -74,7 +75,7 @@ export class SimulationError extends RaftError {
 const CALM_TIMEOUTS = 20;
 /** A cluster with a long log gets more time to recover: this many ms for each entry. */
 const CATCH_UP_MS_PER_ENTRY = 30;
-/** The leadership counts as stable after this many election timeouts without a new leader. */
+/** The leadership counts as stable once no new leader has been elected for this many election timeouts. */
 const REST_TIMEOUTS = 4;
 
 /**
@@ -165,7 +166,10 @@ function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" 
   if (problems.length > 0) throw new ConfigError(problems);
 }
 
-/** In half of the runs, switches off voters until only a bare majority is left. */
+/**
+ * In half of the runs that can spare a server, switches off voters until only a bare majority is left. Returns the
+ * servers that were switched off.
+ */
 function switchOffAMinority(cluster: SimulatedCluster): SimulatedServer[] {
   const dice = new Dice(cluster.seed, "minority");
   if (cluster.plan.faults.length === 0 || !canSpareAServer(cluster) || dice.chance(0.5)) return [];
@@ -206,8 +210,8 @@ function recoveryDeadline({ clock, servers, electionTimeoutMs }: SimulatedCluste
 }
 
 /**
- * Proposes until a command is acknowledged, and returns its index. All previously acknowledged commands have lower
- * indexes.
+ * Proposes new commands until one is acknowledged. Returns the log index of that command, which is higher than the
+ * indexes of all commands acknowledged before this call.
  */
 async function commitOne(cluster: SimulatedCluster, deadline: number): Promise<number> {
   const { clock } = cluster;

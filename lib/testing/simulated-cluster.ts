@@ -23,7 +23,7 @@ export interface SimulatedClusterOptions {
   /** The number of servers in the first configuration. */
   readonly nodes: number;
   readonly plan: SimulationPlan;
-  /** Default: the machine that `plan.workload` names. */
+  /** The state machine on every node. Default: the built-in machine that `plan.workload` names. */
   readonly machine?: AnyMachine;
   /** See `SimulationOptions.skip`. */
   readonly skip?: readonly string[];
@@ -57,11 +57,15 @@ export class SimulatedCluster {
   /** True once the simulation begins its final shutdown. From then on, no server is restarted. */
   isEnding = false;
   /**
-   * Used by the `foreign cluster` fault, which starts a second cluster that reuses this cluster's ids. Maps each id to
-   * a function that delivers a message to the foreign server, so that a message for `n2` reaches `n2` in both clusters.
+   * The servers of a second cluster, by id. The `foreign cluster` fault starts that cluster, and gives it ids that this
+   * cluster uses too. Each value is a function that delivers a message to the foreign server. `observeMessage` calls
+   * it, so a message for `n2` reaches the `n2` of both clusters.
    */
   readonly foreigners = new Map<NodeId, (from: NodeId, message: PeerMessage) => void>();
-  /** The last message between two members since the faults ended. Heartbeats and their replies don't count. */
+  /**
+   * The time and a description of the latest message from one member to another. Messages are recorded only after the
+   * faults have ended. Heartbeats and their replies don't count.
+   */
   lastTraffic = { at: 0, text: "" };
   #servers: readonly SimulatedServer[] = [];
   #serversEver = 0;
@@ -98,12 +102,15 @@ export class SimulatedCluster {
     this.faults = new Faults(this);
   }
 
-  /** All servers: members, former members, and servers that wait to be added. Wiped servers are left out. */
+  /**
+   * All servers: members, former members, and servers that wait to be added. A former member drops out of this list
+   * once an operator has shut it down for good and wiped its disk.
+   */
   get servers(): readonly SimulatedServer[] {
     return this.#servers;
   }
 
-  /** The newest committed configuration. Until one is committed, the first configuration. */
+  /** The newest committed configuration, or the initial configuration while none is committed yet. */
   get configuration(): Configuration {
     const { committed, newest } = this.invariants.log.configurations;
     return committed.length === 0 ? this.#founding : newest.configuration;
@@ -122,7 +129,7 @@ export class SimulatedCluster {
 
   /**
    * Adds a server with an empty disk and a new id. Does not start the server.
-   * @param founders the first configuration; null for a server that waits to be added to the cluster.
+   * @param founders the members of the first configuration; null for a server that waits to be added to the cluster.
    */
   addServer(founders: Readonly<Record<NodeId, NewNode>> | null = null): SimulatedServer {
     const server = new SimulatedServer(`n${(this.#serversEver += 1)}`, this, founders);
@@ -160,8 +167,8 @@ export class SimulatedCluster {
   }
 
   /**
-   * Calls `callback` after the current turn, at the same virtual time. A process crashes or is paused only between
-   * turns.
+   * Calls `callback` after the current turn, at the same virtual time. Crashes and pauses use this method, so that they
+   * never interrupt a turn.
    */
   betweenTurns(callback: () => void): void {
     this.#betweenTurns.push(callback);
@@ -199,14 +206,14 @@ export class SimulatedCluster {
   }
 
   /**
-   * The maximum payload size of a message. There is no limit with a user's state machine, because its commands may have
-   * any size.
+   * The maximum payload size of a message. The limit applies only to the built-in state machines, because the commands
+   * of a user's machine may have any size.
    */
   get maxPayloadBytes(): number {
     return this.hasBuiltInMachine ? (this.plan.maxPayloadBytes ?? Infinity) : Infinity;
   }
 
-  /** True once a server has stored the first entry. */
+  /** True once the cluster has formed, that is, once any server has the first log entry on its disk. */
   get isFounded(): boolean {
     return this.#servers.some(({ disk }) => disk.image.lastLog.index > 0);
   }

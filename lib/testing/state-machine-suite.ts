@@ -35,7 +35,10 @@ export function stateMachineSuite<C, R, Q = never, A = never>(
   return CASES.map(([name, check]) => ({ name, run: () => check(machines) }));
 }
 
-/** Creates the machines for the cases, and hides the types of their commands and queries. */
+/**
+ * Creates the machines for the test cases. This interface has no type parameters, so that one list of cases (`CASES`)
+ * serves every fixture.
+ */
 interface MachineBench {
   readonly size: number;
   /** Creates a machine and resets it, as a node does before the first use. */
@@ -43,10 +46,10 @@ interface MachineBench {
 }
 
 interface Subject {
-  /** Applies the fixture's commands at positions `from` to `to - 1`, in batches. Returns the results. */
+  /** Applies `fixture.commands.slice(from, to)`, in batches of `batch` commands. Returns the results. */
   apply(from: number, to: number, batch?: number): Promise<unknown[]>;
   applyNothing(): Promise<unknown[]>;
-  /** The answers to all queries, and the snapshot's bytes unless `snapshotsMayDiffer` is true. */
+  /** A value for comparing states: the answers to all queries and, unless `snapshotsMayDiffer` is true, a snapshot. */
   state(): Promise<unknown>;
   /** Takes a snapshot. The returned function reads its chunks. */
   beginSnapshot(): () => Promise<readonly Uint8Array[]>;
@@ -241,7 +244,8 @@ class Machines<C, R, Q, A> implements MachineBench {
 
   async #state(machine: StateMachine<C, R, Q, A>): Promise<unknown> {
     const { queries = [], snapshotsMayDiffer } = this.#fixture;
-    // Take the snapshot before the queries. If a query modifies the state, two calls of `#state` will then differ.
+    // Take the snapshot before the queries. If a query wrongly modifies the state, the next call of `#state` then gets
+    // a different snapshot, which reveals the bug.
     const snapshot =
       snapshotsMayDiffer === true ? null : Buffer.concat(await collect(machine.snapshot())).toString("hex");
     const answers: A[] = [];

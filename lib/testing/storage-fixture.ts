@@ -8,8 +8,8 @@ import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 /** A place for the data of one test case, such as a directory. It is empty at first. */
 export interface StorageFixture {
   /**
-   * Creates a storage on the fixture's data. Does not open the storage. A case may call this several times, even while
-   * another storage has the data open.
+   * Creates a `Storage` that keeps its data in this place, but does not open it. A case may call this several times,
+   * even while another storage has the data open.
    */
   create(): Storage;
   /**
@@ -155,7 +155,8 @@ function plain({ index, term, kind, payload }: Entry): unknown {
 }
 
 /**
- * A case of a compliance suite, for any test runner. The name states the rule; `run` rejects when the rule is broken.
+ * One test case of a suite such as `storageSuite`, for any test runner. `name` states a rule of the contract, and `run`
+ * rejects if the code under test breaks that rule.
  */
 export interface ComplianceCase {
   readonly name: string;

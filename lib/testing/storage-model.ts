@@ -14,7 +14,10 @@ import {
 const SEEDS = [1, 2, 3, 4];
 const STEPS = 150;
 
-/** Compares the store with a plain array over long random runs. The name of each case contains the seed. */
+/**
+ * Builds test cases that apply the same random operations to the storage and to a plain array of entries. After each
+ * operation, both must hold the same log. The name of each case contains its seed.
+ */
 export function randomCases(newFixture: NewFixture): ComplianceCase[] {
   return SEEDS.map((seed) =>
     storeCase(

@@ -292,7 +292,7 @@ function snapshotCases(newFixture: NewFixture): ComplianceCase[] {
       for (const offset of [0, 1, 262_143, 262_144, 262_145, 700_000, 700_001]) {
         assert.ok(
           Buffer.from(content.subarray(offset)).equals(await store.snapshotBytes(offset)),
-          `the bytes from ${offset} on`,
+          `a read from offset ${offset} must return the rest of the snapshot`,
         );
       }
       assert.deepEqual((await store.storage.readSnapshot())?.meta, meta);

@@ -7,16 +7,19 @@ import { VirtualClock } from "./virtual-clock.js";
 const { setImmediate, setInterval, clearInterval } = timers;
 const realNow = performance.now.bind(performance);
 
-/** The clock looks for due timers this often. */
+/** The interval, in real time, at which the clock checks for due timers. */
 const TICK_MS = 2;
 
-/** The clock advances by at most this much per call of `now()`. A longer gap between calls counts as a stall. */
+/**
+ * The clock advances by at most this much per call of `now()`. If more real time has passed since the last call, the
+ * process is taken to have stalled, and the excess is ignored.
+ */
 const MAX_GAP_MS = 4;
 
 /**
- * The clock of a test cluster. It follows real time, with two exceptions. It stands still while the process is stalled,
- * so a busy machine or a breakpoint causes no election. It can also skip ahead to the next timer while all nodes are
- * idle.
+ * The clock of a test cluster. It follows real time, with two exceptions:
+ * - It stands still while the process is stalled, so a busy machine or a breakpoint causes no election.
+ * - `skip` moves it ahead to the next timer while all nodes are idle.
  */
 export class TestClock implements Clock {
   /** Used only as a timer queue. `#timers.now()` lags behind `now()`, because it advances only when a timer fires. */
@@ -55,7 +58,10 @@ export class TestClock implements Clock {
     return new Promise((resolve) => void setImmediate(resolve));
   }
 
-  /** Jumps to the next timer, but not beyond the time `limit`. Does nothing while a node has work. */
+  /**
+   * Jumps to the next timer, but not beyond the time `limit`. Does nothing while a callback of `yield` is pending,
+   * because some node then still has work to do.
+   */
   skip(limit: number): void {
     if (this.#pendingYields > 0) return;
     this.#now = Math.max(this.#now, Math.min(this.#timers.nextAt, limit));

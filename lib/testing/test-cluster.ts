@@ -30,8 +30,8 @@ export interface TestStoresOptions<S, A> extends CommonOptions<A>, Omit<OpenRepl
 
 /**
  * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. While a method such as
- * `leader()` is waiting, `clock` skips over idle time, so an election takes only a few real milliseconds. A method that
- * gets an unknown id fails with `ConfigError`.
+ * `leader()` is waiting, `clock` skips over idle time, so an election takes only a few real milliseconds. Passing an
+ * unknown id to any method causes a `ConfigError`.
  */
 export interface TestCluster<M> extends AsyncDisposable {
   /** The members in the order of `ids`, except those stopped with `stop()` or `close()`. */
@@ -43,12 +43,14 @@ export interface TestCluster<M> extends AsyncDisposable {
   /** Returns the member with this id. @throws {StoppedError} if it was stopped by `stop()` or `close()`. */
   member(id: NodeId): M;
   /**
-   * Waits for a leader that can reach a majority and is recognized by every member it can reach.
+   * Waits for a leader and returns it. The leader must be able to reach a majority, and every member that it can reach
+   * must recognize it as the leader.
    * @throws {NotLeaderError} after 30 election timeouts on `clock`.
    */
   leader(): Promise<M>;
   /**
-   * Waits for a leader, then waits until every member it can reach has applied the entries committed so far.
+   * Waits for a leader, then waits until the entries committed so far are applied on every member that the leader can
+   * reach.
    * @throws {NotLeaderError | TimeoutError} if either wait takes 30 election timeouts on `clock`.
    */
   caughtUp(): Promise<void>;
@@ -58,7 +60,7 @@ export interface TestCluster<M> extends AsyncDisposable {
   partition(...ids: readonly NodeId[]): void;
   /** Restores all links. */
   heal(): void;
-  /** Disconnects a member without warning, and stops it. Its data stays. */
+  /** Disconnects a member without telling its peers, and stops it. Its data is kept for `restart()`. */
   stop(id: NodeId): Promise<void>;
   /** Stops a member if it is running. Then starts and returns a new member with the same data. */
   restart(id: NodeId): Promise<M>;
@@ -228,8 +230,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     for (;;) {
       await this.clock.nextRound();
       if (isDone() || this.clock.now() >= deadline) return;
-      // Don't skip ahead while entries are being applied. An asynchronous state machine takes real time, and skipping
-      // would make pending calls time out.
+      // Don't skip ahead while entries are being applied. An asynchronous state machine needs real time to finish. If
+      // the clock jumped ahead meanwhile, the calls that wait for these entries would time out.
       const isApplying = this.#running().some(({ applied, committed }) => applied.index < committed.index);
       if (!isApplying) this.clock.skip(deadline);
     }

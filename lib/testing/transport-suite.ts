@@ -10,7 +10,7 @@ import type { ComplianceCase } from "./storage-fixture.js";
 export interface TransportFixture<T extends Transport = Transport> {
   /** Creates a transport on this network, without starting it. */
   create(id: NodeId): T;
-  /** The address at which other transports reach `transport`. Called after its start. */
+  /** The address at which other transports reach `transport`. Called after `transport` has started. */
   addressOf(id: NodeId, transport: T): string;
 }
 
@@ -333,7 +333,7 @@ async function arrived(host: Host, isMeant: (inbound: Inbound) => boolean): Prom
   );
 }
 
-/** Waits until `host` reports its connection to `peer` as up (`up` is true) or down. */
+/** Waits until `host` reports its connection to `peer` as up or, if `up` is false, as down. */
 async function connection(host: Host, peer: NodeId, up: boolean): Promise<void> {
   const isSo = (): boolean => host.changes.findLast((change) => change.peer === peer)?.up === up;
   if (isSo()) return;

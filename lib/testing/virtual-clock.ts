@@ -4,7 +4,10 @@ import type { Clock } from "../ports.js";
 export interface VirtualClockOptions {
   /** The wall time when the clock is at 0, in milliseconds since 1970. Default: 1 January 2026, UTC. */
   readonly wallTimeAtStart?: number;
-  /** Rounds each timer's due time up to a multiple of this value, so that timers coincide. Default 0: no rounding. */
+  /**
+   * Rounds each timer's due time up to a multiple of this value, so that timers often fire at the same instant.
+   * Default 0: no rounding.
+   */
   readonly granularityMs?: number;
 }
 
@@ -71,7 +74,7 @@ export class VirtualClock implements Clock {
   /**
    * Moves the clock forward by `ms` milliseconds. Runs every callback that becomes due, and awaits `settled()` after
    * each.
-   * @throws {ConfigError} if `ms` is not a finite number from 0.
+   * @throws {ConfigError} if `ms` is negative or not a finite number.
    */
   async advance(ms: number): Promise<void> {
     if (!Number.isFinite(ms) || ms < 0)
@@ -94,7 +97,7 @@ export class VirtualClock implements Clock {
   }
 }
 
-/** Resolves once all promises are settled, except those that need a timer or I/O. */
+/** Resolves once all pending promise handlers have run. Does not wait for timers or I/O. */
 export function settled(): Promise<void> {
   // `setImmediate` calls back after all microtasks, including those that other microtasks queue.
   return new Promise((resolve) => {
