@@ -109,7 +109,8 @@ async function networkProblems({ peers, listen, tls }: Unchecked): Promise<Confi
       'the nodes of a new cluster, such as { a: "127.0.0.1:7101" }; to join a cluster, pass `listen` instead';
     problems.push({ option: "peers", value: peers, allowed });
   }
-  // Without `listen`, the node listens on its address in `peers`, which is checked above.
+  // Without `listen`, the node listens on its address in `peers`. That address is checked above, so a valid dummy
+  // address stands in for it here.
   collectProblems(problems, () => tcpSettings({ listen: listen ?? "localhost:0", tls } as TcpTransportOptions));
   return problems;
 }
@@ -143,7 +144,10 @@ function valueProblems(options: Unchecked): ConfigProblem[] {
   return problems;
 }
 
-/** Throws if there are problems. Keeps only the first problem for each option, so list the most specific first. */
+/**
+ * Throws if there are problems. Reports only the first problem of each option, so callers must put the most specific
+ * problems first.
+ */
 function refuse(problems: readonly ConfigProblem[]): void {
   const distinct = problems.filter((problem) => problems.find(({ option }) => option === problem.option) === problem);
   if (distinct.length > 0) throw new ConfigError(distinct);
