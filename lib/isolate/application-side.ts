@@ -34,8 +34,8 @@ export class WorkerCall extends PendingCall<unknown> {
     /** The length of the encoded command. */
     readonly bytes = 0,
   ) {
-    // Only reads need a deadline in this thread. Other calls pass a dummy start time of 0, because reading the clock
-    // would double the cost of this constructor.
+    // The node's thread enforces the time limits. This thread needs a deadline only for reads, because it runs their
+    // queries. Other calls get a dummy start time of 0: reading the clock would double the cost of this constructor.
     super(kind === "read" ? systemClock.now() : 0, timeoutMs);
   }
 }
@@ -163,7 +163,10 @@ export class Answers<C, R, Q, A> {
     }
   }
 
-  /** Calls share their error unless their abort reasons differ, because creating an error costs more than a call. */
+  /**
+   * Rejects the calls with the decoded error. The calls share one error object, because creating an error costs more
+   * than a whole call. Only calls with different abort reasons get different objects: the error may contain the reason.
+   */
   private refuse(ids: readonly number[], encoded: EncodedError): void {
     const byReason = new Map<unknown, unknown>();
     for (const id of ids) {
@@ -178,7 +181,7 @@ export class Answers<C, R, Q, A> {
 interface MachineHostOptions<C, R, Q, A> {
   readonly machine: StateMachine<C, R, Q, A>;
   readonly commandCodec: Codec<C>;
-  /** Holds the commands of the application's proposals. The node refers to these commands by their ids. */
+  /** Holds the commands of the application's proposals. An `apply` message names these commands by their call ids. */
   readonly calls: WorkerCalls;
   readonly post: (message: ToWorker) => void;
   readonly errors: ErrorCodec;
@@ -288,9 +291,9 @@ interface LogRequest {
 }
 
 /**
- * The node's log, for the subscribers of `committed()`. Only one read at a time is sent to the node's thread, and its
- * result is shared by all subscribers that need those entries. This keeps memory use and traffic between the threads
- * independent of the number of subscribers.
+ * The node's log, for the subscribers of `committed()`. Only one read at a time is sent to the node's thread. If its
+ * result includes the first entry of another waiting read, the result answers that read too. This keeps memory use and
+ * traffic between the threads independent of the number of subscribers.
  */
 export class RemoteLog implements AppliedLog {
   readonly progress: Observable<void>;
@@ -327,8 +330,8 @@ export class RemoteLog implements AppliedLog {
     if (asked?.call.isDone === false)
       asked.call.reject(new StorageError("readEntries", `storage did not return entry ${asked.from}`));
     this.requests = this.requests.filter(({ call }) => !call.isDone);
-    // After every second read, move the request with the highest index to the front. Otherwise subscribers that replay
-    // old entries could starve a subscriber that follows the end of the log.
+    // After every second read, move the request with the highest index to the front. Without this priority, subscribers
+    // that replay old entries could starve a subscriber that waits for the newest entries.
     if (++this.answers % 2 === 0 && this.requests.length > 1) {
       const furthest = this.requests.reduce((a, b) => (b.from > a.from ? b : a));
       this.requests = [furthest, ...this.requests.filter((request) => request !== furthest)];
@@ -350,8 +353,8 @@ export class RemoteLog implements AppliedLog {
   }
 
   /**
-   * Sends the first waiting read, with its size limit doubled. To catch up, a lagging subscriber must get more entries
-   * per read than the state machine applies per batch.
+   * Sends the first waiting read, with its size limit doubled. A lagging subscriber can catch up only if each read
+   * returns more entries than the state machine applies in one batch.
    */
   private sendFirst(): void {
     const [first] = this.requests;
@@ -361,7 +364,7 @@ export class RemoteLog implements AppliedLog {
 
 /**
  * Publishes the node's events in the application's thread and computes the metrics from these events. Events get their
- * sequence numbers in this thread, so that the thread can add events of its own.
+ * sequence numbers here rather than in the node's thread, so that `publishOwn` can insert further events.
  */
 export class EventRelay {
   readonly events: Observable<RaftEvent>;

@@ -10,8 +10,8 @@ export interface FramePort {
 }
 
 /**
- * Acknowledgements normally travel with the next frame (a batch of messages). Once this many received bytes await their
- * acknowledgement, the channel sends a frame even if it has no message to send.
+ * A thread normally acknowledges received bytes in the next frame (batch of messages) that it sends anyway. Once this
+ * many bytes are unacknowledged, the thread sends a frame even if it has no message to send.
  */
 const ACKNOWLEDGE_BYTES = 64 << 10;
 
@@ -32,9 +32,9 @@ const LAZY_MS = 2;
 const HEAD_BYTES = 8;
 
 /**
- * Carries messages between two threads, in order. Messages travel in batches, called frames. One frame carries all
- * messages from one task of the event loop, unless they exceed `FRAME_BYTES`. Each side acknowledges the bytes that it
- * has handled, which tells the sender how far behind the receiver is.
+ * Carries messages between two threads, in order. Messages travel in batches, called frames. All messages that are
+ * posted during one task of the event loop share a frame, unless they exceed `FRAME_BYTES`. Each side acknowledges the
+ * bytes that it has handled, which tells the sender how far behind the receiver is.
  */
 export class Channel<In extends Message, Out extends Message> {
   #sentBytes = 0;
@@ -61,7 +61,10 @@ export class Channel<In extends Message, Out extends Message> {
     });
   }
 
-  /** The number of bytes posted but not yet acknowledged. Acknowledgements come at least every 64 KiB. */
+  /**
+   * The number of bytes posted but not yet acknowledged. Up to 64 KiB of them may already have been handled, because
+   * the receiver delays its acknowledgements.
+   */
   get backlogBytes(): number {
     return this.#sentBytes - this.#acknowledgedBytes + this.#writer.bytes - HEAD_BYTES;
   }
@@ -81,7 +84,7 @@ export class Channel<In extends Message, Out extends Message> {
     else if (!this.#isScheduled) this.#lazyTimer ??= setTimeout(this.#flush, LAZY_MS);
   }
 
-  /** Sends the waiting lazy messages without further delay. */
+  /** Sends the messages from `postLazily` after the current task, instead of waiting for their timer. */
   hurry(): void {
     this.#schedule();
   }
@@ -121,13 +124,13 @@ export class Channel<In extends Message, Out extends Message> {
   }
 }
 
-/** A paced port pauses each time it has delivered this many bytes. */
+/** `pacedPort` yields to the event loop each time it has delivered this many bytes. */
 const PACE_BYTES = 2 * FRAME_BYTES;
 
 /**
- * Wraps the port of the node's thread, so that timers and I/O can run during a burst of frames. Node.js delivers all
- * waiting frames without a pause. A burst of 100,000 proposals would then delay heartbeats by about a second. The
- * application's limits on pending calls also limit the frames that wait here.
+ * Wraps the port of the node's thread, so that timers and I/O can run during a burst of frames. An unwrapped port
+ * delivers all waiting frames without a pause, so a burst of 100,000 proposals would delay heartbeats by about a
+ * second. The queue of frames needs no limit of its own, because the application's thread limits its pending calls.
  */
 export function pacedPort(port: FramePort): FramePort {
   return {
@@ -260,7 +263,10 @@ export class BatchReader {
 const ENTRY_KINDS = ["command", "noop", "configuration"] as const;
 const CONSISTENCIES = ["linearizable", "lease", "stale"] as const;
 
-/** The kinds of packed messages. Frequent messages are packed field by field. The rest is serialized as `other`. */
+/**
+ * The kinds of packed messages. Frequent messages are packed field by field. All others have the kind `other` and are
+ * packed with V8's `serialize`.
+ */
 const KIND = {
   other: 0,
   propose: 1,

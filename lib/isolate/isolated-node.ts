@@ -94,8 +94,9 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
   /**
-   * The names of the schedules in use on this node (see `ScheduleNode`). Null if the state machine has no sessions. The
-   * constructor detects sessions by the state machine's `notices` property.
+   * The names of the schedules in use on this node (see `ScheduleNode`). Null if the state machine has no client
+   * sessions. The constructor assumes that a state machine with a `notices` property has sessions, because
+   * `withSessions` adds this property.
    */
   readonly scheduleNames: Set<string> | null;
 
@@ -189,7 +190,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
       const copy = commandCodec.decode(payload);
       const call = this.calls.add(new WorkerCall("propose", signal, copy, timeoutMs, payload.length));
       // An abort does not reject the call in this thread. Instead, the node is asked to reject the call, because only
-      // the node knows if the command may still take effect.
+      // the node knows whether the command may still take effect.
       if (signal !== undefined) call.watch(signal, () => this.post({ type: "abort", id: call.id }));
       this.post({ type: "propose", id: call.id, timeoutMs, isAbortable: signal !== undefined, payload, traceparent });
       return call.promise as Promise<Applied<R>>; // the value is a result of the application's state machine
@@ -351,7 +352,10 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     }
   }
 
-  /** Publishes the events of one turn. `NodeStarted` and a requested `NodeStopped` also change `state`. */
+  /**
+   * Publishes the events of one turn. Also updates `state` at `NodeStarted`, and at a `NodeStopped` that `stop()` has
+   * caused.
+   */
   private relayTurn(events: readonly RaftEventBody[], at: number, wallTime: number): void {
     if (this.state === "starting" && events.some(({ type }) => type === "NodeStarted")) this.state = "running";
     this.relay.publish(events, at, wallTime);
@@ -415,7 +419,7 @@ export interface IsolatedNodeOptions<C, R, Q, A> extends Omit<NodeOptions<C, R, 
   readonly dataDir: string;
   readonly listen: string;
   readonly tls?: TlsSource;
-  /** Limits for the messages that wait for the application. Default: `backlogBounds`. */
+  /** Limits for the messages that the application's thread has not handled yet. Default: see `backlogBounds`. */
   readonly bounds?: BacklogBounds;
 }
 
@@ -483,7 +487,10 @@ function backlogBounds({ maxMemoryBytes, maxCommandBytes }: NodeLimits): Backlog
 
 const TLS_INTERVAL_MS = 1_000;
 
-/** Calls `source` regularly until the thread ends. Sends new certificates to the thread, which can't call `source`. */
+/**
+ * Polls `source` and sends changed certificates to the node's thread, until that thread ends. The node's thread can't
+ * call `source` itself, because functions can't be sent between threads.
+ */
 function followTls(source: () => TlsOptions, thread: NodeThread): void {
   let sent: TlsOptions | null = null;
   const timer = setInterval(() => {
@@ -527,7 +534,8 @@ export class NodeThread {
       // Under load, this saves about 30 MiB compared with the default, at the same speed.
       resourceLimits: { maxYoungGenerationSizeMb: 12 },
       name: `rxraft ${setup.options.id}`,
-      // The thread must not run the application's preloaded modules. They may open ports, for example.
+      // Keep the thread from loading the application's `--require` and `--import` modules, which may have side effects
+      // such as opening a port.
       execArgv: [],
       env: { ...process.env, NODE_OPTIONS: "" },
     });
@@ -554,13 +562,16 @@ export class NodeThread {
   end(error: Error | null): void {
     this.isClosed = true;
     void this.worker.terminate();
-    // Report a failure without waiting for the thread to exit. If the disk hangs, the thread lives on, and keeps the
-    // directory locked, until the disk responds.
+    // Report a failure without waiting for the thread to exit. If the disk hangs, the thread can't exit until the disk
+    // responds, and the data directory stays locked for that long.
     if (error !== null) this.settle(error);
   }
 }
 
-/** Returns the error for a call that the node's thread did not answer. `fault` is null if the node was stopped. */
+/**
+ * Returns the error for a call that the node's thread did not answer. `fault` is the node's fatal error, or null after
+ * a normal stop.
+ */
 export function unansweredError(kind: CallKind, fault: unknown, current: Configuration): Error {
   const state = fault === null ? "stopped" : "failed";
   switch (kind) {

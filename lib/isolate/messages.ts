@@ -16,9 +16,11 @@ export type AdminMethod = "changeMembership" | "transferLeadership" | "takeSnaps
 export type CommandMethod = "stepDown" | "campaign" | "pauseElections" | "resumeElections" | "compactLog";
 
 /**
- * Committed commands for the state machine. A run is either one encoded command, or `count` consecutive commands that
- * were proposed on this node. The second form carries only call ids (`id`, `id + 1`, …), because the application's
- * thread still holds the commands. That thread resolves the calls as soon as it has applied the commands.
+ * Committed commands for the state machine. A run has one of two forms:
+ * - One encoded command.
+ * - `count` consecutive commands that were proposed on this node. The run carries only the ids of their `propose` calls
+ *   (`id`, `id + 1`, …), because the application's thread still holds the commands. That thread resolves the calls as
+ *   soon as it has applied the commands.
  */
 export type ApplyRun =
   | { readonly index: LogIndex; readonly term: Term; readonly command: Uint8Array }
@@ -84,15 +86,16 @@ export type ToApplication =
       readonly events: readonly RaftEventBody[];
     }
   /**
-   * The read with this `id` may now proceed. The state machine was up to date at `freshAt`, in monotonic milliseconds.
+   * The application's thread may now run the query of the read with this `id`. The state machine was up to date at
+   * `freshAt`, in monotonic milliseconds.
    */
   | { readonly type: "readable"; readonly id: number; readonly freshAt: number }
   | { readonly type: "answered"; readonly id: number; readonly value: unknown }
   | { readonly type: "refused"; readonly ids: readonly number[]; readonly error: EncodedError }
   | { readonly type: "apply"; readonly runs: readonly ApplyRun[] }
   /**
-   * Calls a method of the state machine. The answer has the same `request`. The bytes of a snapshot travel in a stream
-   * whose number is `request`.
+   * Calls a method of the state machine. The answer has the same `request`. The bytes of a snapshot travel through
+   * `ByteStreams`, in the stream with the number `request`.
    */
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
   | { readonly type: "entries"; readonly entries: readonly Entry[] }
@@ -126,7 +129,9 @@ export interface BacklogBounds {
    * While the backlog is at least this large, the node drops entries from the leader and refuses forwarded commands.
    */
   readonly holdBytes: number;
-  /** At this size, the node stops with a fatal error. Otherwise it would run out of memory or lose events. */
+  /**
+   * If the backlog reaches this size, the node stops with a fatal error rather than run out of memory or lose events.
+   */
   readonly failBytes: number;
   /** If the application handles no message for this long, it is considered hung, and this node gives up leadership. */
   readonly hungMs: number;
@@ -152,8 +157,8 @@ export interface EncodedError {
   readonly fields: Readonly<Record<string, unknown>>;
   readonly cause: EncodedError | null;
   /**
-   * The id under which the application's thread keeps the original object. Null if the error originated in the node's
-   * thread. `ABORTED` has the special id −1.
+   * Identifies the original thrown object, which the application's thread keeps (see `ErrorCodec`). Null if the error
+   * originated in the node's thread. `ABORTED` has the special id −1.
    */
   readonly originalId: number | null;
 }
@@ -165,7 +170,7 @@ export interface EncodedError {
 export const ABORTED = new Error("the application aborted the call");
 const ABORTED_ID = -1;
 
-/** The number of thrown objects ("originals") that the application's thread keeps. */
+/** How many thrown objects ("originals") the application's thread keeps. It drops the oldest first. */
 const MAX_ORIGINALS = 256;
 const MAX_CAUSES = 16;
 
@@ -263,7 +268,7 @@ function isCloneable(value: unknown): boolean {
   }
 }
 
-/** The sender of a stream pauses while this many bytes wait for the reader. */
+/** The sender of a stream pauses while at least this many bytes are sent but not yet read. */
 const WINDOW_BYTES = 1 << 20;
 /** Longer chunks are sent in pieces of this size, so that they don't hold up other messages. */
 const PIECE_BYTES = 256 << 10;

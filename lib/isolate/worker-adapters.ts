@@ -29,8 +29,8 @@ interface PendingRequest {
 }
 
 /**
- * Represents the application's state machine in the node's thread. Sends batches of commands to the application, one
- * batch at a time, and exchanges snapshots with it. `query` does nothing: once the node allows a read, the
+ * Represents the application's state machine in the node's thread. Sends commands to the application's thread, one
+ * batch at a time, and passes snapshots in both directions. `query` does nothing: once the node allows a read, the
  * application's thread queries the state machine itself. The results of commands stay in the application's thread, too.
  */
 export class MachineProxy implements StateMachine<Uint8Array, undefined, number, void>, RemoteMachine {
@@ -146,7 +146,7 @@ export class BackpressureTransport implements Transport {
   send(to: NodeId, message: PeerMessage): void {
     const { inner, whenInformed } = this.options;
     // `timeoutNow` tells the next leader to start its election. Hold it back until the application has learned of the
-    // transfer and stopped its `whileLeader` jobs. Otherwise a job could run on both nodes at once.
+    // leadership transfer and stopped its `whileLeader` jobs. Otherwise a job could run on both nodes at once.
     if (message.type === "timeoutNow") void whenInformed().then(() => inner.send(to, message));
     else inner.send(to, message);
   }

@@ -28,7 +28,9 @@ import { BackpressureTransport, MachineProxy } from "./worker-adapters.js";
 type Node = LocalNode<Uint8Array, unknown, number, void>;
 type Limited = Pick<CallOptions, "signal">;
 
-/** How many times per `hungMs` this thread checks that the application still responds. */
+/**
+ * The number of checks per `hungMs`. The application counts as hung if a ping stays unanswered for this many checks.
+ */
 const HUNG_CHECKS = 15;
 /**
  * A state machine counts as fast if its last batch took less than this. `#postBatch` delays batches only for a fast
@@ -88,8 +90,9 @@ export class WorkerNode {
     this.#node = createNode<Uint8Array, unknown, number, void>(
       {
         ...options,
-        // Set these two limits to their maximum, because the application's thread enforces them. A proposal stays
-        // pending here for a moment after its caller has the result, so a second check could refuse valid proposals.
+        // Set these two limits to their maximum, because the application's thread enforces them. This thread still
+        // counts a proposal as pending for a moment after its caller has the result. With the same limits, it could
+        // therefore refuse a proposal that the application's thread has rightly accepted.
         maxPendingProposals: RANGES.maxPendingProposals[1],
         maxPendingBytes: RANGES.maxPendingBytes[1],
         clock: this.#clock,
@@ -120,8 +123,8 @@ export class WorkerNode {
 
   /**
    * Sends committed commands to the application. The message may be delayed by up to 2 ms if the state machine is fast
-   * and this node has no pending proposals or reads. On a follower, several writes then share one wake-up of the
-   * application's thread. With a single client, this saves a tenth of the cluster's CPU time.
+   * and this node has no pending proposals or reads. A follower then wakes the application's thread once for several
+   * writes. With a single client, this saves a tenth of the cluster's CPU time.
    */
   #postBatch(batch: readonly Committed<Uint8Array>[]): void {
     const message: ToApplication = { type: "apply", runs: this.#own.runsOf(batch) };
@@ -274,8 +277,9 @@ export class WorkerNode {
   }
 
   /**
-   * Refuses a call, after the current turn has posted its events. Consecutive calls with equal errors share a message.
-   * With a message for each call, 100,000 timeouts would block this thread for 4 s.
+   * Tells the application's thread to reject a call. The message is posted in a microtask, so that it follows the
+   * events of the current turn. Consecutive refusals with equal errors share one message. With a message for each call,
+   * 100,000 timeouts would block this thread for 4 s.
    */
   #refuse(id: number, error: unknown): void {
     this.#aborters.delete(id);
@@ -335,15 +339,15 @@ interface OwnRun {
 }
 
 /**
- * Finds the application's own proposals among the committed commands. The application's thread gets the ids of these
- * proposals instead of their bytes, and answers their callers as soon as it has the results. A proposal thus needs only
- * one round trip between the threads.
+ * Finds the application's own proposals among the committed commands. For these proposals, the `apply` message carries
+ * the call ids instead of the commands. The application's thread can then resolve the calls as soon as it has applied
+ * the commands, without waiting for another message from this thread.
  */
 export class OwnProposals {
   /** The pending proposals whose places in the log are known, by term and then by index. */
   readonly #byTerm = new Map<Term, Map<LogIndex, OwnProposal>>();
 
-  /** @param onEnded called once for each proposal. `error` is null if the application has the result. */
+  /** @param onEnded called once for each proposal. `error` is null if the proposal has succeeded. */
   constructor(private readonly onEnded: (id: number, error: unknown) => void) {}
 
   add(proposal: OwnProposal): void {
@@ -419,9 +423,10 @@ export class OwnProposal extends Proposal {
   }
 
   /**
-   * Normally the application's thread has answered the caller by now. But a follower learns the index of a forwarded
-   * command from the leader's reply, and after a reconnect that reply may arrive late. If the command was applied in
-   * the meantime, it was not recognised as this proposal, and its result is lost.
+   * Called when the command has been applied. Normally the application's thread has already resolved the call. The
+   * exception is a forwarded command: a follower learns the command's index from the leader's reply, which may arrive
+   * late after a reconnect. If the command was sent to the state machine before the reply arrived, `runsOf` could not
+   * match it to this proposal. The result is then lost.
    */
   override resolve(): void {
     this.#end(this.isHandedOver ? null : new ProposalIndeterminateError("resultLost"));
