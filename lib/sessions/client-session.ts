@@ -33,8 +33,8 @@ export interface OpenSessionOptions extends CallOptions {
    */
   readonly attemptTimeoutMs?: number;
   /**
-   * The maximum number of commands queued for their first attempt. Beyond this limit, `propose` rejects with
-   * OverloadedError. Default 100 000.
+   * The maximum number of commands that may wait in the session's queue for their first attempt. Beyond this limit,
+   * `propose` rejects with OverloadedError. Default 100 000.
    *
    * Commands queue up because the cluster stores at most `maxResultsPerSession` results per session (see
    * `withSessions`). For example, if it stores 1 000 results, command 1 001 must wait for command 1 to finish.
@@ -51,10 +51,11 @@ export interface OpenSessionOptions extends CallOptions {
 
 /**
  * Opens a client session with the cluster through one of its nodes. The state machine of every node must be created
- * with `withSessions`. When the session has been idle for a third of `sessionTimeoutMs`, it sends a small command, so
- * that the cluster keeps it open.
+ * with `withSessions`. When the session has been idle for a third of `sessionTimeoutMs`, it proposes a keep-alive, so
+ * that the cluster does not expire the session.
  *
- * If `openSession` fails, the cluster may still have opened a session. Such an unused session expires by itself.
+ * If `openSession` fails, the cluster may still have opened a session. That session is never used, and expires by
+ * itself.
  *
  * @throws {TimeoutError | StoppedError} or the signal's reason.
  * @throws {ConfigError} if an option is out of range.
@@ -104,7 +105,7 @@ export async function openSession<C, R>(
   } catch (error) {
     proposer.close();
     // The caller doesn't need to know whether the cluster opened a session, because an unused session simply expires.
-    // So report a ProposalIndeterminateError as an ordinary failure.
+    // So replace a ProposalIndeterminateError with the abort reason, a TimeoutError or a StoppedError.
     if (error instanceof ProposalIndeterminateError && error.reason === "aborted") throw error.cause as Error;
     if (error instanceof ProposalIndeterminateError && error.reason === "timeout")
       throw new TimeoutError("openSession", limits.timeoutMs, { cause: error, diagnosis: proposer.diagnose(error) });
@@ -162,8 +163,8 @@ export class ClientSession<C, R> {
   }
 
   /**
-   * `expired` and `closed` are final. An expired session still shows `open` until the cluster refuses one of its
-   * commands or keep-alives.
+   * `expired` and `closed` are final. The session learns of its expiry only when the cluster refuses one of its
+   * commands or keep-alives. Until then, the state stays `open`.
    */
   get state(): "open" | "expired" | "closed" {
     return this.currentState;
@@ -247,7 +248,7 @@ export class ClientSession<C, R> {
     }
   }
 
-  /** @param release frees the command's share of `maxPendingBytes`. Called here only if the wait fails. */
+  /** @param release frees the command's share of `maxPendingBytes`. This method calls it only if the wait fails. */
   private async waitForSequence(limits: Limits, release: () => void): Promise<number> {
     let waiting: ReturnType<SequenceWindow["wait"]> | undefined;
     try {
@@ -300,8 +301,9 @@ interface WaitingSequence {
 
 /**
  * Assigns sequence numbers to a session's commands from a sliding window. The window ends at `ackedThrough + size`,
- * because the cluster stores at most `size` results per session. When the window is full, new commands wait for
- * `ackedThrough` to advance. A command is "settled" once its `propose` call has resolved or rejected.
+ * because the cluster stores at most `size` results per session. A command is "settled" once its `propose` call has
+ * resolved or rejected. `ackedThrough` advances as the oldest commands settle. When the window is full, new commands
+ * wait for `ackedThrough` to advance.
  *
  *     1 … ackedThrough │ ackedThrough + 1 … next − 1 │ next …
  *       all settled    │     pending or settled      │ not in use yet
@@ -314,9 +316,11 @@ class SequenceWindow {
   private readonly settled = new Set<number>();
   private readonly waiting = new Set<WaitingSequence>();
   /**
-   * Yields the oldest element of `waiting`. A new iterator would first scan past the deleted elements, which doubles
-   * the cost of a command if 100,000 commands wait. An iterator also keeps deleted elements in memory until its next
-   * use, so it is dropped when commands stop waiting without a number.
+   * Yields the oldest element of `waiting`. The iterator is reused, because a new iterator must first scan past the
+   * set's deleted elements. With 100,000 waiting commands, that scan doubles the cost of a command.
+   *
+   * An idle iterator keeps deleted elements in memory. `cancel` and `refuseAll` delete elements without advancing the
+   * iterator, so they reset it to null.
    */
   private oldest: Iterator<WaitingSequence> | null = null;
   private onIdle: (() => void) | null = null;
@@ -345,7 +349,8 @@ class SequenceWindow {
     const cancel = (): void => {
       this.oldest = null;
       if (place === null || this.waiting.delete(place)) return this.notifyIdle();
-      // Too late to cancel. If a number was granted, settle it: an unused number would block `ackedThrough` forever.
+      // The wait has already ended. If the command got a sequence number, settle this number: `ackedThrough` could
+      // never advance past a number that stays unsettled.
       void sequence.then(
         (granted) => this.settle(granted),
         () => undefined,
@@ -358,7 +363,8 @@ class SequenceWindow {
   settle(sequence: number): void {
     this.settled.add(sequence);
     while (this.settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
-    // An iterator that has reached its end stays there, so call `next` only if a command waits.
+    // Call `oldest.next()` only if a command waits. Once an iterator has reported `done`, it never yields again, even
+    // if the set gets new elements.
     while (this.isFree && this.waiting.size > 0) {
       this.oldest ??= this.waiting.values();
       const place = this.oldest.next().value as WaitingSequence;

@@ -32,7 +32,10 @@ interface RetryingProposerParts<C, R> {
   readonly onEnded: () => void;
 }
 
-/** The result of a command. `isUncertain` is true if an earlier attempt may have added the command to the log too. */
+/**
+ * The result of the last attempt. `isUncertain` is true if an earlier attempt may also have added the command to the
+ * log.
+ */
 export interface Persisted<T> {
   readonly result: T;
   readonly isUncertain: boolean;
@@ -66,8 +69,8 @@ export class RetryingProposer<C, R> {
 
   /**
    * @param build creates the command. Called for each attempt, so that every attempt carries the current time.
-   * @throws {TimeoutError} at the deadline, or the signal's reason on abort. No attempt has taken effect then.
-   * @throws {ProposalIndeterminateError} instead of these two, if an attempt may have taken effect.
+   * @throws {TimeoutError} at the deadline, or the signal's reason on abort, provided that no attempt took effect.
+   * @throws {ProposalIndeterminateError} at the deadline or on abort, if an attempt may have taken effect.
    * @throws the node's own error if retrying would not help.
    */
   propose(build: () => SessionCommand<C>, limits: Limits): Promise<Persisted<Applied<SessionResult<R>>>> {
@@ -171,8 +174,8 @@ export class RetryingProposer<C, R> {
         stopListening();
         resolve();
       };
-      // A timer may fire a fraction of a millisecond early. Pause for at least 1 ms. Otherwise early timers could cause
-      // a burst of attempts just before the deadline.
+      // Pause for at least 1 ms. A timer may fire a fraction of a millisecond early, so a pause that should last until
+      // the deadline can end just before it. Ever shorter pauses would then cause a burst of attempts.
       const cancel = this.parts.clock.schedule(Math.max(1, Math.min(ms, remainingMs)), resume);
       this.interrupts.add(resume);
       const stopListening = listen(signal, resume);
@@ -184,8 +187,8 @@ export class RetryingProposer<C, R> {
    * leader, and the cluster will elect a new leader.
    */
   private isTemporary(error: unknown, isUncertain: boolean): boolean {
-    // A StorageFullError tells the caller that the command has no effect. That may be false after an attempt with an
-    // unknown outcome, so keep retrying in that case.
+    // A StorageFullError tells the caller that the command has no effect. But if an earlier attempt had an unknown
+    // outcome, the command may have taken effect, so keep retrying instead of throwing this error.
     if (error instanceof StorageFullError) return isUncertain;
     if (error instanceof StoppedError)
       return !this.hasEnded && this.parts.node.metrics.value.runningState === "running";
@@ -216,7 +219,7 @@ export class RetryingProposer<C, R> {
   }
 }
 
-/** The time limit and the abort signal of a call. They cover all attempts and pauses of the call. */
+/** The time limit and the abort signal of a call. They apply to the whole call, with all its attempts and pauses. */
 export interface Limits {
   /** The end of the time limit, in monotonic ms. */
   readonly deadline: number;
@@ -273,9 +276,10 @@ export function within<T>(
 }
 
 /**
- * Opens a session on first use, and replaces the session whenever it expires. A command that is refused because of
- * the expiry is proposed again in the new session. However, if the command may already have taken effect, `propose`
- * rejects with ProposalIndeterminateError, because the new session would not recognise a duplicate.
+ * Opens a session on first use, and replaces the session whenever it expires. If the cluster refuses a command because
+ * its session has expired, the command is proposed again in the new session. But if an earlier attempt may have taken
+ * effect, `propose` rejects with ProposalIndeterminateError instead, because the new session could apply the command a
+ * second time.
  */
 export class ReopeningSession<C, R> {
   private current: Promise<ClientSession<C, R>> | null = null;

@@ -15,7 +15,7 @@ export interface ScheduleProgress {
 
 /** A command of `onSchedule`. Its result is the schedule's progress. Repeating a command has no further effect. */
 export type ScheduleCommand =
-  /** Creates the schedule if it does not exist. Here, `slot` holds the schedule's creation time. */
+  /** Creates the schedule if it does not exist. In this command, `slot` is the schedule's creation time. */
   | { readonly type: "openSchedule"; readonly name: string; readonly slot: number }
   | ({ readonly type: "startSlot"; readonly name: string } & ScheduleProgress)
   | { readonly type: "finishSlot"; readonly name: string; readonly slot: number };
@@ -24,8 +24,8 @@ export const MAX_SCHEDULES = 10_000;
 export const MAX_NAME_LENGTH = 200;
 
 /**
- * True for a non-empty string of at most `MAX_NAME_LENGTH` characters. Lone surrogates and byte order marks are
- * rejected, because they may not survive a round trip through UTF-8.
+ * True for a non-empty string of at most `MAX_NAME_LENGTH` characters. A name with a lone surrogate or a byte order
+ * mark is rejected, because these characters may not survive a round trip through UTF-8.
  */
 export function isScheduleName(name: unknown): name is string {
   return typeof name === "string" && name !== "" && name.length <= MAX_NAME_LENGTH && !/[\p{Cs}\uFEFF]/u.test(name);
@@ -59,8 +59,9 @@ function progressAfter(before: ScheduleProgress, command: ScheduleCommand, entry
     case "startSlot": {
       const { slot, attempt, term } = command;
       const isNext = before.attempt === 0 ? slot > before.slot : slot === before.slot && attempt > before.attempt;
-      // Only the current leader may start a slot. A deposed leader's command can still reach the log by being forwarded
-      // to the new leader, but its `term` is then older than the entry's term.
+      // Only the current leader may start a slot. A deposed leader may forward its command to the new leader, so the
+      // command can still reach the log. The command's `term` is then older than the entry's term, and the command is
+      // ignored.
       return isNext && term === entryTerm ? { slot, attempt, term } : before;
     }
     case "finishSlot":

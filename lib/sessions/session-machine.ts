@@ -35,7 +35,8 @@ export interface SessionMachineOptions<R> extends Partial<SessionLimits> {
   readonly resultCodec: Codec<R>;
   /**
    * The version of the state machine, a whole number. The node adds its version to every command that it proposes. When
-   * a node reaches a command with a higher version than its own, it stops applying (`OutdatedError`). Default 0.
+   * a node reaches a command with a higher version than its own, it stops applying entries and reports an
+   * `OutdatedError`. Default 0.
    */
   readonly version?: number;
 }
@@ -49,15 +50,15 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
 > {
   readonly notices: Observable<MachineNotice>;
   /**
-   * Adds this node's session limits to an `openSession` command, and its version to an application command. If you wrap
-   * this machine, your wrapper must forward calls to `prepare`.
+   * Adds this node's session limits to an `openSession` command, and this node's `version` to a `command` or `plain`
+   * command. If you wrap this machine, your wrapper must forward calls to `prepare`.
    */
   prepare(command: SessionCommand<C>): SessionCommand<C>;
-  /** The lowest index for which `hasEffect` is reliable. Records of older entries have been discarded. */
+  /** The lowest index for which `hasEffect` is reliable. The machine has forgotten which older entries it skipped. */
   readonly effectsKnownFrom: LogIndex;
   /**
-   * True if the command of the entry at `index` was passed to the inner state machine. False if the command was a retry
-   * or was refused. Call this only for applied entries whose command has the type `command` or `plain`.
+   * True if the command of the entry at `index` was passed to the wrapped state machine. False if the command was a
+   * retry or was refused. Call this only for applied entries whose command has the type `command` or `plain`.
    */
   hasEffect(index: LogIndex): boolean;
 }
@@ -65,8 +66,8 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
 /**
  * Adds client sessions with exactly-once semantics to a state machine (thesis §6.3). A client that gets no answer
  * proposes its command again, so the log may contain the command several times. Only the first of these entries is
- * applied. The others return its stored result. Sessions and results are part of the replicated state, so they survive
- * restarts and are included in snapshots.
+ * applied. The later entries return the stored result of the first. Sessions and results are part of the replicated
+ * state, so they survive restarts and are included in snapshots.
  *
  * The state machine stays deterministic, because it takes the time from the commands and not from a clock. Clients open
  * a session with `openSession`. The returned state machine also stores the progress of `onSchedule` jobs.
@@ -92,7 +93,10 @@ export function withSessions<C, R, Q = never, A = never>(
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }
 
-/** How to answer a log entry. Decided before the inner (wrapped) state machine applies the batch. */
+/**
+ * Says where the result of a log entry comes from. `judge` decides this before the inner (wrapped) state machine
+ * applies the batch. If the entry does not need the inner machine, the verdict is already its `SessionResult`.
+ */
 type Verdict<R> =
   | SessionResult<R>
   /**
@@ -187,7 +191,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 
   /**
    * Applies the next entry of the log to the sessions. If the entry has a new command for the inner machine, adds the
-   * command to `inner`, the machine's batch.
+   * command to `inner`, the batch that the inner machine will apply.
    */
   private judge(entry: Committed<SessionCommand<C>>, inner: Committed<C>[]): Verdict<R> {
     const { table } = this;
@@ -274,8 +278,8 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 
   /**
-   * Encodes a result for the table. Returns null if encoding fails; the replicas stay consistent, because it fails on
-   * all of them. Copies the bytes, because the codec may return a view that would keep a large buffer alive.
+   * Encodes a result for the table. Returns null if encoding fails. The replicas stay consistent, because encoding
+   * fails on all of them. Copies the bytes, because the codec may return a view that would keep a large buffer alive.
    */
   private encode(value: R): Uint8Array | null {
     try {
@@ -317,8 +321,9 @@ function checkedLimits(options: Partial<SessionLimits>): SessionLimits {
 export type SessionId = LogIndex;
 
 /**
- * A command of a state machine with sessions. `wallTime` is the proposer's time, ms since 1970. Session expiry
- * uses the highest `wallTime` in the log as its clock. The proposing node fills in the limits and the `version`.
+ * A command of a state machine with sessions. `wallTime` is the proposer's time, ms since 1970. To decide when sessions
+ * expire, the state machine treats the highest `wallTime` in the log as the current time. The proposing node fills in
+ * the `SessionLimits` and the `version` (see `prepare`).
  */
 export type SessionCommand<C> =
   | ({ readonly type: "openSession"; readonly wallTime: number } & Partial<SessionLimits>)
@@ -365,7 +370,8 @@ export type SessionResult<R> =
 /**
  * Why a command was refused:
  * - `noSession`: the session has expired, was closed or was never opened.
- * - `acknowledged`: the client no longer needs the result of this command, so the result was deleted.
+ * - `acknowledged`: the client has reported with `ackedThrough` that it no longer needs this command's result, so the
+ *   result was deleted.
  * - `beyondWindow`: `sequence` is greater than `ackedThrough` by more than `maxResultsPerSession`.
  * - `malformed`: the command is not a valid `SessionCommand`.
  * - `resultLost`: the command was applied, but `resultCodec` can't encode or decode its result, so a retry can't return
@@ -460,13 +466,14 @@ const FIELDS = {
  * Creates a codec for session commands from the codec of your own commands. Use it as the node's `commandCodec` if the
  * state machine was created with `withSessions`. You don't need `sessionCodec` if your commands use the default codec,
  * because `msgpackCodec` can encode session commands itself.
- * @param version the `version` option of `withSessions`. Commands with a higher version are not passed to
- * `inner.decode`, which may not know their format. Default: all commands are decoded.
+ * @param version the `version` option of `withSessions`. If a command has a higher version, `inner.decode` may not know
+ * its format, so the codec leaves the field `command` undefined. Default: all commands are decoded.
  */
 export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<SessionCommand<C>> {
   return {
     encode(command) {
-      // An entry that `decode` refuses would stop every node that applies it, again after each restart.
+      // Keep invalid commands out of the log. `decode` would throw for an invalid entry and so stop every node. A
+      // restart would not help, because the entry stays in the log.
       if (!isSessionCommand(command))
         throw new EncodingError(
           "the value is not a valid session command; pass an action to store.dispatch(), or a command to a session's propose()",

@@ -6,9 +6,9 @@ import type { ScheduleProgress } from "./schedule-table.js";
 import type { SessionId } from "./session-machine.js";
 
 /**
- * The limits of client sessions. Nodes may be configured with different limits. The node that opens a session writes
- * its own limits into the log entry, and all nodes use these limits when they apply this entry.
- * The session keeps its `sessionTimeoutMs` and `maxResultsPerSession`.
+ * The limits of client sessions. Nodes may be configured with different limits. To keep the replicas consistent, the
+ * node that opens a session writes its own limits into the log entry, and all nodes apply the entry with these limits.
+ * The entry's `sessionTimeoutMs` and `maxResultsPerSession` then hold for the whole life of the session.
  */
 export interface SessionLimits {
   /**
@@ -88,7 +88,7 @@ export class SessionTable {
   private readonly sessions: Map<SessionId, Session>;
   /** The number of `view` calls so far. */
   private generation = 0;
-  /** No session can expire before this time, so `advanceTime` skips its scan until then. */
+  /** No session can expire before this time, so until then `advanceTime` does not look for expired sessions. */
   private nextExpiryAt = 0;
 
   constructor(
@@ -166,8 +166,8 @@ export class SessionTable {
   }
 
   /**
-   * Returns the current state of the table. The sessions are not copied now. Instead, each session is copied before its
-   * next change.
+   * Returns the current state of the table. The view shares its `Session` objects with the table. `touch` copies a
+   * shared session before changing it, so the view never changes.
    */
   view(): TableView {
     this.generation += 1;
@@ -208,8 +208,8 @@ export class SessionTable {
 }
 
 /**
- * Deletes the results up to and including `through`. Iterates over the sequence numbers or over the results, whichever
- * are fewer.
+ * Deletes the results up to and including `through`. For speed, loops over either the newly acknowledged sequence
+ * numbers or the stored results, whichever are fewer.
  */
 function acknowledge(session: Session, through: number): void {
   const { results, ackedThrough } = session;
