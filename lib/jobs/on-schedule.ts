@@ -39,7 +39,7 @@ import {
 export interface ScheduleNode extends ObservedNode {
   readonly propose: (command: ScheduleCommand, options?: CallOptions) => Promise<Applied<SessionResult<unknown>>>;
   /**
-   * The names of this node's schedules; null if its state machine has no sessions.
+   * The names of this node's schedules; null if its state machine was not created with `withSessions`.
    * @internal
    */
   readonly scheduleNames?: Set<string> | null;
@@ -47,25 +47,31 @@ export interface ScheduleNode extends ObservedNode {
 
 /** The argument of a scheduled job. */
 export interface SlotContext extends JobContext {
-  /** The planned time of this run. It is the same in every attempt, so it can serve as an idempotency key. */
+  /**
+   * The planned time of this run, called its slot. It is the same in every attempt, so it can serve as an idempotency
+   * key.
+   */
   readonly slot: Date;
-  /** Counts the attempts at this slot in the whole cluster, from 1. */
+  /** The number of this attempt at the slot, from 1. Attempts on other nodes count too. */
   readonly attempt: number;
 }
 
 export interface ScheduleOptions extends JobOptions {
   /** The schedule's key in the replicated state, 1 to 200 characters. Default: the expression. */
   readonly name?: string;
-  /** The IANA time zone of the expression, such as `Europe/Berlin`. Default `UTC`, whatever the machine's zone is. */
+  /** The IANA time zone of the expression, such as `Europe/Berlin`. Default `UTC`, not the machine's zone. */
   readonly timeZone?: string;
   /** A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5. */
   readonly maxAttempts?: number;
   /**
-   * How late a slot may start, in ms. Past this limit, the slot is skipped, provided that a newer slot is due. May be
-   * Infinity. Default 60 000.
+   * How late a slot may start, in ms. A slot that is overdue by more than this is skipped, unless it is the newest slot
+   * that is due. May be Infinity. Default 60 000.
    */
   readonly catchUpMs?: number;
-  /** How long a new leader waits for the former leader to finish a slot before rerunning it, in ms. Default 5 000. */
+  /**
+   * If a new leader finds an unfinished slot, it gives the former leader this many ms to finish the slot. If the slot
+   * is still unfinished then, the new leader runs it again. Default 5 000.
+   */
   readonly handoverMs?: number;
 }
 
@@ -77,9 +83,9 @@ const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs",
  * slot is finished. Slots run in order, one at a time. A finished slot never runs again.
  *
  * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. If the job returns
- * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, throw, for
- * example with `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError` when slots are
- * skipped or given up.
+ * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, the job must
+ * throw, for example by calling `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError`
+ * when slots are skipped or given up.
  *
  * @param expression five fields from minute to weekday, optionally preceded by a field for seconds.
  * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.
@@ -138,7 +144,7 @@ const CLOCK_CHECK_MS = 10_000;
 const MAX_CLOCK_DIFFERENCE_MS = 60_000;
 /** The pause before a command is proposed again. */
 const REPEAT_MS = 100;
-/** How long a node keeps trying to record a slot as finished if it is no longer the leader. */
+/** A node that has lost its leadership gives up recording a slot as finished after trying for this long. */
 const FINISH_MS = 5_000;
 /** Errors after which a retry may succeed, on this node or on the next leader. */
 const TEMPORARY_ERRORS = [
@@ -153,7 +159,7 @@ const TEMPORARY_ERRORS = [
 /** One schedule on one node. */
 class Schedule {
   private readonly createdAt: number;
-  /** The last slot whose job has returned on this node. The cluster may not have recorded this yet. */
+  /** The last slot whose job has returned on this node. The cluster may not have recorded it as finished yet. */
   private completedSlot: number | null = null;
 
   constructor(
@@ -165,7 +171,10 @@ class Schedule {
     this.createdAt = Math.floor(settings.clock.wallTime());
   }
 
-  /** Runs slots until the signal aborts. */
+  /**
+   * Runs slots while this node leads, until the signal aborts. If `progress.attempt` is 0, the latest slot has
+   * finished.
+   */
   async lead(context: JobContext): Promise<void> {
     const { signal } = context;
     let progress = await this.takeOver(signal);
@@ -204,7 +213,7 @@ class Schedule {
     if (finished > clock.wallTime() + MAX_CLOCK_DIFFERENCE_MS)
       this.report(
         "clock",
-        `waits, because it has already reached ${iso(finished)}, which is in the future; correct the clocks, or give the schedule a new name`,
+        `waits, because its recorded progress is at ${iso(finished)}, which is in the future; correct the clocks, or give the schedule a new name`,
       );
     const first = this.slots.after(finished);
     while (clock.wallTime() < first) await this.pause(Math.min(first - clock.wallTime(), CLOCK_CHECK_MS), signal);
@@ -235,7 +244,10 @@ class Schedule {
     return await this.finish(slot, signal);
   }
 
-  /** Gives each attempt its own signal. Otherwise the job's listeners would pile up during a long leadership. */
+  /**
+   * Calls the job with a new signal for each attempt. `context.signal` lasts as long as the leadership, so abort
+   * listeners that the job adds would pile up on it.
+   */
   private async callJob(context: SlotContext): Promise<void> {
     const controller = new AbortController();
     const abort = (): void => controller.abort(context.signal.reason);

@@ -29,8 +29,8 @@ export class Slots {
   }
 
   /**
-   * Chooses which of the slots from `first` to `now` to run: the oldest that is overdue by at most `catchUpMs`. If
-   * every slot is more overdue than that, returns the newest.
+   * Chooses the slot to run next, among the slots from `first` to `now`. Returns the oldest slot that is overdue by at
+   * most `catchUpMs`. If all slots are overdue by more, returns the newest slot.
    */
   due(first: number, now: number, catchUpMs: number): number {
     if (now - first <= catchUpMs) return first;

@@ -29,8 +29,9 @@ export interface JobContext extends ActiveLeadership {
 
 export interface JobOptions {
   /**
-   * Receives the errors that an async job throws, even after its signal has aborted. The abort error itself is left
-   * out. If the job has no subscriber, also receives the node's fatal error. Default: `console.error`.
+   * Receives the errors that an async job throws, even after its signal has aborted. An error that only reports the
+   * abort, such as `signal.reason`, is left out. If the job has no subscriber, `onError` also receives the node's fatal
+   * error. Default: `console.error`.
    */
   readonly onError?: (error: unknown) => unknown;
   /** The pause after an error, ms. It doubles with each further error. Default 1 000. */
@@ -41,7 +42,7 @@ export interface JobOptions {
   readonly clock?: Clock;
 }
 
-/** A job that runs whenever this node leads. It ends with the node. */
+/** A job that runs whenever this node leads. It ends when the node stops or fails. */
 export interface Job {
   /**
    * Ends the job on this node for good, and aborts its signal. Resolves once the current run has ended. Don't await it
@@ -51,10 +52,14 @@ export interface Job {
 }
 
 /**
- * Runs a job on the leader only. The job starts when this node, as leader, has committed an entry of its own term,
- * its lease is valid, and its state machine has applied all commands of earlier leaders. The job is told to
- * end (`x` in the picture) as soon as the leadership or the lease ends. This happens before another leader can be
- * established, unless this process was paused or its clock is too slow (see `fencingToken`).
+ * Runs a job on the leader only. The job starts once all of these hold:
+ * - This node is the leader, and has committed an entry of its own term.
+ * - Its lease is valid.
+ * - Its state machine has applied all commands of earlier leaders.
+ *
+ * The job is told to end (`x` in the picture) as soon as the leadership or the lease ends. This happens before another
+ * leader can be established, unless this process was paused or its clock is too slow. `fencingToken` protects external
+ * systems in these two cases.
  *
  *     leadership  ──┤ term 3 ├────────┤ term 7 ├──
  *     job           ├─a──b──x         ├─a──b──x
@@ -63,13 +68,13 @@ export interface Job {
  *
  * - **A job that returns a promise** needs no subscriber. Its `signal` tells it to end. The next run on this node waits
  *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause.
- * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. If it errors, so does the
- *   stream that `whileLeader` returns. Without a subscriber, `job` may still be called once, to see whether it is
- *   async, but nothing subscribes to its Observable.
+ * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. If the job's Observable
+ *   errors, so does the stream that `whileLeader` returns. Without a subscriber, `whileLeader` may still call `job`
+ *   once, to see whether it returns a promise, but does not subscribe to the Observable.
  *
- * @returns the values of the job. An Observable job runs separately for each subscriber. An async job is shared, and
- * ends when its last subscriber leaves. The stream completes when the node or the job is stopped, and errors if the
- * node fails.
+ * @returns the values of the job. An Observable job runs separately for each subscriber. A job that returns a promise
+ * is shared by all subscribers, and ends when the last subscriber leaves. The stream completes when the node or the job
+ * is stopped, and errors if the node fails.
  * @throws {ConfigError} if an argument is wrong.
  * @example
  * whileLeader(node, async ({ signal, fencingToken }) => {
@@ -90,7 +95,7 @@ export function whileLeader<T>(
   return Object.assign(runner.values, { stop: () => runner.stop() });
 }
 
-/** If an aborted run holds up the next run for this long, `onError` receives a `JobError`. */
+/** If the next run has waited this long for an aborted run to end, `onError` receives a `JobError`. */
 const STUCK_MS = 10_000;
 
 /** One subscription to a job, and the runs that it causes. */
@@ -99,13 +104,16 @@ interface Owner<T> {
   readonly runs: Observable<T>;
 }
 
-/** Starts and ends the runs of one job. */
+/** Starts and ends the runs of one job. A run is one call of the job. A job is "async" if it returns a promise. */
 export class JobRunner<T> implements Job {
   readonly values: Observable<T>;
   private readonly stopped = new ReplaySubject<void>(1);
   /** True once `values` has had a subscriber. */
   private wasSubscribed = false;
-  /** Runs the job while nobody has subscribed. Ends when someone subscribes or the job returns an Observable. */
+  /**
+   * The runner's own subscription, which runs the job if `values` has no subscriber. It ends when `values` gets a
+   * subscriber or the job returns an Observable.
+   */
   private readonly ownSubscription = new Subscription();
   /** The runs that all subscribers share. Null until the job has returned a promise. */
   private readonly asyncRuns = new BehaviorSubject<Observable<T> | null>(null);
@@ -136,7 +144,8 @@ export class JobRunner<T> implements Job {
   }
 
   /**
-   * Each subscription has its own runs. Once the job turns out to be async, all subscriptions switch to `asyncRuns`.
+   * Returns the values of the job for one subscription. At first, each subscription starts its own runs. When a run
+   * returns a promise, that subscription's `runs` becomes `asyncRuns`, and all other subscriptions switch to it.
    */
   private runsFor(subscription: Subscription): Observable<T> {
     const runs: Observable<T> = activeLeadership(this.node).pipe(
@@ -196,8 +205,9 @@ export class JobRunner<T> implements Job {
       }
       const values = from(result);
       this.ownSubscription.unsubscribe();
-      // Tie the run directly to the outer subscription. `share` passes an error on before it tears the run down, so a
-      // downstream `retry()` would otherwise start the next run while this one is still active.
+      // End the run as soon as its owner unsubscribes, without waiting for the `share` in `runsFor`. `share` emits an
+      // error first and ends the run afterwards. A downstream `retry()` would start the next run in between, while this
+      // run is still active.
       if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The leadership may have ended during the call of the job.
       if (this.wasSubscribed && !subscriber.closed) values.subscribe(subscriber);
@@ -225,8 +235,8 @@ function isThenable<T>(value: ObservableInput<T>): value is PromiseLike<T> {
 }
 
 /**
- * True if `error` is just the signal's abort. `fetch` throws `signal.reason` itself, while Node.js modules throw an
- * `AbortError` with that reason as its `cause`. An aborted `dispatch` or `propose` throws a
+ * True if `error` only reports that `signal` has aborted. `fetch` throws `signal.reason` itself, while Node.js modules
+ * throw an `AbortError` with that reason as its `cause`. An aborted `dispatch` or `propose` throws a
  * `ProposalIndeterminateError` if its command may be in the log.
  */
 export function isAbort(error: unknown, signal: AbortSignal): boolean {
@@ -246,7 +256,7 @@ export interface JobSettings {
   readonly report: (error: unknown) => void;
 }
 
-/** @param title names the job on the console. */
+/** @param title names the job in errors that are printed to the console. */
 export function jobSettings(title: string, options: JobOptions): JobSettings {
   // eslint-disable-next-line no-console -- an error must not vanish, and throwing it would end the process
   const print = (...errors: unknown[]): void => console.error(`rxraft: error in ${title}:`, ...errors);
