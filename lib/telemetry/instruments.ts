@@ -22,7 +22,10 @@ interface Named {
  */
 export interface Reading extends Named {
   readonly type: "gauge" | "counter";
-  /** Set if a node has several series of this instrument. For example, the label `peer` gives one series per peer. */
+  /**
+   * The name of the label, if a node has several series of this instrument. For example, the label `peer` gives one
+   * series per peer.
+   */
   readonly label?: string;
   readonly read: (metrics: RaftMetrics) => readonly Sample[];
 }
@@ -184,7 +187,7 @@ function byPeer({ replication }: RaftMetrics, read: (peer: PeerMetrics) => numbe
   });
 }
 
-/** Builds the counter instruments. The type of `rows` makes it a compile error to omit a field of `RaftCounters`. */
+/** Builds one counter for each field of `RaftCounters`. The compiler checks that `rows` has every field. */
 function counters(rows: Record<keyof RaftCounters, [name: string, unit: string, help: string]>): Reading[] {
   return (Object.keys(rows) as (keyof RaftCounters)[]).map((field) => {
     const [name, unit, help] = rows[field];

@@ -76,8 +76,8 @@ export function recordMetrics(node: MeasuredNode, options: RecordMetricsOptions 
 
 /**
  * Returns a function that reads the data points of one instrument. When a series disappears, the function reports it
- * one last time, as 0. Otherwise an SDK with cumulative temporality would repeat the last value for ever: a peer that
- * was removed while it was down would still show as unreachable.
+ * one last time, as 0. Without this 0, an SDK with cumulative temporality would repeat the last value for ever. For
+ * example, a peer that was removed while it was down would still show as unreachable.
  */
 function observerOf({ read, label }: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
   let known: (string | undefined)[] = [];
@@ -159,8 +159,8 @@ export function traceProposals<C, R>(node: TracedNode<C, R>, options: TracePropo
 const IS_TRACED = Symbol("isTraced");
 
 /**
- * Limits the memory for spans that are waiting for a commit. At the limit, a new span ends as soon as its entry is
- * appended.
+ * At most this many spans wait for the commit of their entry, which limits their memory. Any further span ends as soon
+ * as its entry is appended.
  */
 const MAX_OPEN_SPANS = 10_000;
 
@@ -218,7 +218,8 @@ class LeaderSpans {
 }
 
 /**
- * Returns the W3C `traceparent` of a sampled span. Otherwise returns null, which spares the leader any tracing work.
+ * Returns the W3C `traceparent` of a sampled span. Returns null if the span is not sampled, so that the leader does no
+ * tracing work for it.
  */
 function traceparentOf(span: Span): string | null {
   const { traceId, spanId, traceFlags } = span.spanContext();

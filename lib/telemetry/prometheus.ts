@@ -23,7 +23,7 @@ export interface PrometheusOptions {
   /** Default: the global registry of `prom-client`. */
   readonly registry?: Registry<RegistryContentType>;
   /**
-   * More labels for the node's series, for example to tell two clusters in one process apart. All nodes of a registry
+   * More labels for the node's series, for example to distinguish two clusters in one process. All nodes of a registry
    * need the same label names. Default: none.
    */
   readonly labels?: Readonly<Record<string, string>>;
@@ -58,8 +58,9 @@ export function registerMetrics(node: MeasuredNode, options: PrometheusOptions =
 const OWN_LABELS = ["node_id", "peer", "role", "le"];
 
 /**
- * Each registered metric points to its `SharedMetrics` under this key, which is how `registerMetrics` finds the
- * instance for a registry. Unlike a separate lookup table, this link disappears with `registry.clear()`.
+ * Each registered metric stores its `SharedMetrics` under this key. `registerMetrics` finds a registry's
+ * `SharedMetrics` through the metric `rxraft_running`. A separate map from registry to `SharedMetrics` would go stale
+ * after `registry.clear()`.
  */
 const OWNER = Symbol("owner");
 
