@@ -24,8 +24,8 @@ const SLICE_BYTES = 32 << 10;
  * Decoding untrusted bytes is safe. `decode` returns a value or throws an `Error`, and uses memory in proportion to the
  * number of bytes. The value shares no memory with the bytes.
  *
- * Small encoded values share an 8 KiB `ArrayBuffer`, and any one of them keeps the whole buffer alive. If you encode
- * many values but keep only a few, copy the ones that you keep.
+ * Small results of `encode` share an 8 KiB `ArrayBuffer`, which stays in memory as long as any of them is in use. If
+ * you encode many values but keep only a few results, copy those results.
  *
  * @example
  * const codec = msgpackCodec<{ add: number }>();
@@ -35,7 +35,7 @@ export function msgpackCodec<T>(): Codec<T> {
   let idle: Encoder | null = null;
   return {
     encode(value: T): Uint8Array {
-      // A getter in `value` may call `encode` again. The nested call needs another encoder.
+      // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
       const encoder = idle ?? new Encoder(COMMAND_RULES.maxValues);
       idle = null;
       const bytes = encoder.encode(value);
@@ -55,7 +55,7 @@ export function encodeInSlices(value: unknown): Iterable<Uint8Array> {
   return new Encoder(Infinity).slices(value, SLICE_BYTES);
 }
 
-/** Decodes each chunk when it arrives, and returns a deeply frozen value. The chunks may be split anywhere. */
+/** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
 export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>): Promise<unknown> {
   const decoder = new Decoder(STATE_RULES, "frozen");
   for await (const chunk of chunks) decoder.push(chunk);

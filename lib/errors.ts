@@ -5,7 +5,7 @@ import type { LogIndex, NodeId } from "./core/entry.js";
 export abstract class RaftError extends Error {
   /** Each class sets its name as a string literal, because a minifier renames classes. */
   abstract override readonly name: string;
-  /** Identifies the class, for example `RAFT_TIMEOUT`. A release may change messages, but never codes. */
+  /** Identifies the class, for example `RAFT_TIMEOUT`. Unlike the message, the code is the same in every release. */
   abstract readonly code: string;
 }
 
@@ -97,11 +97,11 @@ export class ActionRefusedError extends RaftError {
 
 /**
  * A job could not run as planned. The job's `onError` receives this error. A slot is one scheduled run of a job.
- * - `stuck`: the previous run ignores its abort signal, so the next run can't start.
+ * - `stuck`: the previous run keeps running although its signal has aborted, so the next run can't start.
  * - `skipped`: slots were skipped because they were overdue by more than `catchUpMs`.
  * - `gaveUp`: a slot has used up its `maxAttempts`.
- * - `unrecorded`: the node could not record the end of a slot, so the slot may run again.
- * - `clock`: the last finished slot is in the future according to this node's clock.
+ * - `unrecorded`: the node could not record in the log that a slot has finished, so the slot may run again.
+ * - `clock`: according to this node's clock, the time of the last finished slot is still in the future.
  */
 export class JobError extends RaftError {
   override readonly name = "JobError";
@@ -197,8 +197,9 @@ export class TimeoutError extends RaftError {
 }
 
 /**
- * The node is not running: it has not started, is stopping, has stopped or has failed. For a forwarded call, the error
- * may refer to the leader. `start()` also rejects with this error if the node was started or stopped before.
+ * The node is not running: it has not started, is stopping, has stopped or has failed. If a follower has forwarded the
+ * call, the node that is not running may be the leader. `start()` also rejects with this error if `start()` or `stop()`
+ * has been called before.
  */
 export class StoppedError extends RaftError {
   override readonly name = "StoppedError";
@@ -247,8 +248,9 @@ export class StorageFullError extends RaftError {
 }
 
 /**
- * Data that was acknowledged can't be read back: it is damaged, or a newer version of rxraft wrote it. The storage
- * neither skips nor repairs such data. The messages of `FileStorage` say what to do.
+ * The storage can't read data that it had reported as durable: the data is damaged, or a newer version of rxraft wrote
+ * it. The storage neither skips nor repairs such data. If the error comes from `FileStorage`, its message says what to
+ * do.
  */
 export class CorruptLogError extends RaftError {
   override readonly name = "CorruptLogError";
@@ -283,7 +285,10 @@ export interface ConfigProblem {
   readonly option: string;
   readonly value: unknown;
   readonly allowed: string;
-  /** True if no option has this name. Then `allowed` suggests a name, and `value` is left out: it may be a secret. */
+  /**
+   * True if no option has this name. `allowed` then holds advice, such as a similar name. `value` is then undefined,
+   * because the real value may be a secret.
+   */
   readonly isUnknown?: boolean;
 }
 
@@ -303,7 +308,7 @@ export class ConfigError extends RaftError {
  * - `refused`: nothing was appended to the log. Correct the problem that `reason` describes, then try again.
  * - `indeterminate`: the call ended before the outcome was known, because its time limit passed, the leader lost its
  *   leadership, or the node stopped. The change may still take effect. Check the membership before you retry.
- *   Alternatively, retry with the option `expected`, which makes the leader refuse if the configuration has changed.
+ *   Or retry with the option `expected`: the leader then refuses the retry if the configuration has already changed.
  */
 export class MembershipChangeError extends RaftError {
   override readonly name = "MembershipChangeError";
@@ -343,7 +348,7 @@ export class TransferError extends RaftError {
   }
 }
 
-/** The node failed and has stopped. `cause` is the reason. The `FatalErrorRaised` event has the same reason. */
+/** The node failed and has stopped. `cause` is the reason, which the `FatalErrorRaised` event reports too. */
 export class FatalError extends RaftError {
   override readonly name = "FatalError";
   readonly code = "RAFT_FATAL";
@@ -384,14 +389,14 @@ export function refuseUnknownOptions(options: unknown, knownNames: readonly stri
 }
 
 /**
- * Checks that an argument or an option has a property that the caller needs.
- * @throws {ConfigError} if `value` lacks this property.
+ * Checks that `value`, an argument or an option, is the right kind of object: it must have `property`.
+ * @throws {ConfigError} made from `option`, `value` and `allowed`, if the property is missing.
  */
 export function refuseWithout(property: string, option: string, value: unknown, allowed: string): void {
   if (!(property in Object(value))) throw new ConfigError([{ option, value, allowed }]);
 }
 
-/** @throws {ConfigError} if `node` lacks this property of a node, for example because it is a store or a promise. */
+/** @throws {ConfigError} if `node` lacks `property`, for example because the user passed a store or a promise. */
 export function refuseNonNode(node: unknown, property: string): void {
   const allowed = "a Raft node; await the call that opens it, and for a replicated store, pass `store.node`";
   refuseWithout(property, "node", node, allowed);
@@ -421,7 +426,7 @@ export function nearestName(name: string, knownNames: readonly string[]): string
   return similar.sort((a, b) => a.distance - b.distance)[0]?.knownName ?? null;
 }
 
-/** Counts the insertions, deletions, replacements and swaps of neighbours that turn `a` into `b`. */
+/** Counts the insertions, deletions, replacements and swaps of adjacent characters that turn `a` into `b`. */
 function editDistance(a: string, b: string): number {
   const distances: number[] = [];
   const at = (i: number, j: number): number =>

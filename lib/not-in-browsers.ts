@@ -1,6 +1,6 @@
 import { ConfigError } from "./errors.js";
 
-// In a bundle for browsers, this file replaces the files that need Node.js. See "browser" in package.json.
+// A bundler for browsers uses this file in place of the files that need Node.js. See "browser" in package.json.
 
 function refuse(): never {
   const allowed =

@@ -57,9 +57,10 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   /**
    * Runs protocol, storage and network in a worker thread, so that the node does not lose leadership while the
    * application is busy. State machine, codecs, reporter and subscribers stay in the application's thread. Can't be
-   * combined with `clock` or `turnObserver`. Default: true, unless `clock` or `turnObserver` is given. Turning
-   * isolation off makes calls faster, but a leader then loses its leadership if the application blocks the thread for
-   * an election timeout.
+   * combined with `clock` or `turnObserver`. Default: true, unless `clock` or `turnObserver` is given.
+   *
+   * With `false`, calls are faster, but a leader loses its leadership if the application blocks the thread for an
+   * election timeout.
    */
   readonly isolate?: boolean;
 }
@@ -89,7 +90,7 @@ async function started<C, R, Q, A>(
     await node.start();
     return node;
   } catch (error) {
-    await node.stop().catch(() => undefined); // the first error explains the failure
+    await node.stop().catch(() => undefined); // a second error must not hide the first
     throw error;
   }
 }
@@ -137,14 +138,14 @@ export interface OpenReplicatedOptions<S, A> {
   readonly initial: S;
   /**
    * The version of the reducer, a whole number. Raise it when the reducer learns a new action. Every action carries the
-   * version of the node that dispatched it. A node stops applying at the first action whose version is higher than its
-   * own. The node still votes, and resumes applying once it is upgraded. Default 0.
+   * version of the node that dispatched it. When a node reaches an action with a higher version than its own, it stops
+   * applying entries. The node still votes, and resumes applying once it is upgraded. Default 0.
    */
   readonly version?: number;
   /**
    * Encodes the state for snapshots. Needed only if the state is not plain data. This codec blocks the thread until the
-   * whole state is encoded. Without it, the store freezes the state and writes it as MessagePack in slices, applying
-   * new actions in between.
+   * whole state is encoded. Without a `stateCodec`, the store makes the state immutable with `Object.freeze`. It can
+   * then encode the state as MessagePack a slice at a time, and apply new actions between the slices.
    */
   readonly stateCodec?: Codec<S>;
   /**

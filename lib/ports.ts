@@ -11,7 +11,7 @@ export interface Clock {
   now(): number;
   /**
    * Milliseconds since 1970. If `wallTime()` advances further than `now()` does, the machine may have been suspended. A
-   * leader then shortens its lease by the difference.
+   * leader then shortens its lease by the time that `now()` has missed.
    */
   wallTime(): number;
   /** Calls `callback` once, after `delayMs` or later. Returns a function that cancels the call. */
@@ -23,7 +23,7 @@ export interface Clock {
   yield(callback: () => void): void;
 }
 
-/** The machine's clock. It shortens a delay that is too long for `setTimeout` (more than 24.8 days). */
+/** The machine's clock. Its `schedule` caps delays at 24.8 days, the maximum of `setTimeout`. */
 export const systemClock: Clock = Object.freeze({
   now: () => performance.now(),
   wallTime: () => Date.now(),
@@ -51,8 +51,8 @@ export interface Codec<T> {
    */
   encode(value: T): Uint8Array;
   /**
-   * The value should not share memory with `bytes`. If it does, nobody may modify the value, because the log still uses
-   * the bytes.
+   * The returned value should not share memory with `bytes`. If it does, the application must not modify the value,
+   * because the log still uses the bytes.
    * @throws {Error} if the bytes are not a valid encoded value.
    */
   decode(bytes: Uint8Array): T;
@@ -88,16 +88,18 @@ export type MachineNotice = { [K in NoticeKind]: { readonly type: K } & EventBod
  */
 export interface StateMachine<C, R, Q = never, A = never> {
   /**
-   * Applies commands in log order and returns one result for each, in the same order. The node waits for the end of
-   * this call before it calls `apply` again. An exception stops the node. To refuse a command, return the refusal as
-   * its result. An `OutdatedError` is special: the node stops applying entries, but goes on voting. `apply` must throw
-   * this error before it changes the state.
+   * Applies commands in log order and returns one result for each, in the same order. The node does not call `apply`
+   * again until this call has finished. An exception stops the node. To refuse a command, return the refusal as its
+   * result.
+   *
+   * An `OutdatedError` is special: the node stops applying entries, but goes on voting. Throw this error before you
+   * change the state, because the node then calls `apply` again with the part of the batch that precedes `error.index`.
    */
   apply(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]>;
   /**
-   * Adds data to a command before it is encoded. Runs only on the node that proposes the command. If a local setting
-   * affects the state, add the setting to the command here, so that all nodes apply the same value. If `prepare`
-   * returns undefined, the node uses the original command.
+   * Adds data to a command before it is encoded. Runs only on the node that proposes the command. If the effect of a
+   * command depends on a setting of this node, add the setting to the command here. All nodes then apply the command
+   * with the same setting. If `prepare` returns undefined, the node uses the original command.
    */
   prepare?(command: C): C;
   /** Answers a query from the current state without changing it. */
@@ -109,7 +111,10 @@ export interface StateMachine<C, R, Q = never, A = never> {
   snapshot(): AsyncIterable<Uint8Array>;
   /** Replaces the whole state with the bytes of a `snapshot`. */
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
-  /** Returns to the initial state. Called before every `restore` and before the first `apply` after a start. */
+  /**
+   * Resets the state machine to its initial state. Called before every `restore` and before the first `apply` after a
+   * start.
+   */
   reset(): void | Promise<void>;
   /**
    * Events that the node publishes together with its own. Must emit only during `apply`, and must not error or
@@ -126,7 +131,7 @@ export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepa
   return prepared;
 }
 
-/** The owner of a store's data. Every `open` compares this identity with the identity on disk. */
+/** The node that owns the data in a `Storage`. Every `open` compares this identity with the identity on disk. */
 export interface StorageIdentity {
   readonly clusterId: string;
   readonly nodeId: NodeId;
@@ -138,7 +143,7 @@ export interface TermStart {
   readonly first: LogIndex;
 }
 
-/** The durable contents of a store when it is opened. */
+/** The durable contents that a `Storage` (a "store") finds when it is opened. */
 export interface RecoveredState {
   /**
    * Identifies the data of this store: a random whole number from 1 to 2^53 − 1. The store chooses it once, when it
@@ -146,7 +151,7 @@ export interface RecoveredState {
    * data.
    */
   readonly incarnation: Incarnation;
-  /** Every field of the last written hard state. Term 0 and no vote if the store is new. */
+  /** The hard state that was written last, with all its fields. In a new store: term 0 and no vote. */
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
   /** The last entry that was compacted away, or `ORIGIN`. The log begins at `compacted.index + 1`. */
@@ -162,7 +167,7 @@ export interface RecoveredState {
 }
 
 /**
- * The durable state of one node: its log, its hard state and its snapshots.
+ * A store for the durable state of one node: its log, its hard state and its snapshots.
  *
  * - A write resolves once it is durable. The node does not wait for one write before it issues the next. Writes become
  *   durable and resolve in the order of the calls; the store may group them.
@@ -190,13 +195,16 @@ export interface Storage {
    */
   open(identity: StorageIdentity): Promise<RecoveredState>;
 
-  /** Makes one write durable: stores the hard state, truncates the log, then appends the entries without a gap. */
+  /**
+   * Makes one write durable: stores the hard state, truncates the log, then appends the entries. The entries continue
+   * the log without a gap.
+   */
   append(write: DurableWrite): Promise<void>;
 
   /**
-   * Reads consecutive entries from `from` through `to`. Returns at least one entry, and no more than `maxBytes`
-   * (measured by `entryBytes`) unless the first one is larger. A store may return fewer entries to keep the thread
-   * free. The result includes the effect of every write that was issued before this call.
+   * Reads consecutive entries from `from` through `to`. The first entry is always returned. Further entries are
+   * returned only while the total size (measured by `entryBytes`) stays within `maxBytes`. A store may stop earlier, to
+   * avoid blocking the thread. The result includes the effect of every write that was issued before this call.
    * @throws {StorageError} if `from` is compacted away or past the end.
    */
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]>;
@@ -204,7 +212,7 @@ export interface Storage {
   /**
    * Deletes the entries up to and including `through`. May delete them in steps: after a crash, some of these entries
    * may still exist.
-   * @throws {StorageError} if no durable snapshot covers them.
+   * @throws {StorageError} if no durable snapshot covers these entries.
    */
   compact(through: LogIndex): Promise<void>;
 
@@ -224,8 +232,9 @@ export interface Storage {
   ): Promise<SnapshotMeta>;
 
   /**
-   * Opens the latest snapshot; null if there is none. `chunks` contains the snapshot's verified bytes from `offset` on,
-   * in chunks of at most 256 KiB. The chunks can be read to the end even if a newer snapshot is saved meanwhile.
+   * Opens the latest snapshot; null if there is none. `chunks` yields the snapshot's bytes from `offset` on, in chunks
+   * of at most 256 KiB, with their checksums verified. The chunks can be read to the end even if a newer snapshot is
+   * saved meanwhile.
    */
   readSnapshot(
     offset?: number,
@@ -265,9 +274,12 @@ export interface ForwardReply extends MessageHeader {
 }
 
 /**
- * For a command, `index` and `term` are its place in the leader's log; the command is not committed yet. For a read,
- * `index` is the read index. `value` is the encoded outcome of an administrative request, and otherwise empty. `code`
- * tells the follower which error to create.
+ * On success, the fields depend on the request's `operation`:
+ * - `propose`: `index` and `term` are the command's place in the leader's log. The command is not committed yet.
+ * - `readIndex`: `index` is the read index.
+ * - `admin`: `value` is the encoded outcome. For the other operations, `value` is empty.
+ *
+ * On failure, `code` tells the follower which error to create.
  */
 export type ForwardOutcome =
   | { readonly ok: true; readonly index: LogIndex; readonly term: Term; readonly value: Uint8Array }
@@ -304,9 +316,9 @@ export interface TransportIdentity {
   readonly clusterId: string;
   readonly nodeId: NodeId;
   /**
-   * Returns the history id, a random number that identifies the node's cluster; 0 if it is not known yet. A transport
-   * may refuse a connection between nodes with different history ids. The node also checks the history id of every
-   * message.
+   * Returns the history id, or 0 if the node does not know it yet. The history id is a random number that a cluster
+   * gets when it is founded, so it differs even between clusters with the same `clusterId`. A transport may refuse a
+   * connection between nodes with different history ids. The node also checks the history id of every message.
    */
   readonly history?: () => number;
 }
@@ -320,8 +332,8 @@ export interface TransportIdentity {
  */
 export interface Transport {
   /**
-   * The greatest payload that fits into one message. The payload is a command, or all entries of an append. Undefined
-   * if there is no limit.
+   * The size of the largest payload that fits into one message. The payload is a command, or all entries of an append.
+   * Undefined if there is no limit.
    */
   readonly maxPayloadBytes?: number;
   /**
@@ -331,8 +343,9 @@ export interface Transport {
   start(identity: TransportIdentity): Promise<void>;
   /**
    * Sets the peers and their addresses after a change of the configuration; ignores the node's own id. Closes
-   * connections to former peers. The transport still accepts connections from other servers, which may be new members
-   * that this node has not heard of yet. It replies to such a server over the incoming connection.
+   * connections to former peers. The transport still accepts connections from servers that are not in `addresses`,
+   * because they may be new members that this node has not heard of yet. Replies to these servers go over the incoming
+   * connection.
    */
   setPeers(addresses: ReadonlyMap<NodeId, string>): void;
   /**
@@ -370,9 +383,9 @@ export interface RaftReporter {
 export const nullReporter: RaftReporter = Object.freeze({ report: () => undefined });
 
 /**
- * The part of an `AbortSignal` that is needed to cancel a call. Every `AbortSignal` is a `CallSignal`. Listening to an
- * `AbortSignal` costs more than the call itself, so an application that makes thousands of calls a second may want to
- * implement a cheaper `CallSignal`.
+ * The part of an `AbortSignal` that is needed to cancel a call. Every `AbortSignal` is a `CallSignal`. Adding a
+ * listener to an `AbortSignal` costs more than all the other work of a call. An application that makes thousands of
+ * calls a second may therefore want to implement a cheaper `CallSignal`.
  *
  * An implementation must behave like an `AbortSignal`. Once `aborted` is true it stays true, and `reason` does not
  * change; both are set before the first listener runs. Each listener runs at most once, never after its removal, and

@@ -52,7 +52,7 @@ export interface CommittedAction<A> {
   readonly action: A;
 }
 
-/** `from` is the index of the first entry. Default: the first entry that `state` does not contain yet. */
+/** The options of `actions`. `from` is the log index to start at. Default: the first entry that is not applied yet. */
 export type ActionsOptions = CommittedOptions;
 
 /**
@@ -65,7 +65,7 @@ export type ActionsOptions = CommittedOptions;
  * await counter.dispatch(1);
  */
 export class ReplicatedStore<S, A> {
-  /** The store's node. Use it for events, metrics and membership. Its `read` waits for a leader, like `store.read`. */
+  /** The store's node. Use it for events, metrics and membership. `node.read` waits for a leader, like `store.read`. */
   readonly node: ReplicatedNode<S, A>;
   /**
    * The state after all actions that this node has applied. Emits the current state at once, then the new state after
@@ -95,14 +95,15 @@ export class ReplicatedStore<S, A> {
     this.actionCodec = actionCodec;
     this.session = new ReopeningSession(node, { clock, requestTimeoutMs, maxPendingBytes });
     const shown = new BehaviorSubject(reduced.current.value);
-    // The node resets the state machine before it restores a snapshot. The filter hides this reset, because subscribers
-    // must not see the initial state again.
+    // The node resets the state machine before it restores a snapshot. The reset emits the initial state with index 0.
+    // The filter drops this emission, because subscribers must never see an older state.
     reduced.current.pipe(filter(({ index }) => index > shown.value.index)).subscribe((current) => shown.next(current));
     this.shown = shown;
     this.state = new CurrentValue(
       () => shown.value.state,
       (subscriber) => {
-        // Subscribes to the state first, so that a subscriber still gets the last state after the node has stopped.
+        // If the node has stopped, `node.events` ends the subscription at once. Subscribe to `shown` first, so that the
+        // subscriber still gets the last state.
         subscriber.add(shown.subscribe(({ state }) => subscriber.next(state)));
         return node.events.subscribe({
           error: (error: unknown) => subscriber.error(error),
@@ -113,13 +114,13 @@ export class ReplicatedStore<S, A> {
   }
 
   /**
-   * Replicates an action. Resolves once `state` on this node contains it. The action takes effect exactly once, even if
-   * leaders fail meanwhile, because the store uses a client session. If a leader fails, concurrent actions may be
-   * applied out of order. If the order matters, await each `dispatch` before the next one.
+   * Replicates an action. Resolves once this node has applied the action to `state`. The action takes effect exactly
+   * once, even if leaders fail meanwhile, because the store uses a client session. If a leader fails, concurrent
+   * actions may be applied out of order. If the order matters, await each `dispatch` before the next one.
    *
    * @throws {ActionRefusedError} if the reducer threw or returned no valid state. Without a `stateCodec`, also if the
    * reducer changed the old state.
-   * @throws {OutdatedError} if this node has an older `version` than the cluster needs: the action has no effect.
+   * @throws {OutdatedError} if the cluster needs a higher `version` than this node has: the action has no effect.
    * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.
@@ -128,7 +129,8 @@ export class ReplicatedStore<S, A> {
    * rejects with the signal's abort reason.
    */
   async dispatch(action: A, options: CallOptions = {}): Promise<Omit<Applied<void>, "value">> {
-    // The session encodes the action later, and again for each retry. The caller may have changed its object by then.
+    // Copy the action, because the session encodes it later, and again for each retry. The caller may have changed the
+    // original by then.
     const copy = this.actionCodec.decode(this.actionCodec.encode(action));
     const { index, term, value } = await this.session.propose(copy, options);
     if (!value.ok) throw new ActionRefusedError(value.message);
@@ -136,8 +138,9 @@ export class ReplicatedStore<S, A> {
   }
 
   /**
-   * Returns a state that includes every action acknowledged by any node before this call. `consistency` can weaken this
-   * guarantee. Waits for a leader, and tries again if the leader fails, until `timeoutMs` has passed.
+   * Returns a state that includes every action whose `dispatch` resolved before this call, on any node. The option
+   * `consistency` can weaken this guarantee. Waits for a leader, and tries again if the leader fails, until `timeoutMs`
+   * has passed.
    *
    * @throws {TimeoutError} that says why the cluster did not answer.
    * @throws {OutdatedError | OverloadedError | StoppedError | ConfigError} or the signal's reason.
@@ -148,23 +151,27 @@ export class ReplicatedStore<S, A> {
 
   /**
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
-   * Without `from`, emits only actions that `state` does not contain yet. Actions that the reducer refused are
-   * included. The observable is cold. It completes when the node stops, and errors when the node fails. It errors with
-   * `StorageError` if the next entry is compacted away, or if the node can no longer tell whether this entry is a
-   * retry. The node remembers at least the last 4,096 commands that it has skipped, such as retries.
+   * Without `from`, emits only actions that this node has not applied yet. Actions that the reducer refused are
+   * included. The observable is cold. It completes when the node stops, and errors when the node fails.
+   *
+   * It errors with `StorageError` in two cases:
+   * - The next entry is compacted away.
+   * - The next entry is so old that the node no longer knows whether it was a retry. A retried action can be in the log
+   *   several times, and the node skips the duplicates. It remembers at least the last 4,096 skipped commands.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
     const { machine, node, shown } = this;
     return defer(() => {
       refuseUnknownOptions(options, ["from", "signal"]);
-      // Entries without an action don't advance `shown`, and may already be compacted.
+      // `shown` has only the index of the last action. Later entries without an action may already be compacted, so the
+      // default also skips all entries up to the node's applied index.
       const { from = Math.max(shown.value.index, node.metrics.value.applied.index) + 1 } = options;
       return node.committed({ ...options, from }).pipe(
         filter(({ index, command }) => {
           if (index < machine.effectsKnownFrom)
             throw new StorageError(
               "actions",
-              `the node no longer knows which actions before index ${machine.effectsKnownFrom} are repeats; pass this index or a later one as \`from\``,
+              `the node no longer knows which actions before index ${machine.effectsKnownFrom} were retries; pass this index or a later one as \`from\``,
             );
           return (command.type === "command" || command.type === "plain") && machine.hasEffect(index);
         }),
@@ -180,7 +187,7 @@ export class ReplicatedStore<S, A> {
   /** Closes the client session if a leader is known, then stops the node. */
   async stop(): Promise<void> {
     if (this.node.metrics.value.leaderId !== null && this.node.metrics.value.runningState === "running") {
-      await this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined); // the session expires by itself
+      await this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined); // if this fails, the session expires
     }
     await this.node.stop();
   }
@@ -199,7 +206,7 @@ function waitingRead<S, A>(
 ): ReplicatedNode<S, A>["read"] {
   const readOnce = node.read.bind(node);
   let waiting = 0;
-  /** Exists only while reads are waiting, to avoid a permanent subscription to the metrics. */
+  /** Null unless reads are waiting, because a `RetryingProposer` stays subscribed to the metrics until closed. */
   let retrier: RetryingProposer<A, Reduced> | null = null;
   return async (query, options = {}) => {
     const value: unknown = query;
@@ -256,7 +263,8 @@ export interface ReplicatedMachine<S, A> extends StateMachine<A, Reduced, void, 
 /**
  * Makes the state machine of a `ReplicatedStore`.
  * @param codec encodes the whole state in one step, which blocks the thread. Without a codec, the state must be plain
- * data. The machine then freezes every state, including `initial`, and writes and reads snapshots in slices.
+ * data. The machine then applies `Object.freeze` to every state, including `initial`, and writes and reads snapshots a
+ * slice at a time.
  * @throws {EncodingError} if there is no codec and `initial` is not plain data.
  */
 export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, codec?: Codec<S>): ReplicatedMachine<S, A> {

@@ -29,16 +29,16 @@ export class Broadcast<T> extends Subject<T> {
   }
 }
 
-/** Returns the list of subscribers that the subject itself uses, not a copy. */
+/** Returns the subject's internal list of subscribers, not a copy. */
 export function observersOf<T>(subject: Subject<T>): Observer<T>[] {
   // eslint-disable-next-line @typescript-eslint/no-deprecated -- removed in RxJS 8, which package.json excludes
   return subject.observers;
 }
 
 /**
- * Completes or errors a subject for every subscriber, even if the teardown (`finalize`) of one subscriber throws. In
- * RxJS alone, such an exception would keep the remaining subscribers from being notified. This function catches the
- * exception, and lets RxJS report it as if an ordinary handler had thrown it.
+ * Completes or errors a subject for every subscriber, even if the teardown (`finalize`) of one subscriber throws. With
+ * a plain `subject.complete()` or `subject.error()`, the remaining subscribers would not be notified after that
+ * exception. This function catches the exception, and lets RxJS report it as if an ordinary handler had thrown it.
  * @param end calls `complete` or `error` on the given observer.
  */
 export function endSubject<T>(
