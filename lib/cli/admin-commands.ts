@@ -98,8 +98,9 @@ export const memberSetAddressCommand: ClientCommand = {
 
 /**
  * Builds a membership change that sets both the Raft address and the HTTP address of a node. The HTTP address is stored
- * in the node's metadata, which `setAddress` can't change, so the request lists the whole membership instead. That list
- * could undo a concurrent change; `expected` makes the leader refuse the request in that case.
+ * in the node's metadata, and `setAddress` can't change metadata. So the request lists all voters and learners instead.
+ * If somebody else changes the members meanwhile, these lists would undo that change. To prevent this, the request sets
+ * `expected`: the leader then refuses the request if the configuration has changed.
  */
 async function moveNode(
   { cluster }: ClientContext,
@@ -225,7 +226,7 @@ function followSnapshot(
   return new EventTail(cluster.urlOf(flags.http, "/events?type=SnapshotReceived"), { onMessage }, { credentials });
 }
 
-/** How far a new node has caught up. */
+/** The progress of a new node in catching up with the leader. */
 interface JoinProgress {
   /** The snapshot that the node is receiving; null when there is none. */
   readonly snapshot: { readonly receivedBytes: number; readonly bytes: number } | null;

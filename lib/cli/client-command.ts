@@ -26,7 +26,7 @@ export interface ProcessContext {
   write(data: string | Uint8Array): void;
   /** Writes human-readable text to standard output. */
   readonly terminal: Terminal;
-  /** Writes progress and remarks to standard error, which keeps them out of piped results. */
+  /** Writes progress and remarks to standard error, so that they don't mix with results that are piped to a program. */
   readonly notes: Terminal;
   /** Reads standard input to its end. */
   readInput(): Promise<Uint8Array>;
@@ -100,8 +100,8 @@ export const DEFAULT_WAIT_S = 300;
 export const DEFAULT_INTERVAL_MS = 1000;
 
 /**
- * Reads the CA certificate and the access token. The token comes from a file or the environment, never from the command
- * line, where other users of the machine could see it.
+ * Reads the CA certificate and the access token. The token comes from a file or the environment. There is no option for
+ * the token itself, because other users of the machine can see a command line.
  * @throws {CliError} with exit code 2.
  */
 export function credentialsOf(

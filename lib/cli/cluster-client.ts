@@ -10,9 +10,11 @@ const MAX_PAUSE_MS = 200;
  */
 const MIN_REQUEST_MS = 250;
 /**
- * The client waits at most this long for one node, so that it can ask the other nodes if this node hangs. A node gives
- * up on most requests after 10 s and answers with an error. The client waits one second longer, to receive that error.
- * The limit does not apply to `node()` and `download()`, which have no other node to ask.
+ * The longest wait for one node, so that the client can still ask the other nodes if this node hangs. A node gives up
+ * on most requests after 10 s and answers with an error; the extra second lets that error arrive. If the timeout of the
+ * `HttpClient` is shorter, that timeout applies instead.
+ *
+ * This limit does not apply to the requests of `node()` and `download()`, because they have no other node to ask.
  */
 const MAX_REQUEST_MS = 11_000;
 
@@ -26,6 +28,8 @@ export interface ClusterClientOptions {
 }
 
 /**
+ * Sends requests to a cluster: finds the node that can answer, and retries until the timeout.
+ *
  * The client treats GETs and downloads as reads, and all other requests as writes. It retries a write only when it is
  * certain that the previous attempt had no effect.
  */
@@ -42,14 +46,17 @@ export class ClusterClient {
     return [...this.#endpoints];
   }
 
-  /** Adds addresses to the known ones. Returns those that were not known before. */
+  /** Remembers the given addresses. Returns the addresses that are new. */
   learn(endpoints: readonly string[]): readonly string[] {
     const unknown = endpoints.filter((endpoint) => !this.#endpoints.has(endpoint));
     for (const endpoint of unknown) this.#endpoints.add(endpoint);
     return unknown;
   }
 
-  /** Returns the URL of `path` at `endpoint`. A bare `host:port` uses HTTPS if all of `options.endpoints` do. */
+  /**
+   * Returns the URL of `path` at `endpoint`. An endpoint without a scheme (`host:port`) gets HTTPS if all of
+   * `options.endpoints` use HTTPS, and HTTP otherwise.
+   */
   urlOf(endpoint: string, path: string): string {
     const isSecure = this.options.endpoints.every((each) => each.startsWith("https:"));
     return endpointUrl(endpoint, isSecure ? "https" : "http") + path;
@@ -64,7 +71,7 @@ export class ClusterClient {
   }
 
   /**
-   * Sends a request to the leader, or to a node that forwards it.
+   * Sends a request to the leader, or to a node that forwards the request to the leader.
    * @throws {CliError} like `anyNode`; also with exit code 3 if no leader is found.
    */
   leader(method: string, path: string, body?: unknown): Promise<HttpReply> {
@@ -120,8 +127,8 @@ export class ClusterClient {
    * Sends a request to one node. A GET must finish before the deadline `until`.
    *
    * A write that times out has an unknown outcome, and can't be retried on another node. To avoid writing to a hung
-   * node, the client first checks that the node answers `/healthz`. The deadline applies only to this check, not to the
-   * write.
+   * node, the client first checks that the node answers `/healthz`. For a write, `until` limits only this check; the
+   * write itself may take up to `MAX_REQUEST_MS`.
    */
   async #attempt(endpoint: string, method: string, path: string, call: HttpCall, until: number): Promise<HttpReply> {
     const timeoutMs = this.#waitMs(until);
@@ -133,8 +140,8 @@ export class ClusterClient {
   }
 
   /**
-   * Sends a request, and prefixes any error message with the endpoint. `#retry` can't add this prefix, because the
-   * request may have been redirected to the leader.
+   * Sends a request, and prefixes any error message with the endpoint. `#retry` can't add this prefix, because it
+   * doesn't know which node failed: `leader()` may have followed a redirection from the endpoint that `#retry` chose.
    */
   async #send(endpoint: string, method: string, path: string, call: HttpCall): Promise<HttpReply> {
     try {
@@ -146,8 +153,8 @@ export class ClusterClient {
   }
 
   /**
-   * Finds the HTTP address of a node. Asks one endpoint after another, until the answer comes from node `id` itself or
-   * lists its address. Returns null if no answer reveals the address before the deadline `until`.
+   * Finds the HTTP address of a node. Asks one endpoint after another, until node `id` itself answers, or another node
+   * lists the address of `id`. Returns null if no answer reveals the address before the deadline `until`.
    */
   async #find(id: string, until: number): Promise<string | null> {
     const known = [...this.endpoints];
@@ -163,7 +170,8 @@ export class ClusterClient {
   }
 
   /**
-   * Asks one endpoint for the members. Returns null unless an rxraft node answers before the deadline `until`.
+   * Asks one endpoint for the members. Returns null if the request fails, if the deadline `until` passes, or if the
+   * server is not an rxraft node.
    * @throws {CliError} when access is denied by one of `options.endpoints`.
    */
   async #membersAt(endpoint: string, until: number): Promise<MembersReport | null> {
@@ -233,8 +241,8 @@ export class ClusterClient {
   }
 
   /**
-   * Returns the deadline for the next attempt. The remaining time is split evenly among the `nodes` still to be tried,
-   * so that one hung node can't use all of it.
+   * Returns the deadline for the next attempt. `nodes` is the number of nodes still to be tried. Each gets an equal
+   * share of the time left before `until`, so that one hung node can't use up all the time.
    */
   #endOfShare(until: number, nodes: number): number {
     const now = this.options.now();

@@ -28,7 +28,7 @@ interface ClusterOptions {
 }
 
 export interface CommandContext {
-  /** The path of the `rxraft` script, which starts the nodes. */
+  /** The path of the `rxraft` script. Each node process runs this script. */
   readonly script: string;
   readonly terminal: Terminal;
   /** Aborted by the first Ctrl-C or SIGTERM. */

@@ -71,7 +71,7 @@ export class LocalCluster {
 
   constructor(
     readonly members: readonly NodePlan[],
-    /** The path of the `rxraft` script, which starts the nodes. */
+    /** The path of the `rxraft` script. Each node process runs this script. */
     private readonly script: string,
     /** Called whenever a process ends. */
     private readonly onExit: (process: NodeProcess, exit: Exit) => void = () => undefined,
@@ -107,7 +107,7 @@ export class LocalCluster {
     await process.ready();
   }
 
-  /** Stops every process, and kills those that still run after `deadlineMs`. */
+  /** Stops every process, and kills any process that is still running after `deadlineMs`. */
   stop(deadlineMs: number): Promise<readonly (Exit & { readonly id: string; readonly wasKilled: boolean })[]> {
     return Promise.all(
       this.running.map(async (process) => ({ id: process.member.id, ...(await process.stop(deadlineMs)) })),

@@ -11,7 +11,7 @@ import type { Style, Terminal, Tone } from "./terminal.js";
 export class EventPrinter {
   #held: { readonly wallTime: number; readonly text: string }[] | null = null;
 
-  /** @param nodeIds a node's position in this list decides its colour. The printer appends unknown nodes. */
+  /** @param nodeIds gives each node a colour, by its position in the list. The printer appends unknown nodes. */
   constructor(
     private readonly terminal: Pick<Terminal, "line" | "style">,
     private readonly nodeIds: string[] = [],
@@ -58,7 +58,7 @@ const NODE_TONES: readonly Tone[] = ["cyan", "magenta", "blue"];
 
 /**
  * Formats an event as a line: `12:00:01.234  a  NewLeader  term 3  b leads`.
- * @param nodeIds a node's position in this list decides its colour.
+ * @param nodeIds gives each node a colour, by its position in the list.
  */
 export function eventLine(event: RaftEvent, nodeIds: readonly string[], style: Style): string {
   const kind = style(SEVERITY_TONES[severityOf(event)], event.type.padEnd(KIND_WIDTH));

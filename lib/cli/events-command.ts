@@ -76,15 +76,19 @@ function addressOf(id: string, { answers, configuration }: Survey): string | nul
 interface FollowedNode {
   readonly tail: EventTail;
   /**
-   * The node's HTTP address according to the configuration, or else the address that `tail` reads from. `update`
-   * compares it with the latest configuration to detect that the node has moved.
+   * The HTTP address that the configuration listed for the node when `tail` was opened. If it listed none, this is the
+   * address that `tail` reads from. `update` compares this field with the latest configuration to detect that the node
+   * has moved.
    */
   readonly http: string;
   isMember: boolean;
   isConnected: boolean;
 }
 
-/** Streams and prints the events of all members. The stream of a removed node stays open until that node stops. */
+/**
+ * Streams and prints the events of all members. To "follow" a node means to keep its event stream open. The stream of a
+ * removed node stays open until that node stops.
+ */
 class FollowedNodes {
   readonly #nodes = new Map<string, FollowedNode>();
   /**
@@ -229,7 +233,8 @@ interface EventTailOptions {
 
 /**
  * Reads the event stream of a node (`GET /events`) until `close()`. After a lost connection or a restart of the node,
- * the tail connects again and continues with the next event. A handler may call `close()`.
+ * this reader (the "tail", as in `tail -f`) connects again and continues with the next event. A handler may call
+ * `close()`.
  */
 export class EventTail {
   #lastEventId: string;
@@ -315,7 +320,7 @@ export class EventTail {
 
 /** One message of a stream of server-sent events. */
 export interface SseMessage {
-  /** The latest id in the stream when the message arrived. */
+  /** The id of the message. A message without an id inherits the last id before it, as the standard requires. */
   readonly id: string;
   readonly event: string;
   readonly data: string;
@@ -325,9 +330,9 @@ export interface SseMessage {
 const MAX_MESSAGE_CHARACTERS = 4 * 1024 * 1024;
 
 /**
- * Parses server-sent events with `eventsource-parser`, and works around one of its limitations: it ignores the id of a
- * message that has no data. The server's heartbeats are such messages, and the client needs their ids to resume at the
- * right place. The workaround adds an empty data line to every message before parsing, and strips it afterwards.
+ * Parses server-sent events with `eventsource-parser`, which ignores the id of a message without data. The server's
+ * heartbeats have an id but no data, and the client needs their ids to resume at the right place. As a workaround, this
+ * class adds an empty data line to every message before parsing, and strips that line afterwards.
  */
 export class SseParser {
   /** How long the server asks the client to wait before it connects again; null if the server has not said. */

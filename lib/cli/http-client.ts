@@ -35,10 +35,11 @@ export interface ClientCredentials {
   /** The trusted CA certificates, in PEM. Default: the CAs that Node.js trusts. */
   readonly ca?: string;
   /**
-   * A bearer token, and the URLs that the user gave with --endpoint. The client also discovers URLs in the cluster's
-   * configuration. A discovered URL gets the token only if it is at least as secure as one of `urls`: HTTPS ranks
-   * highest, then HTTP on loopback, then HTTP over the network. For example, if all `urls` use HTTPS, the token is
-   * never sent over plain HTTP.
+   * The bearer token (`secret`), and the URLs that the user gave with --endpoint (`urls`).
+   *
+   * The client also discovers URLs in the cluster's configuration. It sends the token to a discovered URL only if that
+   * URL is at least as secure as one of the user's URLs. HTTPS is the most secure, then HTTP on loopback, then HTTP
+   * over the network. For example, if all `urls` use HTTPS, the token is never sent over plain HTTP.
    */
   readonly token?: { readonly secret: string; readonly urls: readonly string[] };
 }
@@ -57,7 +58,7 @@ export class UnsentError extends Error {
   }
 }
 
-/** An HTTP client that keeps its connections open. A request takes a third of the time that `fetch` needs. */
+/** An HTTP client that keeps its connections open. A request takes a third as long as with `fetch`. */
 export class HttpClient {
   readonly #plainAgent: http.Agent;
   readonly #secureAgent: https.Agent;

@@ -16,12 +16,12 @@ import { CliError, createTerminal, EXIT, OUTPUT_CLOSED, pause } from "./terminal
 // The entry point of `rxraft`. It connects the commands to the streams, signals and exit code of the process.
 
 /**
- * Lets the heap grow to four times its live data between two full garbage collections. Without this flag, a node has a
- * full collection every second at 4,000 puts a second. Each collection takes 30 to 70 ms of processor time.
+ * Lets the heap grow to four times its live data between two full garbage collections. Without this flag, a node that
+ * handles 4,000 puts a second runs a full collection every second. Each collection takes 30 to 70 ms of processor time.
  */
 const HEAP_GROWTH = "--heap-growing-percent=300";
 
-/** `serve` kills its own process if a shutdown exceeds --stop-timeout-ms, but always waits at least this long. */
+/** `serve` kills its own process if a shutdown exceeds --stop-timeout-ms, but never sooner than this. */
 const MIN_KILL_MS = 5000;
 /** How long `serve` waits for its log output to be flushed before it exits. */
 const LOG_FLUSH_MS = 250;
@@ -64,7 +64,7 @@ function processContext(): ProcessContext {
 async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   setFlagsFromString(HEAP_GROWTH);
   const log = createLog(process.stdout, flags.logFormat ?? (process.stdout.isTTY ? "text" : "json"), () => Date.now());
-  process.stderr.on("error", () => undefined); // a broken log pipe often breaks stderr, too; keep running
+  process.stderr.on("error", () => undefined); // stderr may share the log's broken pipe; keep running
   const reloads = new Subject<void>();
   process.on("SIGHUP", () => reloads.next());
   const interrupt = abortOn(["SIGINT", "SIGTERM"]).signal;

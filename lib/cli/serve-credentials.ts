@@ -48,7 +48,7 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
 
 interface Parsed<T> {
   readonly value: T;
-  /** The node's own certificate, followed by the CA certificates. */
+  /** The node's own certificate, followed by any CA certificates. Empty for the token file. */
   readonly certificates: readonly X509Certificate[];
 }
 
@@ -57,8 +57,8 @@ type Files = Readonly<Record<string, string | undefined>>;
 
 /**
  * A value that is loaded from files, and reloaded when they change. `refresh` detects changes by comparing contents. A
- * file watcher would miss renewals by Kubernetes and certbot, which swap a symbolic link instead of writing to the
- * file.
+ * file watcher would miss the certificate renewals of Kubernetes and certbot, because these tools swap a symbolic link
+ * instead of writing to the file.
  */
 class Credential<T> {
   /** The error of the last `refresh`, kept to avoid logging the same error repeatedly. */
@@ -93,8 +93,8 @@ class Credential<T> {
   }
 
   /**
-   * Reloads the files. Keeps the old value if they are invalid, for example when the certificate has been renewed but
-   * its key is still the old one. Warns about expiring certificates once an hour. Never rejects.
+   * Reloads the files. Keeps the old value if the new contents are invalid, for example when the certificate has been
+   * renewed but its key is still the old one. Warns about expiring certificates once an hour. Never rejects.
    */
   async refresh(nowMs: number): Promise<void> {
     const options = optionsOf(this.files);
@@ -137,8 +137,8 @@ class Credential<T> {
 }
 
 /**
- * Reads all files. A pipe, as in `--tokens <(command)`, can be read only once, so a reload takes its text from
- * `previous`.
+ * Reads all files. A pipe, as in `--tokens <(command)`, can be read only once, so a reload reuses the pipe's text from
+ * `previous`, the result of the last read.
  * @throws {CliError}
  */
 async function readAll(files: Files, previous: readonly string[] = []): Promise<string[]> {

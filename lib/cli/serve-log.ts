@@ -13,7 +13,7 @@ export interface Log extends Record<Exclude<Severity, "debug">, (message: string
 type LogFields = Readonly<Record<string, unknown>>;
 export type LogFormat = "json" | "text";
 
-/** How much output is buffered for a slow reader before lines are dropped. */
+/** If more than this many bytes are waiting for a slow reader of the log, new lines are dropped. */
 const MAX_WAITING_BYTES = 1024 * 1024;
 
 /**

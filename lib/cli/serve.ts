@@ -54,7 +54,7 @@ export interface ReadyMessage {
 
 /**
  * Runs a node until `stopped` resolves or the node fails. Resolves with the exit code.
- * @param stopped resolves to request a shutdown. Its value is logged as the reason.
+ * @param stopped the caller resolves this promise to request a shutdown. The value is logged as the reason.
  * @param reloads each emission triggers an immediate reload of the certificates and tokens.
  * @param onFailure called when the node has failed, before the shutdown begins.
  * @throws {CliError} when the node can't start.
@@ -144,7 +144,10 @@ async function open(
   }
 }
 
-/** Converts `peers` to the nodes of a configuration. HTTP addresses go into the metadata, where clients find them. */
+/**
+ * Converts `peers` to the `nodes` field of a cluster configuration. HTTP addresses go into the metadata, where clients
+ * find them.
+ */
 export function nodesOf(peers: Readonly<Record<string, Peer>>): Record<string, NodeInfo> {
   const infoOf = ({ address, http }: Peer): NodeInfo =>
     http === null ? { address } : { address, metadata: { [HTTP_LABEL]: http } };

@@ -14,7 +14,7 @@ interface NodeStatus {
   readonly leader: string | null;
   readonly commit: number | null;
   readonly applied: number | null;
-  /** The highest commit index of all nodes, minus the index of the last entry that this node has applied. */
+  /** How many committed entries the node has not applied yet: the highest `commit` of all rows, minus `applied`. */
   readonly lag: number | null;
   /** The index of the last entry in the node's snapshot; 0 without a snapshot. */
   readonly snapshot: number | null;
@@ -171,8 +171,8 @@ export interface Survey {
 }
 
 /**
- * Fetches the metrics of every known endpoint. The metrics list the members, so newly discovered members are queried,
- * too.
+ * Fetches the metrics from every known endpoint. The metrics list the cluster's members; if they reveal new HTTP
+ * addresses, fetches the metrics from those addresses, too.
  * @throws {AccessError} when a node denies access, and no other node answers.
  */
 export async function survey(cluster: ClusterClient): Promise<Survey> {

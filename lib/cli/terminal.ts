@@ -93,8 +93,8 @@ export class CliError extends Error {
 }
 
 /**
- * Returns the message of an error, or its code if the message is empty. Node.js leaves the message empty when it has
- * tried several addresses of a host, such as `localhost`, and no connection succeeded.
+ * Returns the message of an error, or its code if the message is empty. The message is empty if a host name such as
+ * `localhost` has several IP addresses, and Node.js could connect to none of them.
  */
 export function messageOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
