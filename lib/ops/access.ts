@@ -69,15 +69,16 @@ export function isHostPattern(value: unknown): boolean {
 /**
  * Decides whether a request may use a resource.
  *
- * Calling `authorize` is not enough. It may trust a cookie or an IP address, and any web page open in an authorized
- * user's browser can send requests with that cookie and from that address. This class therefore also refuses requests
- * from foreign pages. A page is foreign unless this handler or another member served it.
+ * Calling `authorize` is not enough. That function may trust a cookie or an IP address. But any web page in an
+ * authorized user's browser can send requests with that cookie and from that address. This class therefore also refuses
+ * requests from foreign pages. A foreign page is a web page that was served neither by this handler nor by another
+ * member.
  */
 export class Access {
   readonly #allowedHosts: readonly string[];
   /**
-   * The last Host header that named an IP address or matched `#allowedHosts`. Most requests repeat this header.
-   * The hosts of members are not cached, because the membership can change.
+   * Caches the last accepted Host header, because most requests repeat it. Only an IP address or a match of
+   * `#allowedHosts` is cached. A member's host name is not, because the member may be removed.
    */
   #lastHost = "";
 
@@ -91,7 +92,7 @@ export class Access {
 
   /**
    * Resolves with the client's role.
-   * @throws {HttpProblem} 400, 401 or 403. Also rejects with the exception of `authorize`.
+   * @throws {HttpProblem} 400, 401 or 403. If `authorize` throws, rejects with that error.
    */
   async require(needed: AccessRole, exchange: Exchange): Promise<AccessRole> {
     if (this.authorize === undefined)
@@ -110,8 +111,8 @@ export class Access {
   }
 
   /**
-   * Adds CORS headers if the request comes from a member's dashboard, so that the dashboard can read the response.
-   * Returns true if the request was that dashboard's CORS preflight, which this method answers itself.
+   * Adds CORS headers if the request comes from a member's dashboard, so that the dashboard can read the response. If
+   * the request is a CORS preflight from such a dashboard, also answers it and returns true.
    */
   shareWithMembers(exchange: Exchange): boolean {
     if (this.authorize === undefined || !this.#isFromMemberPage(exchange)) return false;
@@ -181,15 +182,16 @@ function hostNameOf(host: string): string | null {
 }
 
 /**
- * True if the browser seems to run on this node's machine. A remote browser also looks local if it uses a tunnel with
- * the same port at both ends, such as `ssh -L 8101:localhost:8101`.
+ * True if the browser seems to run on this node's machine. A remote browser is mistaken for a local browser if it uses
+ * a tunnel with the same port at both ends, such as `ssh -L 8101:localhost:8101`.
  */
 function isLocalVisit({ incoming }: Exchange, memberOrigins: readonly string[]): boolean {
   const host = incoming.headers.host ?? "";
   if (!isOwnMachine(`http://${host}`)) return false;
   if (host.endsWith(`:${incoming.socket.localPort ?? ""}`)) return !isForwarded(incoming);
-  // The browser used a different port from the one this node listens on. If a member's address has that port, assume a
-  // local container with a published port. Otherwise assume a port-forward from another machine.
+  // The browser connected to localhost, but not to the port on which this node listens. If the Host header is the
+  // address of a member, assume that the node runs in a local container with a published port. If not, assume that the
+  // browser is on another machine and uses a port-forward.
   return memberOrigins.some((member) => isSameServer(member, `${new URL(member).protocol}//${host}`));
 }
 
@@ -203,10 +205,12 @@ function normalized(hostName: string): string {
 }
 
 /**
- * Prevents cross-site request forgery. The check prefers `Sec-Fetch-Site`, which works even if a proxy rewrites the
- * Host header. But browsers send `Sec-Fetch-Site` only to HTTPS sites and localhost, so the fallback compares `Origin`
- * with `Host`. A request that lacks both `Sec-Fetch-Site` and `Origin` comes from a client such as curl, and is
- * allowed.
+ * Prevents cross-site request forgery. The check uses the first of these headers that the request has:
+ * - `Sec-Fetch-Site` must be `same-origin`. This works even if a proxy rewrites the Host header, but browsers send
+ *   `Sec-Fetch-Site` only to HTTPS sites and localhost.
+ * - `Origin` must match the Host header.
+ *
+ * A request with neither header comes from a client such as curl, and is allowed.
  */
 function refuseForeignPage(exchange: Exchange): void {
   const site = exchange.header("sec-fetch-site");

@@ -11,7 +11,7 @@ import { configurationReport, httpOf, leaderReport, membersReport } from "./memb
 /**
  * The routes that administer the cluster. Only the leader can change members, transfer leadership or step down, so a
  * follower answers these requests with 421 and the leader's address. If the leader's HTTP address is unknown, the
- * follower forwards membership changes and transfers itself.
+ * follower accepts a membership change or a transfer, and forwards it to the leader over the Raft connection.
  */
 export const ADMIN_ROUTES: Routes = {
   "/members": {
@@ -24,7 +24,7 @@ export const ADMIN_ROUTES: Routes = {
       const { expected, force = false, ...change } = membershipChangeOf(body);
       referToLeader(node);
       // If too few of the new voters are up, the leader waits for them until the timeout, and then refuses the change.
-      // Use half the usual timeout, so that the refusal arrives before the client gives up.
+      // Use half of `callTimeoutMs`, so that the refusal arrives before the client gives up.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone, force };
       const committed = await node.changeMembership(
         change,

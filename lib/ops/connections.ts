@@ -12,7 +12,7 @@ const UNREAD_BODY_BYTES = 128 * 1024;
 /**
  * A pipelined request is "abandoned" if its connection closes while it is still queued behind earlier requests. Parsing
  * it was wasted work. If this many requests are abandoned within a second, the server refuses pipelining for the rest
- * of that second: it closes any connection that sends a pipelined request.
+ * of that second: the server then closes any connection that sends a pipelined request.
  */
 const MAX_ABANDONED_PER_SECOND = 1024;
 
@@ -23,7 +23,7 @@ interface Connection {
   readonly responses: Set<ServerResponse>;
   /** The number of pipelined requests that have not started. */
   waiting: number;
-  /** When the connection opened or last completed a response, on the logical clock `#ticks`. */
+  /** When the connection was opened or last completed a response. Not a time, but a value of the counter `#ticks`. */
   activeAt: number;
 }
 
@@ -37,7 +37,7 @@ export class Connections {
   /** Emits when a response is complete, or when its connection has closed. */
   readonly answered = new Subject<void>();
   readonly #open = new Map<Socket, Connection>();
-  /** The bytes of each unread response and each pipelined request, oldest first. */
+  /** The size in bytes of each unread response and each pipelined request, oldest first. */
   readonly #unread = new Map<ServerResponse, number>();
   #unreadBytes = 0;
   #ticks = 0;
@@ -79,11 +79,11 @@ export class Connections {
   }
 
   /**
-   * Calls `start` when a request may be handled, unless its connection closes first.
+   * Calls `start` when it is the request's turn. Does not call `start` if the connection closes first.
    *
-   * A pipelined request waits until the earlier responses are sent. Otherwise a few kilobytes of requests could fill
-   * the memory with gigabytes of responses. Consecutive PUTs and DELETEs are the exception: their responses are small,
-   * and starting them together lets the node batch the writes.
+   * A pipelined request waits until the earlier responses are sent. Without this wait, a few kilobytes of requests
+   * could fill the memory with gigabytes of responses. Consecutive PUTs and DELETEs are the exception: their responses
+   * are small, and starting them together lets the node batch the writes.
    */
   schedule(outgoing: ServerResponse, start: (gone: CallSignal) => void): void {
     const incoming = outgoing.req;
@@ -125,9 +125,9 @@ export class Connections {
   }
 
   /**
-   * Makes room for a new connection by closing the least recently active one. Prefers connections that are idle or held
-   * up by their client. If there are none, closes a busy connection rather than refuse the new one, which may be a
-   * health check.
+   * Makes room for a new connection by closing the least recently active connection that is waiting for its client (see
+   * `waitsForClient`). If all connections are busy, closes the least recently active of them. That is better than
+   * refusing the new connection, which may be a health check.
    */
   closeIdlest(): void {
     const socket = this.#oldest(waitsForClient) ?? this.#oldest(() => true);
@@ -187,8 +187,8 @@ export class Connections {
 
 /**
  * Stops the HTTP parser of a socket. Node.js has no public API for this. Even after `destroy()`, Node.js parses all the
- * data it has already read, which can contain 2,500 requests. Without this function, 200 such connections block the
- * process for 17 s and use 1 GiB.
+ * data it has already read, and that data can contain 2,500 pipelined requests. Without this function, 200 such
+ * connections block the process for 17 s and use 1 GiB.
  */
 function stopParsing({ parser }: Socket & { readonly parser?: { onIncoming: () => number } | null }): void {
   if (parser) parser.onIncoming = () => -1; // the parser takes -1 as an error

@@ -27,8 +27,8 @@ import {
 /** How long a client should wait before it connects again after a lost connection. */
 const RETRY_MS = 500;
 /**
- * How often a stream checks whether the HTTP server is closing or the node has stopped. Polling is needed because a
- * server emits `close` only after all its connections have ended.
+ * How often a stream checks whether the HTTP server is closing or the node has stopped. The stream can't wait for the
+ * server's `close` event instead: that event comes only after all connections have ended, including the stream's own.
  */
 const END_CHECK_MS = 500;
 /** A stream yields to the event loop after filling its socket's buffer this many times. */
@@ -42,12 +42,15 @@ const DRAINS_PER_TURN = 4;
  * range. A client that stops reading is disconnected.
  *
  * With `?metrics=true`, a client can track the node's metrics. It gets a `CurrentState` with the full metrics at the
- * start and after each gap, and updates them from the events that follow. When the history drops old events, it keeps
- * the important ones in a summary. A client that sets `?metrics=true` also receives this summary.
+ * start and after each gap, and updates the metrics from the events that follow. Such a client also receives the
+ * summary: the important older events, such as elections, that the history keeps when it drops the rest.
  */
 export class EventStreams {
   readonly #history: RecentEvents;
-  /** Makes the history record events even when no client is connected. Closes when the history's stream ends. */
+  /**
+   * The history records events only while it has a subscriber, so this subscription keeps it recording when no client
+   * is connected. The subscription closes when the node's events end, or after `end()`.
+   */
   readonly #recording: Subscription;
   readonly #open = new Set<ServerResponse>();
   readonly #nodeId: string;
@@ -111,8 +114,9 @@ export class EventStreams {
     outgoing.write(`retry: ${RETRY_MS}\n\n`);
 
     const send = (item: StreamItem): void => {
-      // With `?metrics=true`, `EventsMissed` leaves the position unchanged, and the `CurrentState` after it advances
-      // the position. Otherwise a client that reconnected between the two messages would never get the `CurrentState`.
+      // `position` becomes the message's id, from which a client resumes. With `?metrics=true`, a gap is sent as an
+      // `EventsMissed` and then a `CurrentState`, and only the `CurrentState` advances `position`. If `EventsMissed`
+      // advanced it, a client that reconnected between the two messages would never get the `CurrentState`.
       if (item.type !== "EventsMissed") position = item.seq;
       else if (!hasMetrics) position = item.to;
       const isWanted =
@@ -151,7 +155,8 @@ export class EventStreams {
 
   /**
    * Emits when a stream must end: the HTTP server is closing, or the node's events have ended. An open stream would
-   * keep `server.close()` waiting for ever. `skip(1)` adds a short delay, in which the client can read the last events.
+   * keep `server.close()` waiting for ever. `skip(1)` waits for one more check, so that the client can read the last
+   * events.
    */
   #shutdownOf({ server }: Socket & { readonly server?: Server | null }): Observable<unknown> {
     const isListening = (): boolean => server?.listening === true;

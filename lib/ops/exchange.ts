@@ -12,7 +12,10 @@ import type { ReadOptions } from "../node/raft-node.js";
 import type { CallSignal } from "../ports.js";
 import type { IncomingMessage, ServerResponse } from "node:http";
 
-/** If the response is sent before the whole request has arrived, the server keeps reading for at most this long. */
+/**
+ * If the response is sent before the whole request has arrived, the server reads and drops the rest of the request for
+ * at most this long.
+ */
 const DISCARD_MS = 500;
 
 /** The request of `node:http`, Express or Fastify. */
@@ -38,7 +41,7 @@ export class Exchange {
   readonly #headers: string[] = [];
 
   constructor(
-    /** The request as the framework gave it. */
+    /** The framework's own request object. With Fastify, it is a wrapper around `incoming`. */
     readonly request: OpsRequest,
     readonly outgoing: ServerResponse,
     /** Aborts when the client closes the connection. */
@@ -239,7 +242,7 @@ export function countParam(params: ReadonlyMap<string, string>, name: string, fa
   return value;
 }
 
-/** The parameters of every read. */
+/** The query parameters that choose the consistency of a read. */
 export const READ_PARAMS = ["consistency", "maxStalenessMs"] as const;
 const MAX_STALENESS_MS = 86_400_000;
 

@@ -21,9 +21,9 @@ export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   readonly authorize?: Authorize<Request>;
   /**
    * The host names that clients may use to reach this node, such as `raft.example.com`, `*.svc.cluster.local`, or `*`
-   * for any name. IP addresses, `localhost` and the members' host names are always allowed. The list prevents DNS
-   * rebinding, in which attackers point their own domain at your node. Health checks and `/metrics` accept any host
-   * name.
+   * for any name. IP addresses, `localhost` and the members' host names are always allowed. Refusing all other names
+   * prevents DNS rebinding, in which attackers point their own domain at your node. Health checks and `/metrics` accept
+   * any host name.
    */
   readonly allowedHosts?: readonly string[];
   /**
@@ -31,7 +31,7 @@ export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
    * URL, as Express's `app.use` does.
    */
   readonly basePath?: string;
-  /** `/metrics` serves this registry, such as a `Registry` of prom-client. Default: the metrics of this node. */
+  /** The registry that `/metrics` serves, such as a `Registry` of prom-client. Default: the metrics of this node. */
   readonly registry?: MetricsRegistry;
   readonly limits?: Partial<OpsLimits>;
   /** Called with every unexpected error. The client gets status 500 without the reason. Default: a process warning. */
@@ -49,7 +49,7 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
   (request: Request, response: OpsResponse): void;
   /**
    * Makes `/readyz` fail, stops recording events, and ends the event streams within a second. Other requests are still
-   * answered. Without this call, the streams end when the node stops or the HTTP server closes.
+   * answered. If you don't call `close()`, the streams end when the node stops or the HTTP server closes.
    */
   close(): void;
 }
@@ -113,7 +113,10 @@ export type Routes = Readonly<Record<string, Resource>>;
 interface Resource extends Readonly<Partial<Record<(typeof METHODS)[number], Handler>>> {
   /** The description in the response to `GET /`. */
   readonly help: string;
-  /** True if the resource answers every client, under any host name. Otherwise GET needs the role `read`. */
+  /**
+   * True if every client may use the resource: neither the client's role nor the Host header is checked. For all other
+   * resources, GET needs the role `read`.
+   */
   readonly isPublic?: true;
   /** The role required for PUT, POST and DELETE. Default `admin`. */
   readonly changedBy?: AccessRole;
@@ -210,9 +213,10 @@ export class OpsService {
   }
 
   /**
-   * Creates the default source of `/metrics`. Its histograms subscribe to the node's events, which has a cost. If the
-   * service already records events for `/events`, the histograms subscribe at once. Otherwise they wait for the first
-   * scrape.
+   * Creates the default source of `/metrics`. Its histograms need the node's events, and a node builds event objects
+   * only while it has a subscriber or a reporter. If the service already subscribes for `/events` (`keepsEvents`), the
+   * histograms subscribe at once. If not, they subscribe at the first request for `/metrics`, so that the cost is paid
+   * only if the metrics are used.
    */
   #ownRegistry(keepsEvents: boolean): MetricsRegistry {
     const start = (): (() => string) => metricsText(this.node, this.#closed.signal);

@@ -18,8 +18,8 @@ export interface OpsLimits {
   /** The memory limit for the buffered past events, based on their estimated size. Default 16 MiB. */
   readonly maxBufferedEventBytes: number;
   /**
-   * Events that leave the buffer are summarized for the dashboard. This is the limit on the summary's estimated size.
-   * Default 4 MiB.
+   * When past events are dropped from the buffer, the important ones, such as elections, are kept in a summary for the
+   * dashboard. This is the memory limit for that summary, based on its estimated size. Default 4 MiB.
    */
   readonly maxEventSummaryBytes: number;
   /**
@@ -35,7 +35,10 @@ export interface OpsLimits {
   readonly callTimeoutMs: number;
   /** How often each event stream sends a heartbeat. Default 15 s. */
   readonly heartbeatMs: number;
-  /** An event stream is closed if its client reads nothing for `heartbeatMs + streamStallMs`. Default 30 s. */
+  /**
+   * How long a client may stop reading before it is disconnected. A backup download may stall for this long, an event
+   * stream for this long plus `heartbeatMs`. Default 30 s.
+   */
   readonly streamStallMs: number;
 }
 

@@ -36,7 +36,7 @@ export interface ConfigurationReport {
 
 interface MemberReport extends NodeInfo {
   readonly id: NodeId;
-  /** A `leaving` node votes only until the joint configuration ends. */
+  /** `leaving` is a voter that is being removed. It votes only until the joint configuration ends. */
   readonly role: "voter" | "learner" | "leaving";
   /** Address for HTTP; null when the configuration does not have it. */
   readonly http: string | null;

@@ -4,8 +4,8 @@ import { NO_QUERY } from "../node/reads.js";
 import type { OpsNode, Routes } from "./handler.js";
 
 /**
- * The routes that report this node's state. Public routes need no authorization, so they never include error messages:
- * an error from the state machine may contain application data.
+ * The routes that report this node's state. The public routes never include error messages, because anybody may read
+ * these routes, and an error from the state machine may contain application data.
  */
 export const STATUS_ROUTES: Routes = {
   "/metrics.json": {
@@ -41,11 +41,14 @@ export const STATUS_ROUTES: Routes = {
 /**
  * Decides whether a node has caught up with the leader. Each check performs an empty linearizable read (thesis §6.4):
  * the node asks for the leader's commit index, and waits until it has applied the log up to that index. The node can't
- * use its own commit index for this, because that index is out of date on a follower that is far behind.
+ * use its own commit index for this, because a follower that is far behind also has an outdated commit index.
  */
 export class Readiness {
   #isShuttingDown = false;
-  /** The read in progress. Concurrent checks share it, so that they can't crowd out the application's reads. */
+  /**
+   * The read in progress. Concurrent checks share this read, so that many checks can't crowd out the application's
+   * reads.
+   */
   #reading: Promise<string | null> | null = null;
 
   constructor(
