@@ -40,7 +40,10 @@ export interface HttpLimits extends OpsLimits {
   readonly maxConnections: number;
   /** How long the headers of a request may take to arrive. Default 10 s. */
   readonly headersTimeoutMs: number;
-  /** How long a connection may idle between requests. Default 75 s, to outlast the 60 s of many load balancers. */
+  /**
+   * How long a connection may idle between requests. Default 75 s, which is longer than the 60 s idle timeout of many
+   * load balancers.
+   */
   readonly keepAliveTimeoutMs: number;
 }
 
@@ -53,7 +56,10 @@ export const DEFAULT_HTTP_LIMITS: HttpLimits = Object.freeze({
   ...DEFAULT_OPS_LIMITS,
 });
 
-/** The length of the accept queue. When the queue is full, a new client has to retry after a second or more. */
+/**
+ * The length of the kernel's queue of connections that the server has not accepted yet. When the queue is full, a new
+ * client has to retry after a second or more.
+ */
 const BACKLOG = 4096;
 
 /**
@@ -86,7 +92,7 @@ export class HttpService {
     this.#server = this.#createServer(tls);
   }
 
-  /** The resources in use. All are zero soon after `close()`. */
+  /** The resources in use. All counts drop to zero soon after `close()`. */
   get load(): { connections: number; requests: number; bodyBytes: number; eventStreams: number } {
     const { connections, admission } = this.ops;
     const eventStreams = this.ops.eventStreams?.count ?? 0;
@@ -209,8 +215,8 @@ export class HttpService {
   }
 
   /**
-   * Refuses an invalid request. Node.js could send the same response itself, but that would bypass the limits on
-   * pipelining in `connections.schedule`.
+   * Refuses an invalid request. Node.js could send the same response itself, but the request would then bypass
+   * `connections.schedule`, which limits pipelined requests.
    */
   #refuse(outgoing: ServerResponse, status: 400 | 417): void {
     this.ops.connections.schedule(outgoing, () => outgoing.writeHead(status, { Connection: "close" }).end());
@@ -277,8 +283,9 @@ function refuseUnreadable(
 ): void {
   const current = socket._httpMessage;
   if (!socket.writable || current?.headersSent === true) return void socket.destroy();
-  // An earlier request on this connection still awaits its response, and may be a write that succeeds. The client would
-  // mistake an error sent now for that response. Let the earlier request finish, then close the connection.
+  // An earlier request on this connection is still waiting for its response. If an error were sent now, the client
+  // would take it as the response to that earlier request, which may be a write that succeeds. So let the earlier
+  // request finish, then close the connection.
   if (current?.req.complete === true) return void (current.shouldKeepAlive = false);
   if (error.code === "ERR_HTTP_REQUEST_TIMEOUT")
     socket.end(rawResponse(408, "slow_client", "the request did not arrive in time"));

@@ -44,7 +44,7 @@ export type KvQuery =
 /** The answer to a query. `index` is the log index of the last command that the store had applied. */
 export type KvAnswer =
   | { readonly type: "entry"; readonly index: number; readonly entry: (Stored & { readonly key: string }) | null }
-  /** `next` is the value of `after` for the next page; null on the last page. */
+  /** To get the next page, pass `next` as the `after` of another `list` query. `next` is null on the last page. */
   | {
       readonly type: "page";
       readonly index: number;
@@ -94,8 +94,8 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
  * the result `refused` on every node. The machine does not throw, because an exception would stop the node. Queries are
  * checked, too.
  *
- * The store keeps the value of a `put` without copying it, because the codec gives each decoded value its own memory.
- * Do not modify the values in commands and answers.
+ * The store keeps the value of a `put` without copying it, which is safe because the codec gives each decoded value its
+ * own memory. Do not modify the values in commands and answers.
  */
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer> {
   #entries = new SortedMap<Stored>();

@@ -44,7 +44,7 @@ export function kvRoutes(service: HttpService): Routes {
       help: "GET: size and checksum of this node's copy of the store; with ?consistency=linearizable, the copy has every acknowledged write",
       GET: (exchange) => {
         const options = readOptionsOf(paramsOf(exchange.query, READ_PARAMS), "stale", service.limits.callTimeoutMs);
-        // Each checksum reads the whole store.
+        // Each checksum reads the whole store, so `checksums` limits how many are computed at once.
         return service.checksums.admit(0, async () =>
           exchange.json(await read(exchange, service, { type: "stats" }, options)),
         );
@@ -87,7 +87,9 @@ async function remove(exchange: Exchange, service: HttpService): Promise<void> {
   if (write.expect === "absent")
     throw badPrecondition("If-None-Match: * would delete a key only if the key is absent; leave the header out");
   await service.endOfPass();
-  await Promise.resolve(); // matches the extra `await` in `put`, so that a pipelined DELETE can't overtake a PUT
+  // `put` awaits once more here, to read its body. Without the same delay, a DELETE could overtake a PUT that was
+  // pipelined before it on the same connection.
+  await Promise.resolve();
   const { value: result } = await propose(exchange, service, { type: "delete", ...write });
   if (result.type !== "deleted") throw unexpected(result);
   if (!result.existed) throw notFound(write.key);
@@ -95,8 +97,8 @@ async function remove(exchange: Exchange, service: HttpService): Promise<void> {
 }
 
 /**
- * Pages above this size are encoded one at a time, with pauses in between. Encoding hundreds of them back to back would
- * delay heartbeats and health checks.
+ * A page is one response to `GET /kv`. Pages above this size are encoded as JSON one at a time, with pauses in between.
+ * Encoding hundreds of large pages back to back would delay heartbeats and health checks.
  */
 const LARGE_PAGE_BYTES = 32 * 1024;
 
@@ -201,7 +203,7 @@ function isJson(contentType: string | undefined): boolean {
   return contentType !== undefined && /^application\/(json|[^;]+\+json)\s*(;|$)/i.test(contentType);
 }
 
-/** Refuses garbled JSON rather than storing it. @throws {HttpProblem} 400 */
+/** Checks that the body is valid JSON, so that a garbled value is not stored. @throws {HttpProblem} 400 */
 function requireJson(body: Uint8Array): void {
   try {
     JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(body));

@@ -18,7 +18,7 @@ const RECORD_HEADER_BYTES = 16;
 const TRAILER_BYTES = 4;
 const CHUNK_BYTES = 64 * 1024;
 
-/** The value of a key. Never modified. */
+/** The value of a key, with its revision. Never modified: a write replaces the whole object. */
 export interface Stored {
   readonly value: Uint8Array;
   /** The log index of the command that wrote the value. */

@@ -5,9 +5,9 @@ export interface SortedView<V> {
 }
 
 /**
- * A run of consecutive keys with their values. The map increments its epoch at each `view()`, and `epoch` records the
- * epoch in which the bucket was created. A bucket from an earlier epoch may be shared with a view, and must be copied
- * before a write.
+ * A run of consecutive keys with their values. The map has a counter, its epoch, that each `view()` increments. `epoch`
+ * is the value of this counter when the bucket was created. If the map's epoch is now higher, a view may share the
+ * bucket, so the bucket must be copied before a write.
  */
 interface Bucket<V> {
   readonly epoch: number;
@@ -131,7 +131,8 @@ export class SortedMap<V> {
   }
 
   /**
-   * Removes an empty bucket. Joins a small bucket with its right neighbour if their keys fill at most half a bucket.
+   * Removes an empty bucket. Joins a small bucket with its right neighbour if together they have at most
+   * `MAX_BUCKET / 2` keys.
    */
   #merge(index: number, bucket: Bucket<V>): void {
     const right = this.#buckets[index + 1];
