@@ -26,7 +26,10 @@ interface BoardProps {
   readonly Stage: ComponentType<StageProps> | undefined;
   /** Undefined if the visitor may not change the cluster. */
   readonly perform: Perform | undefined;
-  /** The board stores a function in this ref. The function saves the visible time span as a recording. */
+  /**
+   * The board stores a function in this ref, and the page's "Save recording" button calls it. The function returns the
+   * visible time span as a file.
+   */
   readonly saver: RefObject<() => Promise<Blob>>;
 }
 
@@ -41,8 +44,8 @@ const ZOOMS = [
 /** Shows the cluster as it was at the point in time that the visitor has chosen. */
 export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNode {
   const { history, endMs } = shown;
-  // While the visitor views the past, the end of the visible span (`toMs`) is frozen. Otherwise the slider's track
-  // would move under the pointer.
+  // While the visitor views the past, the end of the visible span (`toMs`) is frozen. If the span kept advancing, the
+  // slider's track would move under the pointer.
   const [past, setPast] = useState(shown.cursor && { cursor: shown.cursor, toMs: endMs });
   const [zoomMs, setZoomMs] = useState(isFile ? Infinity : 300_000);
   const [filter, setFilter] = useState<Filter>({ severity: "info", node: "", kind: "" });
@@ -189,7 +192,7 @@ interface DigestProps {
 }
 
 const MAX_INCIDENTS = 100;
-/** The list grows from `MIN_ROWS` up to `MAX_ROWS` to fit the last minute's incidents without scrolling. */
+/** The list of incidents grows to fit the last minute's incidents, but stays between `MIN_ROWS` and `MAX_ROWS` rows. */
 const MIN_ROWS = 4;
 const MAX_ROWS = 12;
 

@@ -7,15 +7,19 @@ import { count, list, named, plainError } from "./words.js";
 
 /**
  * - `waiting`: the node has no data, and waits to found or join a cluster.
- * - `outOfTouch`: the node seems alive, but most peers can't reach it, or it has missed the election of its successor.
- *   A paused process and a broken network both look like this.
+ * - `outOfTouch`: the node seems alive, but either most peers can't reach it, or it still acts as leader although a
+ *   later term has a leader. A paused process and a broken network both look like this.
  */
 export type Status =
   "leader" | "follower" | "candidate" | "learner" | "waiting" | "removed" | "outOfTouch" | "down" | "unknown";
 
+/** One node, as the page sees it at one moment. */
 export interface NodeView {
   readonly status: Status;
-  /** True if the page has the node's own events for this moment. Otherwise the status is inferred from its peers. */
+  /**
+   * True if the node is a "witness": the page has the node's own events for this moment. If false, `status` is inferred
+   * from the events of the node's peers.
+   */
   readonly isWitness: boolean;
   /** True if the page has no connection to the node. */
   readonly isLost: boolean;
@@ -31,19 +35,30 @@ export interface ClusterView {
   readonly configuration: Configuration;
 }
 
-/** The cluster from one change until the next. */
+/**
+ * The state of the cluster from one change until the next. A change is an event (or other item of the history) that may
+ * affect a node's role or be part of an incident. `fact` is the change that begins the frame.
+ */
 export interface Frame extends ClusterView, Moment {
   readonly fact: Fact;
 }
 
 export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: configurationOf({}) };
 
-/** When a node dies, the page is expected to notice at most this long after the node's peers do. */
+/**
+ * When a node dies, its peers may notice before the page does. The page is assumed to notice at most this much later.
+ */
 const NOTICE_MS = 10_000;
-/** After a pause of at least this length, a node needs at most this long to notice that its connections are closed. */
+/**
+ * A stall of a node's event loop counts as a pause if it lasts at least this long. If the node loses a peer within
+ * `WAKING_MS` after the pause, the pause is taken as the cause (see `LostInPause`).
+ */
 const WAKING_MS = 1000;
 
-/** The peers that each node has lost on waking from a pause. They have probably closed the connections to it. */
+/**
+ * For each node, the peers that it reported as unreachable right after waking from a pause. These peers are probably
+ * fine, and only closed their connections because the paused node was silent.
+ */
 type LostInPause = ReadonlyMap<NodeId, ReadonlySet<NodeId>>;
 
 /**
@@ -89,8 +104,8 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
     const witnesses = [...metrics].filter(([id, own]) => {
       if (hasEnded(own)) return false;
       if ((id === node && !isLink(item)) || history.continuesAfter(id, own.runId, fact)) return true;
-      // The node has no later events, but it may just be an idle follower. It counts as gone only if the page or a peer
-      // has lost its connection to the node.
+      // The node has no later events, but it may just be an idle follower. It stops being a witness only if the page or
+      // a peer has lost the connection to it.
       if (links.get(id) === "Disconnected") return false;
       if (links.has(id) && !soonLost.some((loss) => loss.node === id)) return true;
       return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
@@ -100,7 +115,7 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
   });
 }
 
-/** Returns the frames of `previous` that are still valid, indexed like `changes`. */
+/** Returns the frames of `previous` that are still valid. Element `i` is the frame for `changes[i]`, or undefined. */
 function unchangedFrames(changes: readonly Fact[], previous: readonly Frame[]): (Frame | undefined)[] {
   // Skip the facts with a negative `order`. They are placeholders for old changes that the history has dropped.
   const start = changes.findIndex(({ order }) => order >= 0);
@@ -115,7 +130,7 @@ function unchangedFrames(changes: readonly Fact[], previous: readonly Frame[]): 
     .map(({ timeMs }, i) => (i >= start && timeMs <= lossMs - NOTICE_MS ? previous[i + shift] : undefined));
 }
 
-/** True if a node that seemed gone in this frame has since proved to be alive. */
+/** True if a node is not a witness in `frame`, but a later event proves that the node was alive at that moment. */
 function hasNewWitness(history: History, frame: Frame, metrics: ReadonlyMap<NodeId, RaftMetrics>): boolean {
   for (const [id, own] of metrics)
     if (frame.nodes.get(id)?.isWitness !== true && !hasEnded(own) && history.continuesAfter(id, own.runId, frame))
@@ -148,7 +163,7 @@ function nextView(
   for (const id of [...ids].slice(0, MAX_NODES).sort()) {
     const own = witnesses.get(id);
     const isLost = own === undefined && links.get(id) === "Disconnected";
-    // If no member reports at this moment, assume that an absent node is still absent.
+    // If no member is a witness at this moment, assume that an absent node is still absent.
     const absence =
       absenceOf(id, metrics.get(id), own !== undefined, memberReports, lostInPause) ??
       (memberReports.length === 0 ? (before.nodes.get(id)?.absence ?? null) : null);
@@ -168,8 +183,11 @@ function nextView(
 }
 
 /**
- * Returns the configuration of the most up-to-date report, unless some node has committed a newer configuration. That
- * can happen if the report comes from a removed node that never received the entry removing it.
+ * Returns the configuration of the most up-to-date witness. If some node has committed a newer configuration, returns
+ * that configuration instead. This can happen if the witness was removed from the cluster, but never received the log
+ * entry that removed it.
+ * @param reports the metrics of the witnesses, most up-to-date first.
+ * @param all the last known metrics of every node.
  */
 function newestConfiguration(reports: readonly RaftMetrics[], all: readonly RaftMetrics[]): Configuration | undefined {
   const best = reports.find(({ membership }) => membership.effective.voters.length > 0);
@@ -207,7 +225,8 @@ function absenceOf(
   const errors = reports.flatMap(({ unreachable }) => ofNode(unreachable, id) ?? []);
   const [error] = errors;
   if (error === undefined || (isWitness && errors.length <= (reports.length - 1) / 2)) return null;
-  // If only nodes that were paused miss this node, believe the other nodes.
+  // A node that has just woken from a pause may wrongly report `id` as unreachable (see `LostInPause`). If all
+  // complaints come from such nodes, and some other node has no complaint, `id` counts as present.
   const awake = reports.filter(({ nodeId }) => lostInPause.get(nodeId)?.has(id) !== true);
   const hasDoubter = errors.length < reports.length;
   if (hasDoubter && awake.every(({ unreachable }) => ofNode(unreachable, id) === undefined)) return null;
@@ -297,14 +316,14 @@ export function spareVoters({ voters, votersOutgoing }: Configuration, isWorking
 }
 
 /**
- * True if the page has no events from the node, but the node may still be running. A refused or broken connection
- * suggests that the process has ended, whereas silence may be a network fault.
+ * True if the page has no events from the node, but the node may still be running. A refused or broken connection to
+ * the node suggests that its process has ended, whereas silence may be a network fault.
  */
 function mayRunUnseen(node: NodeView | undefined): boolean {
   return node?.isWitness === false && !/^stopped|connection (refused|broken)|closed/.test(node.absence ?? "");
 }
 
-/** Says why a member can't confirm writes; null if it can. */
+/** Returns the reason why a member can't acknowledge log entries; null if it can. */
 function failureOf(
   id: NodeId,
   { nodes, leader }: ClusterView,

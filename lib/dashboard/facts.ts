@@ -1,4 +1,7 @@
-/** The facts that make up the dashboard's history of a cluster, and how they are ordered. */
+/**
+ * The dashboard's history of a cluster is a sorted list of facts. A fact is an item, such as an event, together with
+ * its node and its time. This file defines facts and their order.
+ */
 import {
   describeEvent,
   isEventType,
@@ -13,7 +16,7 @@ import {
 import { isMetrics, isName, isObject } from "./shapes.js";
 import { count, named, withNames } from "./words.js";
 
-/** A place in the history. `order` tells apart the items of the same millisecond. */
+/** A position in the history. Items with the same `timeMs` are sorted by `order`. */
 export interface Moment {
   readonly timeMs: number;
   readonly order: number;
@@ -37,7 +40,7 @@ export interface Fact extends Moment {
   readonly severity: Severity;
   /** True if the item may change a role or belong to an incident. */
   isChange: boolean;
-  /** The node's metrics after this item. Only some facts, the checkpoints, store them. */
+  /** The node's metrics after this item. Only some facts store the metrics; they are called checkpoints. */
   metrics: RaftMetrics | undefined;
   /** The estimated size in memory. */
   bytes: number;
@@ -89,7 +92,7 @@ export function sentenceOf({ node, item, metrics }: Fact): string {
   }
 }
 
-/** Matches the fields that hold node ids. The exception is `RoleChanged`, whose `from` and `to` are roles. */
+/** Matches the fields that hold node ids. Does not apply to `RoleChanged`, whose `from` and `to` hold roles. */
 const ID_FIELD =
   /^(nodeId|from|to|peer|member|learner|leaderId|previousLeaderId|votedFor|by|against|silent|members|disagreeing|voters|votersOutgoing|learners)$/;
 
@@ -120,6 +123,7 @@ export function severityOfItem(item: Item): Severity {
   return item.type === "Disconnected" ? "warn" : "debug";
 }
 
+/** Returns a node's metrics after `item`, given its metrics before. */
 export function fold(metrics: RaftMetrics, item: Item): RaftMetrics {
   if (item.type === "CurrentState") return item.metrics;
   return isEvent(item) ? reduceMetrics(metrics, item) : metrics;

@@ -18,7 +18,10 @@ import { count, duration, messageOf } from "./words.js";
 
 /** The history of one node, across restarts. See `History` for the terms "fact", "change" and "checkpoint". */
 interface Track {
-  /** Sorted, without `Connected` and `Disconnected`. The first fact is a checkpoint: it stores the metrics. */
+  /**
+   * The node's facts, oldest first, without `Connected` and `Disconnected`. The first fact is a checkpoint: it stores
+   * the metrics.
+   */
   facts: Fact[];
   metrics: RaftMetrics;
   sinceCheckpoint: number;
@@ -27,21 +30,25 @@ interface Track {
   lastEvent: RaftEvent | undefined;
   /**
    * The sum of all jumps of the node's wall clock. A process pause can look like a jump forward followed by a jump
-   * back, and these cancel out in the sum.
+   * back, and the two jumps cancel out in the sum.
    */
   jumpedMs: number;
-  /** The time at which each kind of event last counted as a change. */
+  /** For each kind of event in `FLOODS`, the time of the last event that counted as a change. */
   readonly changedMs: Map<string, number>;
 }
 
 const CHECKPOINT_EVERY = 1000;
 /**
- * For each change, the page computes a frame with the status of every node. These frames count towards the history's
- * `maxBytes`, which limits both their memory use and the time spent computing them.
+ * The estimated memory per node in a frame. A frame holds the status of every node, and the page computes a frame for
+ * each change (see cluster.ts). Frames count towards the history's `maxBytes`, so that this limit also bounds their
+ * memory and the time to compute them.
  */
 const FRAME_BYTES_PER_NODE = 1000;
 export const MAX_ITEM_CHARACTERS = 256 * 1024;
-/** Smaller clock offsets are mostly measurement error. Correcting them could put effects before their causes. */
+/**
+ * An offset between a node's clock and the page's clock is ignored below this size, because it is mostly measurement
+ * error. Correcting such an offset could put effects before their causes.
+ */
 const MIN_OFFSET_MS = 50;
 /** The page warns about clock offsets and clock jumps above this size. */
 const CLOCK_PROBLEM_MS = 1000;
@@ -58,13 +65,16 @@ const FLOODS: ReadonlySet<string> = new Set([
  * Stores the events of all nodes, with their times converted to the page's clock. It can compute each node's metrics at
  * any moment.
  *
- * An item is a message from a node's event stream, or a note that the page connected to the node or lost the
- * connection. A fact is an item together with its time. A change is a fact that may affect a node's role or be part of
- * an incident. A checkpoint is a fact that also stores the node's metrics. There is a checkpoint at every change, every
- * second and every 1,000 events, so `metricsAt` only has to fold a few events.
+ * Terms:
+ * - An item is a message from a node's event stream, or a note that the page connected to the node or lost the
+ *   connection.
+ * - A fact is an item together with its time.
+ * - A change is a fact that may affect a node's role or be part of an incident, such as an election or a failure.
+ * - A checkpoint is a fact that also stores the node's metrics. There is a checkpoint at every change, every second and
+ *   every 1,000 events. So `metricsAt` only has to replay the few events since the last checkpoint.
  *
- * When the history is full, it first drops old events that are not checkpoints. Past elections and the charts therefore
- * survive a heavy load.
+ * When the history is full, it first drops old events that are not checkpoints. Past elections and the charts need only
+ * checkpoints, so they survive when a heavy load fills the history with routine events.
  */
 export class History {
   /** Warnings about the data, for display. A new warning replaces an older warning with the same key. */
@@ -96,7 +106,9 @@ export class History {
     return this.#facts;
   }
 
-  /** The facts with `isChange`. The array is replaced when its content changes. */
+  /**
+   * The facts with `isChange`. Returns a new array whenever the content differs, so callers can compare by identity.
+   */
   get changes(): readonly Fact[] {
     this.#sort();
     return this.#changes;
@@ -175,7 +187,10 @@ export class History {
     return result;
   }
 
-  /** True if this run of the node has an event after `moment`, which proves that the run was alive at `moment`. */
+  /**
+   * True if the node has an event with this `runId` after `moment`. That proves that the node was alive at `moment`,
+   * because a restart changes the `runId`.
+   */
   continuesAfter(node: NodeId, runId: string, moment: Moment): boolean {
     const facts = this.#tracks.get(node)?.facts ?? [];
     const next = facts[countThrough(facts, moment)];
@@ -234,8 +249,8 @@ export class History {
   }
 
   /**
-   * Returns the time of an event on the page's clock. Also corrects the times of the node's earlier facts if the event
-   * reveals that they are wrong, such as after a clock jump.
+   * Returns the time of an event on the page's clock. The event may reveal that the node's earlier facts have wrong
+   * times, for example after a clock jump. This method then corrects those times, too.
    */
   #timeOf(track: Track, event: RaftEvent, nowMs: number | null): number {
     const { lastEvent: last, facts } = track;
@@ -245,7 +260,7 @@ export class History {
     if (Math.abs(jumpMs) > CLOCK_PROBLEM_MS) {
       this.#nameJump(event.nodeId, (track.jumpedMs += jumpMs));
       if (nowMs === null || Math.abs(timeMs - jumpMs - nowMs) < CLOCK_PROBLEM_MS) {
-        // The jump came after the offset was measured.
+        // The node's clock jumped after `clockOffsetMs` was measured, so the offset must include the jump.
         track.clockOffsetMs += jumpMs;
         timeMs -= jumpMs;
       } else if (timeMs < (facts.at(-1)?.timeMs ?? 0)) {
@@ -295,7 +310,7 @@ export class History {
     track.sinceCheckpoint = 0;
   }
 
-  /** New facts belong near the end, so only the end is sorted again. */
+  /** Merges `#arrived` into `#facts`. New facts belong near the end, so usually only the end is sorted again. */
   #sort(): void {
     const arrived = this.#arrived.sort(compare);
     const [oldest] = arrived;
@@ -309,8 +324,8 @@ export class History {
   }
 
   /**
-   * Shrinks the history to 95 % of `maxBytes`. Freeing more at once would cause a visible pause. Old checkpoints and
-   * changes are spared until they take up a quarter of `maxBytes`.
+   * Shrinks the history to 95 % of `maxBytes`. Freeing more at once would cause a visible pause. Drops the oldest facts
+   * first, but keeps old checkpoints and changes as long as they fit in a quarter of `maxBytes`.
    */
   #shrink(): void {
     for (const track of this.#tracks.values()) this.#checkpoint(track);
@@ -332,7 +347,8 @@ export class History {
     const old = this.#dropOldest(kept, keptBytes - this.maxBytes / 4);
     for (const [node, track] of this.#tracks) {
       const cutCount = countThrough(track.facts, cut);
-      // Make the first fact after the cut a checkpoint, so that later metrics can still be computed.
+      // Events up to `cut` are about to be dropped. Make the next fact a checkpoint, so that later metrics can be
+      // computed without those events.
       const first = track.facts[cutCount];
       if (first !== undefined && first.metrics === undefined) {
         first.metrics = this.metricsAt(first).get(node);
@@ -352,8 +368,8 @@ export class History {
   }
 
   /**
-   * Drops `bytes` of the oldest facts. For each node, the latest metrics and connection state among these facts are
-   * kept, and become the start of the history.
+   * Drops `bytes` of the oldest facts. For each node, up to two of these facts survive: the last checkpoint, and the
+   * last `Connected` or `Disconnected`. The survivors become the start of the history, and get a negative `order`.
    */
   #dropOldest(facts: readonly Fact[], bytes: number): Fact[] {
     const beginning = new Map<string, Fact>();
@@ -391,7 +407,7 @@ function isRepeated({ link, metrics }: Track, item: Item): boolean {
   return isEvent(item) && item.runId === metrics.runId && item.seq <= metrics.seq;
 }
 
-/** True if the two states differ in a way that routine events can't explain, such as in the role or the term. */
+/** True if the metrics differ in a field that routine events don't change, such as the role or the term. */
 function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
   const fields = ["runId", "runningState", "role", "term", "leaderId", "membership", "unreachable"] as const;
   return fields.some((field) => JSON.stringify(before[field]) !== JSON.stringify(after[field]));
@@ -399,7 +415,8 @@ function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
 
 /** True if the item counts as a change although its severity is `debug`. */
 function isQuietChange({ metrics }: Track, { type }: Item): boolean {
-  // A follower's first timeout tells when the leader fell silent.
+  // Count only a follower's first timeout, when it still knows a leader. That timeout shows when the leader fell
+  // silent.
   if (type === "ElectionTimeoutElapsed") return metrics.leaderId !== null;
   return type === "Connected" || type === "TermAdvanced" || type === "MembershipAppended";
 }

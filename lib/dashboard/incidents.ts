@@ -1,6 +1,7 @@
 /**
- * Describes what has happened to a cluster, and why. Every cause comes from an event; nothing is guessed. The input is
- * a list of frames, each of which holds the state of the cluster from one change until the next.
+ * Builds the dashboard's list of incidents, such as elections and failures, and says what caused them. Every cause
+ * comes from an event; nothing is guessed. The input is a list of frames. A frame holds one notable event (`fact`) and
+ * the state of the cluster after that event.
  */
 import type { EventOf, EventType, MembershipMetrics, NodeId } from "../index.js";
 import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
@@ -21,7 +22,10 @@ export interface Reign {
   end?: Frame;
 }
 
-/** The frames already reported as the cause of an incident. Each maps to the time of that incident. */
+/**
+ * The frames that an incident already gives as its cause. They get no incident of their own. Each frame maps to the
+ * time of the incident that mentions it.
+ */
 type Told = Map<Frame, number>;
 
 /** Events count as evidence of the same cause if they are at most this far apart. */
@@ -33,15 +37,19 @@ const MIN_STALL_MS = 1000;
 /** The search for a cause examines at most this many frames in each direction. */
 const MAX_EVIDENCE = 300;
 
-/** The incident for the end of a reign. The frames in `causes` show why it ended, and are not reported separately. */
+/**
+ * The incident that describes the end of a reign. The frames in `causes` show why the reign ended, and get no incidents
+ * of their own.
+ */
 interface Succession {
   readonly incident: Incident;
   readonly causes: readonly Frame[];
 }
 
 /**
- * Caches a result for each frame. `last` is the latest frame that the result depends on. When `framesOf` replaces a
- * frame, it also replaces all later frames, so the result is valid as long as `last` is the same object.
+ * Caches a result for each frame. A result may depend on later frames; `last` is the latest of them. Checking `last` is
+ * enough to detect any change: when `framesOf` (cluster.ts) recomputes a frame, it also recomputes all later frames, so
+ * `last` becomes a new object.
  */
 class Memo<T> {
   readonly #results = new WeakMap<Frame, { last: Frame | undefined; value: T }>();
@@ -62,7 +70,10 @@ export class Findings {
   readonly warnings = new Memo<Incident>();
 }
 
-/** Returns the incidents, oldest first. With the `findings` of an earlier call, searches only new frames for causes. */
+/**
+ * Returns the incidents, oldest first. Pass the same `findings` to each call, so that only new frames are searched for
+ * causes.
+ */
 export function incidentsOf(frames: readonly Frame[], findings = new Findings()): Incident[] {
   const reigns = reignsOf(frames);
   const told: Told = new Map();
@@ -124,7 +135,8 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
 
   const loss = find(near, "LeadershipLost", (e) => e.nodeId === leader && e.term >= start.term)?.reason;
   const fatal = find(near, "FatalErrorRaised", (e) => e.nodeId === leader);
-  // Simultaneous events of different nodes have no order, so also look at the last frame of that instant.
+  // Events of different nodes with the same timestamp are in arbitrary order, so the leader's absence may show up just
+  // after `end`. Also look at the last frame with the timestamp of `end`.
   const instant = near.findLast(({ timeMs }) => timeMs === end.timeMs);
   const absence = end.nodes.get(leader)?.absence ?? instant?.nodes.get(leader)?.absence ?? "";
   const stall = stallAt(evidence, leader, end.timeMs);
@@ -141,13 +153,14 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   else if (timeout !== undefined) cause = `fell silent: ${named(timeout.nodeId)} heard no more heartbeats`;
   else if (loss === "higherTerm") cause = "stepped down, because another node had begun a newer election";
 
-  // The peers may need several seconds to give up their connections to a silent leader.
+  // Find the frame that shows what became of the old leader. Search well past `end`, because the peers may need several
+  // seconds to report a silent leader as unreachable.
   const later = frames.slice(at - 1, at + MAX_EVIDENCE).filter(({ timeMs }) => timeMs <= end.timeMs + 5 * NEAR_MS);
   const fate = later.find(
     ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
   );
-  // Unless the leader itself reported a fatal error or a deliberate step-down, the outage began before the other nodes
-  // noticed it.
+  // If the leader reported a fatal error or a deliberate step-down, the outage began at `end`. In all other cases it
+  // began earlier, when the leader fell silent, so that time is added.
   const isAnnounced = fatal !== undefined || cause === intent;
   const silentMs = isAnnounced ? 0 : silenceBefore(reign, near, stall);
   let gap = outage(gapMs + (silentMs ?? 0));
@@ -166,7 +179,7 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   };
 }
 
-/** The frame in which the node reports a pause that includes `atMs`. */
+/** If the node's event loop was stalled at `atMs`, returns the frame in which the node reports that stall. */
 function stallAt(frames: readonly Frame[], id: NodeId, atMs: number): Frame | undefined {
   return frames.find(
     ({ timeMs, fact: { node, item } }) =>
@@ -217,8 +230,8 @@ function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
       const gone = away.get(id);
       if (gone !== undefined && id === node && item.type === "NodeStarted") gone.hasRestarted = true;
       if (gone === undefined && absence !== null) {
-        // Don't report a node that may simply not have started yet. Also skip an absence that is known only from a
-        // snapshot of the metrics, which doesn't say when the node went away.
+        // Don't report a node that may simply not have started yet. Also don't report an absence that comes from a
+        // `CurrentState` (a copy of a node's metrics), because the metrics don't say when the absence began.
         const isNews =
           frame.term > 0 && item.type !== "CurrentState" && !(item.type === "PeerUnreachable" && item.atStart);
         away.set(id, { sinceMs: isNews ? (told.get(frame) ?? frame.timeMs) : null, hasRestarted: false });
@@ -258,8 +271,8 @@ function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
     const after = membership.committed;
     if (after.voters.length === 0 || after.votersOutgoing.length > 0) continue;
     const before = known?.committed ?? after;
-    // A restarted node commits its old configurations again. Start from its latest configuration, so that the old ones
-    // are not reported as changes.
+    // A restarted node commits the old configurations in its log again, and they must not be reported as changes. So
+    // the first baseline (`known`) is the latest configuration in the node's log, even if it is not committed yet.
     known =
       known === undefined
         ? { ...membership, committed: membership.effective, committedIndex: membership.effectiveIndex }
@@ -290,7 +303,9 @@ const WORTH_TELLING: ReadonlySet<string> = new Set([
   "SnapshotInstalled",
 ]);
 
-/** Returns incidents for the remaining warnings and errors, and for the events in `WORTH_TELLING`. */
+/**
+ * Returns incidents for the warnings and errors that no other incident covers, and for the events in `WORTH_TELLING`.
+ */
 function warnings(frames: readonly Frame[], told: Told, findings: Findings): Incident[] {
   const groups: { first: Frame; last: Frame }[] = [];
   const latest = new Map<string, (typeof groups)[number]>();
@@ -301,8 +316,8 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
     if (isWrong ? TOLD_ELSEWHERE.has(item.type) : !WORTH_TELLING.has(item.type)) continue;
     const ends = item.type === "PeerUnreachable" ? [node, item.peer].sort() : [node];
     if (item.type === "PeerUnreachable" || item.type === "Disconnected") {
-      // Report a lost connection only if the nodes involved stay up and remain members. Otherwise the node's failure or
-      // removal is the incident.
+      // Report a lost connection only if the nodes involved stay up and remain members. If one of them fails or is
+      // removed, that is reported instead.
       const isLinkFault = findings.isLinkFault.get(frame, frames[i + MAX_EVIDENCE] ?? frames.at(-1), () =>
         [frame, ...around(frames, i)].every(({ nodes }) =>
           ends.every((id) => nodes.get(id)?.absence === null && nodes.get(id)?.status !== "removed"),

@@ -105,7 +105,10 @@ function lanesOf(frames: readonly Frame[]): [NodeId, Stretch[]][] {
   return [...lanes].sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
-/** The stretches in `span`. If several stretches end within the same few pixels, only the first two are drawn. */
+/**
+ * The stretches in `span`. A stretch is a period in which a node keeps its status. If several stretches end within the
+ * same few pixels, only the first two are returned.
+ */
 function visible(stretches: readonly Stretch[], { fromMs, toMs }: Span): Stretch[] {
   const column = (stretch: Stretch | undefined): number =>
     Math.floor((200 * ((stretch?.toMs ?? -Infinity) - fromMs)) / (toMs - fromMs + 1));

@@ -21,8 +21,8 @@ export interface LiveSourceOptions {
   /** The URL of the handler that has served the page, without a slash at its end. */
   readonly url: string;
   /**
-   * The other origins that the page's content security policy allows; null if the node knew no members when it served
-   * the page.
+   * The origins that the page's content security policy lets it connect to, besides its own origin. Null if the node
+   * that served the page knew no members at that time.
    */
   readonly allowedOrigins: readonly string[] | null;
   /** Reloads the page, so that its content security policy lists the current members. */
@@ -76,8 +76,8 @@ export class LiveSource implements Source {
   /** The last member that the visitor has added. */
   #added: NodeId | null = null;
   /**
-   * True once a connection was lost. From then on, adding a member does not reload the page, because the page may hold
-   * the only copy of a dead node's events.
+   * True once the page has lost the connection to a node. From then on, the page does not reload itself when the
+   * visitor adds a member (see `#shouldReload`), because a reload could destroy the only copy of a dead node's events.
    */
   #hasLostNode = false;
 
@@ -209,8 +209,9 @@ export class LiveSource implements Source {
   }
 
   /**
-   * True if the page should reload itself, which is the only way to add new members to its content security policy.
-   * After a reload, the nodes send their buffered events again.
+   * True if the page should reload itself. The browser lets the page connect only to the members in its content
+   * security policy, and only a reload updates that policy. A reload clears the page's history, but the nodes then send
+   * their buffered events again.
    */
   #shouldReload(): boolean {
     if (this.options.allowedOrigins === null) return Object.values(this.#members).some((url) => url !== null);
@@ -220,8 +221,11 @@ export class LiveSource implements Source {
   }
 
   /**
-   * Tells the visitor where to go if the page's own node was removed; null otherwise. Polling may never reveal the
-   * removal: the members now refuse this page's origin, and a removed follower still lists itself as a member.
+   * If the node that served the page was removed from the cluster, returns a text that tells the visitor where to go.
+   * Returns null otherwise.
+   *
+   * The removal is detected from events (see `#trackRemoval`), because polling may never reveal it. The remaining
+   * members refuse requests from this page, and a removed follower still lists itself as a member.
    */
   #adviceAfterRemoval(): string | null {
     if (this.#home === null || this.#removalWitnesses.size === 0) return null;
@@ -252,8 +256,8 @@ export class LiveSource implements Source {
   }
 
   /**
-   * Says why the page can't follow a member; null if it can. A problem that affects several members has a single key,
-   * so that it is shown only once.
+   * Returns the reason why the page can't stream a member's events; null if it can. A problem that affects several
+   * members has a single key, so that it is shown only once.
    */
   #obstacleTo(node: NodeId, url: string | null): [key: string, text: string] | null {
     const members = Object.entries(this.#members);
@@ -313,10 +317,11 @@ export class LiveSource implements Source {
       this.#updates.next({ type: "disconnected", node, reason: "the page can no longer use its address" });
   }
 
-  /** Publishes the node's events and keeps polling, until either fails. */
+  /** Publishes the node's events and keeps polling, until the stream or a poll fails. */
   #follow(link: Link, lastSeq: number): Observable<unknown> {
     const { node, url } = link;
-    // A node keeps only a summary of its older events, so gaps from before the first connection are expected.
+    // A node keeps only a selection of its older events. So on the first connection, gaps up to the node's current
+    // event (`lastSeq`) are expected, and their `EventsMissed` items are dropped.
     const expectsGapsThrough = this.#positions.has(node) ? 0 : lastSeq;
     const isNews = (item: StreamItem): boolean => item.type !== "EventsMissed" || item.from > expectsGapsThrough;
     let silentPolls = 0;
@@ -333,7 +338,8 @@ export class LiveSource implements Source {
           this.#updates.next({ type: "items", node, items: items.filter(isNews) });
         }),
       );
-    // An idle node has no events. So a stream counts as silent only while the node has events that haven't arrived.
+    // An idle node has no events, so a quiet stream is not always broken. A poll counts as silent only if its `seq`
+    // shows that the node has events which the stream has not delivered.
     const polls = timer(POLL_MS).pipe(
       switchMap(() => this.#poll(link)),
       tap(({ seq }) => {
@@ -357,12 +363,14 @@ export class LiveSource implements Source {
 
   #noteAnswer(link: Link, answer: Discovery, sentAtMs: number): void {
     requireNode(link, answer.node);
-    // The node read its clock at some point between the request and the response, so the true offset lies in a range.
-    // The extra 1 ms allows for rounding.
+    // Estimate the offset of the node's clock from the page's clock. The node read its clock at some point between the
+    // request and the response, so the true offset lies between `leastMs` and `mostMs`. The extra 1 ms allows for
+    // rounding.
     const leastMs = answer.wallTime - this.now() - 1;
     const mostMs = answer.wallTime - sentAtMs + 1;
-    // A slow response gives a wide range, whose middle may be seconds off. So move the estimate only as far as needed,
-    // unless it misses the range by more than the range's width.
+    // A slow response gives a wide range, whose middle may be seconds away from the true offset. So normally move the
+    // estimate just far enough to lie in the range. Use the middle only if the old estimate misses the range by more
+    // than the range's width.
     const nearestMs = Math.min(mostMs, Math.max(leastMs, link.clockOffsetMs));
     const errorMs = Math.abs(nearestMs - link.clockOffsetMs);
     link.clockOffsetMs = errorMs > mostMs - leastMs ? Math.round((leastMs + mostMs) / 2) : nearestMs;

@@ -102,8 +102,8 @@ const CELLS = 24;
 export const CELL_KINDS = ["in a snapshot", "applied", "committed", "not committed", "on the way"] as const;
 
 /**
- * Draws one cell per log entry. All cards show the same range, which includes the cluster's newest entry, so that the
- * logs can be compared.
+ * Draws one cell per log entry. So that the logs can be compared, all cards show the same range of indexes. The range
+ * includes the cluster's newest entry.
  */
 function LogPicture({ own, endIndex, sentIndex }: { own: RaftMetrics; endIndex: number; sentIndex: number }): VNode {
   const first = Math.max(1, endIndex - CELLS + 1);

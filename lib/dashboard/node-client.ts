@@ -98,7 +98,10 @@ export class NodeClient {
     );
   }
 
-  /** Emits a successful response. Does not complete, so that unsubscribing also aborts the reading of the body. */
+  /**
+   * Emits a successful response. Does not complete, because completing would abort the request before the caller has
+   * read the body. The request is aborted when the caller unsubscribes.
+   */
   #send(path: string, call: Call): Observable<Response> {
     const headers = { ...call.headers, ...(this.token !== null && { Authorization: `Bearer ${this.token}` }) };
     return new Observable((subscriber) => {
@@ -121,7 +124,7 @@ export class NodeClient {
 
 type Call = Pick<RequestInit, "method" | "body"> & { readonly headers?: Readonly<Record<string, string>> };
 
-/** The response may come from a proxy, so its body may be anything. */
+/** Turns a failed response into an error. The response may come from a proxy, so its body may have any form. */
 async function errorOf(response: Response): Promise<Error> {
   const { status, url } = response;
   const body = (await response.json().catch(() => null)) as {

@@ -22,7 +22,10 @@ export interface PageOptions {
 /** The page redraws at this interval, however many events arrive. User input causes an immediate redraw. */
 const DRAW_EVERY_MS = 200;
 
-/** Shows a cluster in `root`. Returns a function that removes the page and unsubscribes from the source. */
+/**
+ * Shows the dashboard of a cluster in `root`. Returns a function that removes the page and unsubscribes from the
+ * source.
+ */
 export function mountPage(root: HTMLElement, source: Source, options: PageOptions = {}): () => void {
   const live: Live = { history: new History(), role: null };
   const draw = (): void => render(<Page source={source} live={live} {...options} />, root);

@@ -30,7 +30,7 @@ const MAX_BROKEN_LINES = 1000;
 const MAX_SKEW_MS = 1000;
 const ADVICE = 'open a file from "Save recording" or from `rxraft events --json`';
 
-/** Returns the facts of `span` as a file, which begins with the state of each node. */
+/** Returns a file with the state of each node at `fromMs`, followed by the facts from `fromMs` to `toMs`. */
 export async function saveRecording(history: History, { fromMs, toMs }: Span, cursor: Moment | null): Promise<Blob> {
   const start = { timeMs: fromMs, order: -Infinity };
   const facts = history.facts.slice(countThrough(history.facts, start), countThrough(history.facts, endOf(toMs)));
@@ -122,7 +122,7 @@ export async function openRecording(file: Blob, onProgress?: (share: number) => 
 
 /**
  * Warns if the nodes' clocks differ. The output of `rxraft events` does not say how far apart the clocks are, so this
- * looks for an effect that is dated before its cause, such as a vote received before it was granted.
+ * function looks for an effect that is dated before its cause, such as a vote received before it was granted.
  */
 function nameSkew(history: History): void {
   const effects = new Map<string, Fact>();
@@ -171,7 +171,7 @@ function parse(line: string): Readonly<Record<string, unknown>> {
 /** Adds a line to the history. The item in the line is validated by `History.add`. */
 function addLine(history: History, line: Readonly<Record<string, unknown>>): void {
   const { nodeId, node, item, timeMs, metrics } = line;
-  // `rxraft events` prints `EventsMissed` without a node id. Skip it: the node's next event reveals the gap in `seq`.
+  // Skip the `EventsMissed` lines of `rxraft events --json`. The `seq` of the node's next event reveals the same gap.
   if (line["type"] === "EventsMissed") return;
   if (isName(nodeId)) history.add(nodeId, line as unknown as Item, null);
   else if (isName(node) && isTime(timeMs) && (metrics === undefined || isMetrics(metrics)))

@@ -13,8 +13,8 @@ export interface Series extends Readonly<Record<"writes" | "reads" | "commitMs" 
 const MAX_POINTS = 150;
 
 /**
- * Takes samples at whole seconds, because the history caches the metrics for those times. Writes and reads are rates
- * per second.
+ * Computes the charts' values for a time span. Samples the metrics at whole seconds, because the history caches the
+ * metrics for those times. `writes` and `reads` are rates per second.
  */
 export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
   const seconds = Math.max(1, Math.ceil((toMs - fromMs) / MAX_POINTS / 1000));
@@ -35,8 +35,8 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
       const samples = growth(({ latencies }) => latencies[name].count);
       return samples > 0 ? growth(({ latencies }) => latencies[name].sumMs) / samples : null;
     };
-    // Count only the growth of the cluster's highest commit index. Otherwise old entries would count as new writes when
-    // a lagging node commits them.
+    // Count only the growth of the cluster's highest commit index. With each node's own commit index, old entries would
+    // count as new writes when a lagging node catches up.
     const committed = Math.max(0, ...[...before.values()].map((then) => then.committed.index));
     const writes = Math.max(0, ...pairs.map(({ now }) => now.committed.index - committed));
     series.timesMs.push(timeMs);

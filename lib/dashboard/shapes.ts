@@ -1,9 +1,14 @@
-/** Checks of the data that the page gets from files and nodes. A file may come from anybody. */
+/**
+ * Validates the data that the page gets from files and nodes. Files are untrusted, because anybody may have made them.
+ */
 import { initialMetrics, type RaftMetrics } from "../index.js";
 
 export const MAX_NODES = 32;
 
-/** Validates `value`. `checked` is a value that passed earlier; parts that the two share are not checked again. */
+/**
+ * Validates `value`. `checked` is an earlier value that passed the same check. Fields that are identical in `value` and
+ * `checked` are not checked again.
+ */
 type Check = (value: unknown, checked?: unknown) => boolean;
 
 export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
@@ -20,8 +25,8 @@ export function isTime(value: unknown): value is number {
 }
 
 /**
- * Checks the fields that all events share. `History` checks the other fields by trying to describe the event and to
- * fold it into the metrics.
+ * Checks the fields that all events share. `History` checks the other fields by using them: it calls `describeEvent`
+ * and `reduceMetrics`, and skips the event if either fails (see `checkedFold`).
  */
 export function hasItemShape(value: unknown): boolean {
   if (!isObject(value)) return false;
@@ -42,7 +47,10 @@ function fields(checks: Readonly<Record<string, Check>>): Check {
     );
 }
 
-/** Builds a check that a value has the same field types as `example`. `exceptions` overrides individual fields. */
+/**
+ * Builds a `Check` that requires the same field types as `example` has. `exceptions` replaces the checks of individual
+ * fields.
+ */
 function like(example: unknown, exceptions: Readonly<Record<string, Check>> = {}): Check {
   if (typeof example === "number") return number;
   if (!isObject(example)) return (value) => typeof value === typeof example;

@@ -7,8 +7,8 @@ export interface Source {
   /** The page's time, in ms since 1970. In the playground, time can run slowly or stand still. */
   now(): number;
   /**
-   * The live view runs this many ms behind `now()`, to give the events of all nodes time to arrive. Otherwise a
-   * follower could seem to have committed more than its leader. Default 0.
+   * The live view runs this many ms behind `now()`, to give the events of all nodes time to arrive. Without the delay,
+   * a follower could seem to have committed more than its leader. Default 0.
    */
   readonly delayMs?: number;
   /** Resolves with a status message for the visitor. If the action is refused, rejects with an error that says why. */
@@ -16,7 +16,10 @@ export interface Source {
 }
 
 export type Update =
-  /** The next items of a node, in order. A `CurrentState` precedes the events if earlier events are missing. */
+  /**
+   * The next items of a node, in order. If earlier events are missing, a `CurrentState` with the node's full metrics
+   * comes first.
+   */
   | { readonly type: "items"; readonly node: NodeId; readonly items: readonly StreamItem[] }
   /** `clockOffsetMs` is the node's wall clock minus the page's time. */
   | { readonly type: "connected"; readonly node: NodeId; readonly clockOffsetMs: number }

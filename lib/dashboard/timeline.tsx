@@ -16,7 +16,10 @@ export interface Filter {
 
 const RANKS: Readonly<Record<Severity, number>> = { debug: 0, info: 1, warn: 2, error: 3 };
 const KINDS = [...EVENT_TYPES].sort().map((type) => <option>{type}</option>);
-/** The list has at most this many rows on each side of the cursor, because browsers limit the height of an element. */
+/**
+ * The list has at most this many rows on each side of the selected moment (`cursor`), because browsers limit the height
+ * of an element.
+ */
 const REACH = 2000;
 const DRAWN_ROWS = 20;
 

@@ -47,7 +47,10 @@ export function partsOf(sentence: string): string[] {
 const POSSIBLE_ID =
   /(?<=^| )[a-z][\w-]*(?=[,.;:]?$|[,.;:] | (?:is|are|was|has|had|may|can't|says|leads|leaves|rejoins|answers|jumped|and|at|an)\b)/gi;
 
-/** Applies `named` to the node ids in existing text, such as an error message. Skips a word if in doubt. */
+/**
+ * Applies `named` to the node ids in existing text, such as an error message. Leaves a word unmarked if it may be an
+ * ordinary word (see `POSSIBLE_ID`).
+ */
 export function withNames(text: string, ids: readonly string[]): string {
   return text.replace(POSSIBLE_ID, (word) => (ids.includes(word) ? named(word) : word));
 }
@@ -56,7 +59,7 @@ export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Replaces the usual errors of sockets with plain words. */
+/** Translates common socket errors into plain words, such as `ECONNREFUSED` into "connection refused". */
 export function plainError(error: string): string {
   if (error.includes("ECONNREFUSED")) return "connection refused";
   if (/ECONNRESET|EPIPE/.test(error)) return "connection broken";
