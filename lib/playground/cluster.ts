@@ -33,8 +33,8 @@ export interface ClusterOptions {
 }
 
 /**
- * Real nodes with in-memory adapters and a virtual clock. Runs are deterministic: they depend only on the options and
- * on which calls are made at which virtual times.
+ * The playground's cluster: real nodes with in-memory adapters and a virtual clock. Runs are deterministic: the same
+ * options, and the same calls at the same virtual times, give the same run.
  */
 export class Cluster implements Surroundings {
   readonly clock = new VirtualClock({ wallTimeAtStart: Date.now() });
@@ -62,7 +62,7 @@ export class Cluster implements Surroundings {
     });
   }
 
-  /** Starts the founders, and runs until A leads and a round of heartbeats has just been answered. */
+  /** Starts the founders, and runs the clock until node A leads and a round of heartbeats has just been answered. */
   async start(): Promise<void> {
     this.updates.next({ type: "access", role: "admin" });
     for (const id of this.founders) this.addServer(id);
@@ -135,7 +135,7 @@ export class Cluster implements Surroundings {
     this.#servers.set(id, new Server(id, this));
   }
 
-  /** Sets both directions of the links between `id` and `peers`. Default: all links of the node. */
+  /** Sets the state of the links between `id` and each of `peers`, in both directions. Default: all other nodes. */
   setLinks(id: NodeId, state: LinkState, peers: readonly NodeId[] = [...this.#servers.keys()]): void {
     const links = new Map(this.links);
     for (const peer of peers.filter((each) => each !== id)) {
@@ -148,7 +148,7 @@ export class Cluster implements Surroundings {
     this.links = links;
   }
 
-  /** Ends every fault. */
+  /** Ends every fault: repairs all links and slow disks, and restarts the nodes that are down. */
   repair(): void {
     for (const server of this.#servers.values()) {
       this.setLinks(server.id, "fast");
@@ -235,12 +235,16 @@ export class Cluster implements Surroundings {
   }
 }
 
-/** Enough microtasks to finish any promise chain in a node. A longer chain would just finish later in virtual time. */
+/**
+ * The number of microtasks that `settled` waits for. It is enough for any promise chain in a node. A longer chain would
+ * do no harm: it would just finish later in virtual time.
+ */
 const MICROTASKS = 100;
 
 /**
- * Lets the nodes' promises settle, using only microtasks. Browsers have no `setImmediate`, and waiting for a task such
- * as `setTimeout` could let the browser draw a frame between two callbacks that are due at the same virtual time.
+ * Lets the nodes' promises settle, using only microtasks. Node.js code would wait for `setImmediate`, but browsers
+ * don't have it. Waiting for `setTimeout` would let the browser draw the page between two callbacks that are due at the
+ * same virtual time.
  */
 async function settled(): Promise<void> {
   for (let count = 0; count < MICROTASKS; count++) await Promise.resolve();

@@ -23,8 +23,8 @@ const MAX_FRAME_MS = 100;
 runPlayground(document.getElementById("root") ?? document.body);
 
 /**
- * Starts the playground at the place that the URL fragment names: a story and its step (`#figure-8/3`), or free play
- * and the cluster size (`#nodes/5`).
+ * Starts the playground at the "place" in the URL fragment. `#figure-8/3` means step 3 of the scripted story
+ * `figure-8`. `#nodes/5` means five nodes without a story.
  */
 function runPlayground(root: HTMLElement): void {
   let current: { readonly player: Player; readonly playing: Subscription } | undefined;
@@ -41,7 +41,7 @@ function runPlayground(root: HTMLElement): void {
   open(location.hash.slice(1));
 }
 
-/** Shows the page, moves the player's clock in each frame, and keeps the URL up to date. */
+/** Shows the page, advances the cluster's virtual clock in each animation frame, and keeps the URL up to date. */
 function play(root: HTMLElement, player: Player, open: (place: string) => void): Subscription {
   let isPageLive = true;
   const unmount = mountPage(root, player, {

@@ -18,7 +18,10 @@ interface Progress {
   /** Counted from 1. */
   readonly number: number;
   readonly sinceMs: number;
-  /** `running` until `step.until` holds, then `ending` for `step.thenMs`, then `over`. */
+  /**
+   * A step is `running` until the condition `step.until` holds. It is then `ending` for `step.thenMs`, and `over` after
+   * that.
+   */
   phase: "running" | "ending" | "over";
 }
 
@@ -36,13 +39,16 @@ export class Player implements Source {
   /** The steps that have begun. */
   readonly progress: Progress[] = [];
   settings = { speed: 1 / 20, isStopped: false, keepsWriting: false };
-  /** The status message for the latest client call. */
+  /** The text that the page shows about the latest call to the cluster, such as the result of a write. */
   answer = "";
   /** The error from the latest automatic write (see `keepsWriting`); empty if the write succeeded. */
   backgroundFailure = "";
   isReady = false;
   readonly #firstStep: number;
-  /** Visitor actions that advance the clock. Queued for the next tick, because `cluster.run` calls can't overlap. */
+  /**
+   * Visitor actions that wait for the next `tick`. They can't run at once, because they call `cluster.run`, and calls
+   * of `cluster.run` must not overlap.
+   */
   #requests: (() => Promise<unknown>)[] = [];
 
   /** @param place `figure-8/3` for a step of a story, or `nodes/7` for free play. Anything else means `nodes/5`. */
@@ -56,7 +62,7 @@ export class Player implements Source {
     this.updates = this.cluster.updates;
   }
 
-  /** The current place for the URL, in the form that the constructor takes. */
+  /** The current story and step (`figure-8/3`), or the size of the cluster in free play (`nodes/7`), for the URL. */
   get place(): string {
     if (this.story === undefined) return `nodes/${this.cluster.founders.length}`;
     return `${this.story.id}/${Math.max(this.#firstStep, this.progress.length)}`;
@@ -157,8 +163,8 @@ export class Player implements Source {
   }
 
   /**
-   * Runs the cluster, but not beyond the end of the story's step. Returns true if the step ended or `until` held within
-   * `ms`.
+   * Runs the cluster, but not beyond the end of the story's step. Returns true if it stopped before `ms` had passed,
+   * because the step ended or `until` returned true.
    */
   #run(ms: number, until = (): boolean => false): Promise<boolean> {
     const { cluster } = this;

@@ -87,8 +87,8 @@ export function roleName({ role, log, compacted }: NodeView): string {
 }
 
 /**
- * The vote to display for a node. Null once the election is over, that is, once an entry of the node's term or a later
- * term is committed.
+ * The vote to display for a node. Null once the election is over. The election counts as over when any node has
+ * committed an entry of this node's term or a later term.
  */
 function openVoteOf({ role, term, votedFor }: NodeView, { nodes }: Scene): NodeId | null {
   const isSettled = nodes.some(({ log, committed }) =>
@@ -151,7 +151,7 @@ function Message({ flight, from, to, timeMs, isLost }: MessageProps): JSX.Elemen
   const distance = HIDDEN_RADIUS + length * (hasVanished ? 0.4 : share);
   const degrees = (Math.atan2(to.y - from.y, to.x - from.x) * 180) / Math.PI;
   const { kind, isReply } = lookOf(flight.message);
-  // Messages keep to the right, so that requests and replies pass each other.
+  // Messages keep to the right of their link, like cars on a road, so that requests and replies don't overlap.
   return (
     <g
       class="ring-message"

@@ -48,7 +48,7 @@ export interface Flight {
   readonly isLost: boolean;
 }
 
-/** The same name for both directions of a link. */
+/** Returns the name of the link between two nodes, such as `A–B`. The order of the arguments does not matter. */
 export function linkName(a: NodeId, b: NodeId): string {
   return a < b ? `${a}–${b}` : `${b}–${a}`;
 }

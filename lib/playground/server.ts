@@ -46,7 +46,7 @@ export class Server {
   #isDiskSlow = false;
   #wakeAtMs = 0;
   #keys: Keys = [];
-  /** Null if the view is out of date. */
+  /** The cached result of `view`; null if it must be computed again. */
   #view: NodeView | null = null;
   #log: { readonly version: string; readonly entries: readonly EntryView[] } | null = null;
   readonly #disk: MemoryDisk;
@@ -151,7 +151,8 @@ export class Server {
     node.events.pipe(takeUntil(this.#killed)).subscribe({
       next: (event) => {
         updates.next({ type: "items", node: id, items: [event] });
-        // Connect after the first event, as with a real node. Otherwise the page would revive the previous run.
+        // Tell the dashboard of the connection only after the first event, as happens with a real node. If `connected`
+        // came first after a restart, the dashboard would show the node as alive with its state from before the crash.
         if (event.seq === 1) updates.next({ type: "connected", node: id, clockOffsetMs: 0 });
       },
       error: fail,

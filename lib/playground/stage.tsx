@@ -12,11 +12,14 @@ interface Props {
   readonly player: Player;
   /** The moment in the past that is selected on the dashboard's slider; null while the page is live. */
   readonly pastMs: number | null;
-  /** Restarts the playground at `place`, such as `figure-8/3`. The focused element keeps focus if it has an `id`. */
+  /**
+   * Restarts the playground at `place`, such as `figure-8/3` for step 3 of the story `figure-8`. The focused element
+   * keeps focus if it has an `id`.
+   */
   readonly open: (place: string) => void;
 }
 
-/** The playground's panel: the story, the ring, the logs and the controls. */
+/** The playground's panel: the story's text, the nodes drawn in a ring, their logs and the controls. */
 export function Stage(props: Props): JSX.Element {
   const { player, pastMs } = props;
   const [, setFrame] = useState(0);
@@ -28,8 +31,8 @@ export function Stage(props: Props): JSX.Element {
   const isPast = pastMs !== null;
   const present = player.cluster.scene;
   const scene = isPast ? player.cluster.history.at(pastMs) : present;
-  // If the history has no scene for this time, render the present scene invisibly. Otherwise the panel would collapse,
-  // and the slider would jump away from the pointer.
+  // If the history has no scene for this time, render the present scene invisibly. Without any scene, the panel would
+  // collapse, and the slider would jump away from the pointer.
   const drawn = scene ?? present;
   return (
     <section

@@ -2,7 +2,7 @@ import type { LogIndex, NodeId, PeerMessage } from "../index.js";
 import type { Cluster, ClusterOptions } from "./cluster.js";
 import type { NodeView } from "./scene.js";
 
-/** A scripted scenario that runs on real nodes. At the start, A leads in term 2 and every log has two entries. */
+/** A scripted scenario that runs on real nodes. At the start, node A leads in term 2 and every log has two entries. */
 export interface Story extends ClusterOptions {
   /** The story's name in URLs. */
   readonly id: string;
@@ -14,13 +14,13 @@ export interface Story extends ClusterOptions {
 export interface Step {
   readonly text: string;
   /**
-   * Runs at the start of the step. May return a promise for the result of a client call. The page shows the result
-   * when it arrives, but the step does not wait for it.
+   * Runs at the start of the step. May return a promise for the result of a client call. The page shows the result when
+   * it arrives, but the step does not wait for the result.
    */
   readonly act?: ((cluster: Cluster) => Promise<string>) | ((cluster: Cluster) => void);
-  /** The step ends `thenMs` after this condition holds. Default: the condition holds at once. */
+  /** The step ends `thenMs` after this condition holds. Without a condition, the step lasts `thenMs`. */
   readonly until?: Condition;
-  /** In virtual ms. Default 0. */
+  /** How long the step continues after `until` holds, in virtual ms. Default 0. */
   readonly thenMs?: number;
 }
 
