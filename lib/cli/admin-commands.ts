@@ -308,8 +308,8 @@ export const campaignCommand: ClientCommand = {
 export const pauseCommand = electionsCommand(
   "pause",
   true,
-  "Keep a node from starting elections, for maintenance. It still votes and follows. `resume` or a restart ends the pause.",
-  "starts no elections until `rxraft resume`",
+  "Let other nodes lead, for maintenance. The node still votes and follows. It campaigns only after five election timeouts without a leader. `resume` or a restart ends the pause.",
+  "leaves elections to the other voters until `rxraft resume`",
 );
 
 export const resumeCommand = electionsCommand(

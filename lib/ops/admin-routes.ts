@@ -64,7 +64,7 @@ export const ADMIN_ROUTES: Routes = {
     }),
   },
   "/elections": {
-    help: 'POST: {"paused":true} keeps this node from starting elections, {"paused":false} allows them again',
+    help: 'POST: {"paused":true} makes this node leave elections to the other voters, {"paused":false} ends the pause',
     POST: command((body, exchange, { node }) => {
       const missing = "paused is missing; allowed: true or false";
       const { paused } = checked(body, { paused: flag }, missing) as { paused: boolean };

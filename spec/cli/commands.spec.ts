@@ -338,7 +338,10 @@ describe("the commands for a running cluster", () => {
   });
 
   it("pause, resume and campaign go to the named node", async () => {
-    expect(await run("pause", ["b"])).toMatchObject({ code: 0, out: "b starts no elections until `rxraft resume`\n" });
+    expect(await run("pause", ["b"])).toMatchObject({
+      code: 0,
+      out: "b leaves elections to the other voters until `rxraft resume`\n",
+    });
     expect(await run("resume", ["b"], { json: true })).toMatchObject({ code: 0, out: '{"node":"b","paused":false}\n' });
     expect(await run("campaign", ["a"], {}, [endpoints.b])).toMatchObject({
       code: 0,
