@@ -165,7 +165,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * The greatest possible age of a `stale` answer, ms. Infinity until this node has answered a linearizable or lease
-   * read. If the computer is suspended, the value returns to Infinity.
+   * read. After the computer was suspended, the value includes the suspension (isolated nodes) or is Infinity (others).
    */
   readonly stalenessMs: number;
 
