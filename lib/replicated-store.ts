@@ -163,8 +163,8 @@ export class ReplicatedStore<S, A> {
     const { machine, node, shown } = this;
     return defer(() => {
       refuseUnknownOptions(options, ["from", "signal"]);
-      // `shown` has only the index of the last action. Later entries without an action may already be compacted, so the
-      // default also skips all entries up to the node's applied index.
+      // By default, start after both the last action (`shown`) and the last applied entry. The last action alone is not
+      // enough: entries without an action may follow it, and reading them fails if they are already compacted.
       const { from = Math.max(shown.value.index, node.metrics.value.applied.index) + 1 } = options;
       return node.committed({ ...options, from }).pipe(
         filter(({ index, command }) => {

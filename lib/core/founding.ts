@@ -124,7 +124,8 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const isLeaderGone = raft.now - raft.lastLeaderContactAt > 2 * raft.options.electionTimeoutMaxMs;
   if (isLeaderGone && raft.restoring === null) {
     raft.joinedHistory = 0;
-    setLeader(raft, null); // stop forwarding calls: without a `history`, any cluster would accept them
+    // Stop forwarding calls. They would now carry the `history` 0, which passes every cluster's check (`isForeign`).
+    setLeader(raft, null);
   }
   if (raft.now < founding.listenUntil) return;
   const { voters } = founding.configuration;
@@ -189,6 +190,7 @@ function found(raft: RaftState, { configuration, answers }: Founding): void {
   const checksum = entriesChecksum([entry]);
   raft.emit({ type: "LatestLog", term: raft.term, logId, first: 1, count: 1, bytes, checksum, origin: "membership" });
   raft.emit({ type: "ClusterBootstrapped", term: raft.term, configuration: first });
-  raft.termsWithoutLeader = 0; // term 1 had no election, so `waitForSlowDisks` must not delay the first one
+  // Term 1 had no election, so don't count it as a failed one. Otherwise `waitForSlowDisks` would delay the campaign.
+  raft.termsWithoutLeader = 0;
   raft.electionDeadline = raft.now;
 }

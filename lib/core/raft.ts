@@ -190,9 +190,9 @@ export class RaftCore {
   /**
    * A transport may refuse peers whose history id differs from this value. If the value is 0, it must accept all peers.
    *
-   * The value is also 0 on a server that has founded a cluster alone. The founding may have been an accident: the
-   * server may really belong to an existing cluster, and have restarted with an empty directory. The server can
-   * discover the mistake only if its real cluster is allowed to connect.
+   * The value equals `history`, except that it is 0 on a server that has founded a cluster alone. The founding may have
+   * been an accident: the server may really belong to an existing cluster, and have restarted with an empty directory.
+   * The server can discover the mistake only if its real cluster is allowed to connect.
    */
   get requiredHistory(): number {
     return isFoundedAlone(this.#raft) ? 0 : historyOf(this.#raft);

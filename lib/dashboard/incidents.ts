@@ -160,7 +160,7 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
     ({ nodes }) => nodes.get(leader)?.absence !== null || nodes.get(leader)?.status === "follower",
   );
   // If the leader reported a fatal error or a deliberate step-down, the outage began at `end`. In all other cases it
-  // began earlier, when the leader fell silent, so that time is added.
+  // began earlier, when the leader fell silent. `silentMs` is the part of the outage before `end`.
   const isAnnounced = fatal !== undefined || cause === intent;
   const silentMs = isAnnounced ? 0 : silenceBefore(reign, near, stall);
   let gap = outage(gapMs + (silentMs ?? 0));
@@ -271,8 +271,8 @@ function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
     const after = membership.committed;
     if (after.voters.length === 0 || after.votersOutgoing.length > 0) continue;
     const before = known?.committed ?? after;
-    // A restarted node commits the old configurations in its log again, and they must not be reported as changes. So
-    // the first baseline (`known`) is the latest configuration in the node's log, even if it is not committed yet.
+    // A restarted node commits the old configurations in its log again. These are not changes. To skip them, `known`
+    // starts at the latest configuration in the log, committed or not. The loop ignores all configurations up to it.
     known =
       known === undefined
         ? { ...membership, committed: membership.effective, committedIndex: membership.effectiveIndex }

@@ -353,8 +353,9 @@ export class RemoteLog implements AppliedLog {
   }
 
   /**
-   * Sends the first waiting read, with its size limit doubled. A lagging subscriber can catch up only if each read
-   * returns more entries than the state machine applies in one batch.
+   * Sends the first waiting read. A lagging subscriber can catch up only if each read returns more entries than the
+   * state machine applies in one batch. By default, a read and a batch have the same size limit, so this method doubles
+   * the limit of the read.
    */
   private sendFirst(): void {
     const [first] = this.requests;

@@ -307,8 +307,8 @@ class EventHistory {
   }
 
   /**
-   * Emits each new event whose number is above `seen`. The filter is needed because `seen` may be ahead of the
-   * published events: the node's metrics count all events of a turn before these events are published.
+   * Emits each new event whose number is above `seen`. A new event can have a number of `seen` or less, because `seen`
+   * may come from the node's metrics. The node updates its metrics for a whole turn before it publishes the events.
    */
   private follow(subscriber: Subscriber<StreamItem>, seen: number): Subscription {
     return this.live.pipe(filter((event) => event.seq > seen)).subscribe(subscriber);

@@ -203,8 +203,8 @@ export interface Call<Operation, Result> {
  *
  * A state may leave some details unknown. For example, after a write that was never answered, the key's revision is
  * unknown until a read reveals it; `step` then fills in the revision. In such a model, `stepOpen` must return a state
- * that is vague enough to cover every result the operation could have had. That is, if a later call is valid after
- * `step` with some result, it must also be valid after `stepOpen`.
+ * that is vague enough to cover every result the operation could have had. For the write in the example, the state
+ * from `stepOpen` must allow a read to return any revision that the write could have created.
  */
 export interface Model<State, Operation, Result> {
   readonly initial: State;
