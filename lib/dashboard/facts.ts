@@ -38,7 +38,10 @@ export interface Fact extends Moment {
   readonly node: NodeId;
   readonly item: Item;
   readonly severity: Severity;
-  /** True if the item may change a role or belong to an incident. */
+  /**
+   * True if the item is notable, such as a new term or a lost connection. The page builds its list of incidents
+   * (elections, failures and the like) from these facts.
+   */
   isChange: boolean;
   /** The node's metrics after this item. Only some facts store the metrics; they are called checkpoints. */
   metrics: RaftMetrics | undefined;

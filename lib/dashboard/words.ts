@@ -48,8 +48,8 @@ const POSSIBLE_ID =
   /(?<=^| )[a-z][\w-]*(?=[,.;:]?$|[,.;:] | (?:is|are|was|has|had|may|can't|says|leads|leaves|rejoins|answers|jumped|and|at|an)\b)/gi;
 
 /**
- * Applies `named` to the node ids in existing text, such as an error message. Leaves a word unmarked if it may be an
- * ordinary word (see `POSSIBLE_ID`).
+ * Applies `named` to the node ids in existing text, such as an error message. An id such as "a" can also be an
+ * ordinary word, so an id is wrapped only where `POSSIBLE_ID` matches.
  */
 export function withNames(text: string, ids: readonly string[]): string {
   return text.replace(POSSIBLE_ID, (word) => (ids.includes(word) ? named(word) : word));

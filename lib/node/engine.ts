@@ -36,7 +36,8 @@ export interface NodeContext {
 }
 
 /**
- * If receiving and installing a snapshot takes longer than this, the node refuses calls that would have to wait for it.
+ * Once the node has been receiving and installing a snapshot for this long, it refuses proposals and all reads except
+ * `stale` reads, so that the callers can try another node.
  */
 const PATIENCE_MS = 100;
 
@@ -67,9 +68,13 @@ export class Engine {
   readonly admin: AdminCalls;
   readonly snapshots: SnapshotKeeper;
   /**
-   * Emits when entries were applied. Also emits after anything that may have ended pending calls: the core's decision
-   * about proposals, a forwarded request or reply, or a connection change. Completes when the node stops, and errors if
-   * the node fails.
+   * Emits whenever pending calls may have ended, that is, when:
+   * - entries have been applied,
+   * - the core has accepted or refused proposals,
+   * - a forwarded request or its reply has arrived, or
+   * - a connection has gone up or down.
+   *
+   * Completes when the node stops, and errors if the node fails.
    */
   readonly progress: Observable<void>;
 
@@ -93,7 +98,7 @@ export class Engine {
   private queuedMessages = 0;
   private droppedMessages = 0;
   private hasEnded = false;
-  /** True once the log needs a newer version of the state machine. */
+  /** True once the node has met an entry or a snapshot that its version of the state machine is too old for. */
   private isOutdated = false;
   /** The earliest time at which `handOver` may try again. */
   private handOverAt = -Infinity;
@@ -233,7 +238,9 @@ export class Engine {
     for (const { to, message } of output.messages) transport.send(to, message);
     this.answerApplied(now);
     this.calls.settle(output);
-    if (output.messages.length > 0) transport.flush(); // after `settle`, so its replies go out with the appends
+    // `calls.settle` replies to followers that have forwarded proposals. Flush after it, so that these replies go out
+    // together with the appends.
+    if (output.messages.length > 0) transport.flush();
     this.admin.settle(output);
     for (const read of output.logReads) this.readLog(read);
     this.transferSnapshots(output, now);

@@ -63,7 +63,9 @@ interface AppendedBatch {
  * The pending proposals of this node. Proposals that are made between two turns form a batch, unless `sealBatch` ends
  * the batch earlier. A batch moves through three lists:
  *
- *     queued → (a turn begins) → submitted → (the core accepts) → appended → (the state machine applies) → settled
+ *     queued → (a turn begins) → submitted → (the core accepts) → appended
+ *
+ * Once the state machine has applied the entries, `applied` gives the callers their results and removes the batch.
  *
  * If the core refuses some proposals of a batch, `settle` returns them. A follower forwards such proposals to the
  * leader. When the leader replies with their log positions, `expect` puts them into this table's `appended` list. So

@@ -189,9 +189,9 @@ function isLocalVisit({ incoming }: Exchange, memberOrigins: readonly string[]):
   const host = incoming.headers.host ?? "";
   if (!isOwnMachine(`http://${host}`)) return false;
   if (host.endsWith(`:${incoming.socket.localPort ?? ""}`)) return !isForwarded(incoming);
-  // The browser connected to localhost, but not to the port on which this node listens. If the Host header is the
-  // address of a member, assume that the node runs in a local container with a published port. If not, assume that the
-  // browser is on another machine and uses a port-forward.
+  // The browser connected to localhost:P, but this node listens on another port, so the port is being forwarded.
+  // - If a member's HTTP address is localhost:P too, assume a container on the browser's machine that publishes port P.
+  // - Otherwise, assume a tunnel from another machine.
   return memberOrigins.some((member) => isSameServer(member, `${new URL(member).protocol}//${host}`));
 }
 

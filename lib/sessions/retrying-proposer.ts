@@ -69,7 +69,8 @@ export class RetryingProposer<C, R> {
 
   /**
    * @param build creates the command. Called for each attempt, so that every attempt carries the current time.
-   * @throws {TimeoutError} at the deadline, or the signal's reason on abort, provided that no attempt took effect.
+   * @throws {TimeoutError} at the deadline, if no attempt took effect.
+   * @throws the signal's reason on abort, if no attempt took effect.
    * @throws {ProposalIndeterminateError} at the deadline or on abort, if an attempt may have taken effect.
    * @throws the node's own error if retrying would not help.
    */
@@ -174,8 +175,8 @@ export class RetryingProposer<C, R> {
         stopListening();
         resolve();
       };
-      // Pause for at least 1 ms. A timer may fire a fraction of a millisecond early, so a pause that should last until
-      // the deadline can end just before it. Ever shorter pauses would then cause a burst of attempts.
+      // A timer may fire just before the deadline, so that `remainingMs` is almost 0 after the next attempt. Pause for
+      // at least 1 ms anyway, or a burst of attempts would fill the remaining time.
       const cancel = this.parts.clock.schedule(Math.max(1, Math.min(ms, remainingMs)), resume);
       this.interrupts.add(resume);
       const stopListening = listen(signal, resume);

@@ -29,7 +29,7 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  * state           u32  CRC-32 of the rest of the state
  *                 u8   format version
  *                 u8   length of votedFor in bytes, 255 for no vote
- *                 u16  promiseMs: how long to refuse votes after a restart, 0 for none
+ *                 u16  promiseMs: how long the node has promised its leader not to vote (see `HardState`); 0 if unset
  *                 f64  current term
  *                 f64  index of the last compacted entry
  *                 f64  term of the last compacted entry
@@ -137,8 +137,8 @@ function writeHeader(
 }
 
 /**
- * The place of a record in the log. The checksum of the record's header depends on these values, so a record that is
- * copied to another place fails its checksum.
+ * The place of a record in the log. The checksum of the record's header is seeded with `salt` and `offset`, so a record
+ * that is copied to another place fails its checksum. `sequence` is stored in the header.
  */
 interface RecordPlace {
   /** A random number from the segment's header. */

@@ -191,6 +191,7 @@ export class FrameReader {
    * Stores the current frame, which is a piece. If it is the last piece, joins all pieces into `body` and returns true.
    */
   #addPiece(): boolean {
+    // The size limit of a frame also applies to the total size of a message's pieces.
     const bytes = this.#pieces.length * PIECE_BYTES + this.#length;
     if (bytes > this.#maxFrameBytes) throw new Error(`pieces of ${bytes} bytes; at most ${this.#maxFrameBytes}`);
     if (this.type === FRAME_TYPE.piece) {
