@@ -49,10 +49,10 @@ export function handleHeartbeat(raft: RaftState, from: NodeId, message: Heartbea
     );
     return;
   }
-  // The leader assumes that this server still has the entry that it acknowledged at `message.commit`. But if the disk
-  // lost writes in a restart, a stale entry may be at that index. So commit only if the entry is certainly the
-  // leader's: either an append of this term has shown that the logs match up to there, or the entry has the leader's
-  // term.
+  // This server has acknowledged the entry at `message.commit`. But if its disk lost writes in a restart, a stale entry
+  // may now be at that index. So commit only if this server's entry is certainly the same as the leader's:
+  // - the current leader's messages have shown that both logs match through `message.commit`, or
+  // - the entry is from the current term, so the current leader created it.
   if (message.commit > raft.following.matched && raft.log.termAt(message.commit) !== message.term) return;
   // While a snapshot is being restored, the commit index stays unchanged. `handleSnapshotInstalled` sets it afterwards.
   if (raft.restoring === null) advanceCommit(raft, message.commit);
@@ -91,10 +91,10 @@ export function hearLeader(raft: RaftState, from: NodeId, term: Term, round: num
 }
 
 /**
- * Checks Leader Completeness (§5.4.3): a leader's log contains every committed entry. `index` is committed on this
- * server, and `term` is the leader's term at that index. Comparing this one entry is enough: if the terms are equal,
- * the logs are equal through `index` (Log Matching, §5.3). If the terms differ, one of the two servers has lost data or
- * belongs to another cluster.
+ * Checks Leader Completeness (§5.4.3): a leader's log contains every committed entry. This server has committed its
+ * entry at `index`. The leader's entry at `index` has the term `term`. Comparing these two entries is enough: if their
+ * terms are equal, the logs are equal through `index` (Log Matching, §5.3). If their terms differ, one of the two
+ * servers has lost data or belongs to another cluster.
  */
 export function checkLeaderCompleteness(raft: RaftState, leader: NodeId, index: LogIndex, term: Term): void {
   const committed = raft.log.termAt(index);

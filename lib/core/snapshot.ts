@@ -120,7 +120,10 @@ function replyInstalled(raft: RaftState, to: NodeId, snapshot: SnapshotMeta, mat
   raft.following.echoedRound = round;
 }
 
-/** Handles a peer's answer to a chunk. A peer that has the whole snapshot acknowledges every entry in it. */
+/**
+ * Handles a peer's reply to a snapshot chunk. If the peer reports the snapshot as installed, the leader records that
+ * the peer has all entries through `reply.matched`.
+ */
 export function handleInstallSnapshotReply(raft: RaftState, from: NodeId, reply: InstallSnapshotReply): void {
   const sender = acceptReply(raft, from, reply);
   if (sender !== null && reply.installed) acknowledge(raft, sender.leadership, sender.peer, reply.matched);

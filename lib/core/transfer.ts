@@ -115,8 +115,8 @@ export function isTransferringTo({ role, transfer }: RaftState, candidate: NodeI
 }
 
 /**
- * Returns the voter with the longest durable log, among those for which `canSucceed` is true. If several logs have the
- * same length, returns the voter that has answered most recently. Returns null if no voter qualifies.
+ * Returns the voter with the longest durable log, among the voters that have answered recently and accept leadership.
+ * If several logs have the same length, returns the voter that has answered last. Returns null if no voter qualifies.
  */
 export function bestSuccessor(raft: RaftState, leadership: LeaderState): PeerProgress | null {
   let best: PeerProgress | null = null;

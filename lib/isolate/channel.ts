@@ -10,8 +10,9 @@ export interface FramePort {
 }
 
 /**
- * A thread normally acknowledges received bytes in the next frame (batch of messages) that it sends anyway. Once this
- * many bytes are unacknowledged, the thread sends a frame even if it has no message to send.
+ * The two threads of a `Channel` exchange batches of messages, called frames. Each frame also acknowledges the bytes
+ * that its sender has received. Once a thread has this many bytes to acknowledge, it sends a frame even if it has no
+ * message to send.
  */
 const ACKNOWLEDGE_BYTES = 64 << 10;
 

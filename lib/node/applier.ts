@@ -141,9 +141,11 @@ class SliceLength {
   length = FIRST_SLICE_LENGTH;
   /**
    * The estimated time that every `apply` call takes regardless of its length, for example for a synchronous database
-   * commit. Shorter slices can't avoid this time. So a slice may always take `2 * fixedMs`, even if that exceeds
-   * `SLICE_MS`. The estimate is the duration of the latest slice with a single command. Each longer slice lowers the
-   * estimate, in case that duration was an outlier.
+   * commit. Shorter slices can't avoid this time. So the time budget of a slice is `SLICE_MS` or `2 * fixedMs`,
+   * whichever is longer. This leaves at least half of the budget for the commands.
+   *
+   * The estimate is the duration of the latest slice with a single command. Each longer slice lowers the estimate, in
+   * case that duration was an outlier.
    */
   private fixedMs = 0;
 

@@ -271,9 +271,9 @@ export class Forwarder {
       case "stopped":
         return new StoppedError("stopping (the leader)", "the leader is stopping; retry shortly");
       case "indeterminate":
-        // `message` is the reason of the leader's error. Keep `timeout`, but replace any other reason with
-        // `leadershipLost`. Given the reason `stopped`, for example, the caller would think that its own node had
-        // stopped.
+        // The leader got a `ProposalIndeterminateError`, and sent its `reason` as `message`. Every reason except
+        // "timeout" becomes "leadershipLost", because a reason such as "stopped" would make the caller think that its
+        // own node had stopped.
         return new ProposalIndeterminateError(message === "timeout" ? message : "leadershipLost");
       case "tooLarge":
         return new CommandTooLargeError(call instanceof Proposal ? call.payload.length : 0, Number(message));

@@ -95,8 +95,8 @@ export class Dialer {
         const problem = this.#problemOf(greeting);
         if (problem === "") return this.#connected(socket, queue, rest);
         socket.on("error", () => undefined).destroy();
-        // The user must learn that the peer belongs to another cluster. `connections` would not emit this problem if
-        // the peer was already down, because it emits only changes between up and down. So report it in `rejections`.
+        // The user must learn that the peer belongs to another cluster. `#lost` reports nothing if the connection was
+        // already reported as down, so also report this problem as a rejection.
         if (problem.endsWith(ANOTHER_CLUSTER) && !this.#hasMetAnotherCluster) {
           this.#hasMetAnotherCluster = true;
           this.context.rejections.next({ from: this.peer, reason: ANOTHER_CLUSTER });
