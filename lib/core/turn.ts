@@ -216,8 +216,9 @@ export interface FoundInput {
 }
 
 /**
- * Announces that the node is about to stop. A leader normally campaigns again after a failed transfer of leadership,
- * but a stopping leader does not.
+ * Announces that the node is about to stop. A failed transfer of leadership can leave a leader without a lease for the
+ * rest of its term, so the leader normally starts a new election (`campaignAfterFailedTransfer`). After this input, the
+ * leader skips that election.
  */
 export interface StoppingInput {
   readonly type: "stopping";

@@ -94,9 +94,9 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
   /**
-   * The names of the schedules in use on this node (see `ScheduleNode`). Null if the state machine has no client
-   * sessions. The constructor assumes that a state machine with a `notices` property has sessions, because
-   * `withSessions` adds this property.
+   * The names of this node's schedules. `onSchedule` (jobs/on-schedule.ts) uses the set to refuse a duplicate name.
+   * Schedules need client sessions, so this is null if the state machine has none. A state machine counts as having
+   * sessions if it has a `notices` property, which `withSessions` adds.
    */
   readonly scheduleNames: Set<string> | null;
 
@@ -443,7 +443,8 @@ export function checkOptions<C, R, Q, A>(
       problems.push({
         option,
         value: options[option],
-        allowed: "only undefined if `isolate` is true, because functions can't be sent to the node's thread",
+        allowed:
+          "undefined, because functions can't be sent to the node's thread; to use this option, set `isolate` to false",
       });
   }
   if (typeof (dataDir as unknown) !== "string") problems.push({ option: "dataDir", value: dataDir, allowed: "a path" });

@@ -16,7 +16,8 @@ export type AdminMethod = "changeMembership" | "transferLeadership" | "takeSnaps
 export type CommandMethod = "stepDown" | "campaign" | "pauseElections" | "resumeElections" | "compactLog";
 
 /**
- * Committed commands for the state machine. A run has one of two forms:
+ * One or more consecutive committed commands. A batch for the state machine is sent as a list of such runs. A run has
+ * one of two forms:
  * - One encoded command.
  * - `count` consecutive commands that were proposed on this node. The run carries only the ids of their `propose` calls
  *   (`id`, `id + 1`, …), because the application's thread still holds the commands. That thread resolves the calls as

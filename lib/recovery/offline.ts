@@ -58,8 +58,8 @@ export async function recoverAddresses(
       ]);
     const moves = stored.identity?.moves ?? 0;
     // The new addresses are saved outside the log, as a numbered "move" that overrides the addresses in the log
-    // (core/move.ts). Unchanged addresses are left out of the move, because this node's log may be behind. An entry
-    // that arrives later may update such an address, and the move would override that update with the old address.
+    // (core/move.ts). The move leaves out addresses that the log already has. This node's log may be behind, so an
+    // entry that changes such an address may still arrive. If the move listed the address, it would undo that change.
     const all = { ...(before === stored ? {} : state.move?.nodes), ...given };
     const moved = withMove(stored, { number: moves + 1, nodes: all });
     const nodes = Object.fromEntries(
@@ -76,8 +76,8 @@ export async function recoverAddresses(
       "If this directory is a copy, the original must never run again.",
     ];
     if (!(await confirm(statement.join("\n")))) return false;
-    // Skip the write if an earlier move is already in the log and the addresses are the same. This happens when a
-    // script runs the command again.
+    // A script may run the command again after a leader has written the previous move to the log. If the log already
+    // has the given addresses in that case, no new move is needed.
     if (moves === 0 || before !== stored || !isDeepStrictEqual(after, stored))
       await writeMove(dataDir, { number: moves + 1, nodes });
     return true;

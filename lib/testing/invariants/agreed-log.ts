@@ -49,7 +49,8 @@ export class AgreedLog {
       known.previousTerm === previousTerm,
       property,
       () =>
-        `${server} holds ${nameOf(entry)} after an entry of term ${previousTerm}, another log after one of term ${known.previousTerm}`,
+        `${server} holds ${nameOf(entry)} after an entry of term ${previousTerm}, ` +
+        `but another log holds it after an entry of term ${known.previousTerm}`,
     );
     must(
       isSame(known.entry, entry),
@@ -187,9 +188,9 @@ export interface MembershipCall {
   readonly node: NodeId;
   readonly change: MembershipChange;
   /**
-   * An address that this change gives to a member, and that no other change uses. The checks look for this address to
-   * find the change in the log. Null if the change sets no such address: it is deliberately invalid, or it only removes
-   * a server with a corrupt disk.
+   * The simulation tags a change by giving one member an address that no other change uses. The checks search the log
+   * for this address to find the change. Null for the two kinds of change that have no tag: deliberately invalid
+   * changes, and changes that only remove a server with a corrupt disk.
    */
   readonly uniqueAddress: string | null;
   /**

@@ -374,8 +374,8 @@ export class Quorums {
    *    nothing that is durable, and because a server's disk is wiped only after a later configuration has removed the
    *    server.
    * 2. A majority of the `voters` in the newest committed configuration. No candidate can win without the votes of a
-   *    majority of these voters. This is true even if the candidate's log already has the next configuration, because
-   *    the next configuration also requires a majority of the same voters (see `decisionsOverlap`).
+   *    majority of these voters. A candidate may already use a newer, uncommitted configuration, but that
+   *    configuration keeps these voters, either as its voters or as its outgoing voters (see `decisionsOverlap`).
    *
    * The second check ignores the outgoing voters of a joint configuration, because they may lack the entry. For
    * example, a joint configuration with voters a, b, c and outgoing voters x, y, z is committed, and the leader appends
@@ -440,9 +440,9 @@ export class Quorums {
   }
 
   #isOnAQuorum(property: string, configuration: Configuration, { index, term }: LogId): void {
-    // A voter that has lost its data counts as holding the entry. This is safe: that voter's votes no longer count, so
-    // it can't help to elect a leader that lacks the entry. A voter has lost its data if its disk's id (`incarnation`)
-    // differs from the one recorded in the configuration.
+    // A voter has lost its data if its disk's id (`incarnation`) differs from the id in the configuration. Candidates
+    // ignore the votes of such a voter, so it can't help to elect a leader that lacks the entry. The check can
+    // therefore treat this voter as if it still had the entry.
     const hasLostData = (id: NodeId): boolean => {
       const expected = ofNode(configuration.identity?.incarnations, id);
       return expected !== undefined && this.servers.get(id)?.image.incarnation !== expected;
@@ -495,13 +495,15 @@ export function operatorsAreAnsweredOnce(
       unanswered.delete(`change ${outcome.id}`),
       property,
       () =>
-        `${id} answers change ${outcome.id}, which nobody asked for or which is already answered: ${JSON.stringify(outcome)}`,
+        `${id} reports an outcome for change ${outcome.id}, but that request was never made ` +
+        `or was already answered: ${JSON.stringify(outcome)}`,
     );
   for (const outcome of output.transferOutcomes)
     must(
       unanswered.delete(`transfer ${outcome.id}`),
       property,
       () =>
-        `${id} answers transfer ${outcome.id}, which nobody asked for or which is already answered: ${JSON.stringify(outcome)}`,
+        `${id} reports an outcome for transfer ${outcome.id}, but that request was never made ` +
+        `or was already answered: ${JSON.stringify(outcome)}`,
     );
 }
