@@ -14,10 +14,11 @@ export type NewNode = string | NodeInfo;
 /**
  * A change of the cluster's membership: either the whole new membership, or steps that change the current one.
  *
- * `add` adds a server as a learner, which becomes a voter once it has caught up. With `autoPromote: false`, the server
- * stays a learner. If a server is in both `add` and `promote`, the change completes only when the server is a voter.
+ * `add` adds a server as a learner, which becomes a voter once it has caught up. To keep the server a learner, add it
+ * as `{ address, autoPromote: false }`. If a server is in both `add` and `promote`, the change completes only when the
+ * server is a voter.
  *
- * `autoPromote` defaults to true only in `add`. In a change that lists the whole membership, it defaults to false.
+ * A server's `autoPromote` setting defaults to true in `add`, but to false in the `nodes` of a whole membership.
  */
 export type MembershipChange = WholeMembership | MembershipSteps;
 

@@ -36,8 +36,8 @@ export interface ClusterView {
 }
 
 /**
- * The state of the cluster from one change until the next. A change is an event (or other item of the history) that may
- * affect a node's role or be part of an incident. `fact` is the change that begins the frame.
+ * The state of the cluster after `fact`, valid until the next frame. Only the facts in `History.changes` begin a frame.
+ * These facts may affect a node's role, or be part of an incident such as an election or a failure.
  */
 export interface Frame extends ClusterView, Moment {
   readonly fact: Fact;
@@ -46,12 +46,13 @@ export interface Frame extends ClusterView, Moment {
 export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: configurationOf({}) };
 
 /**
- * When a node dies, its peers may notice before the page does. The page is assumed to notice at most this much later.
+ * When a node dies, its peers may notice before the page does. So if the page loses its connection to a node, it
+ * believes the peers that reported the node as unreachable up to this long before.
  */
 const NOTICE_MS = 10_000;
 /**
- * A stall of a node's event loop counts as a pause if it lasts at least this long. If the node loses a peer within
- * `WAKING_MS` after the pause, the pause is taken as the cause (see `LostInPause`).
+ * This duration has two uses. A stall of a node's event loop counts as a pause if it lasts at least this long. And if
+ * the node loses a peer at most this long after waking, the pause is taken as the cause (see `LostInPause`).
  */
 const WAKING_MS = 1000;
 
@@ -104,8 +105,8 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
     const witnesses = [...metrics].filter(([id, own]) => {
       if (hasEnded(own)) return false;
       if ((id === node && !isLink(item)) || history.continuesAfter(id, own.runId, fact)) return true;
-      // The node has no later events, but it may just be an idle follower. It stops being a witness only if the page or
-      // a peer has lost the connection to it.
+      // The node has no later events, but it may just be an idle follower. So the page's connection to it decides.
+      // If the state of that connection is unknown, or the connection is about to be lost, the node's peers decide.
       if (links.get(id) === "Disconnected") return false;
       if (links.has(id) && !soonLost.some((loss) => loss.node === id)) return true;
       return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
@@ -225,8 +226,8 @@ function absenceOf(
   const errors = reports.flatMap(({ unreachable }) => ofNode(unreachable, id) ?? []);
   const [error] = errors;
   if (error === undefined || (isWitness && errors.length <= (reports.length - 1) / 2)) return null;
-  // A node that has just woken from a pause may wrongly report `id` as unreachable (see `LostInPause`). If all
-  // complaints come from such nodes, and some other node has no complaint, `id` counts as present.
+  // A node that has just woken from a pause may wrongly report `id` as unreachable (see `LostInPause`). So `id` counts
+  // as present if only such nodes report it as unreachable, unless every node in `reports` does.
   const awake = reports.filter(({ nodeId }) => lostInPause.get(nodeId)?.has(id) !== true);
   const hasDoubter = errors.length < reports.length;
   if (hasDoubter && awake.every(({ unreachable }) => ofNode(unreachable, id) === undefined)) return null;

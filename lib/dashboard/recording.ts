@@ -76,7 +76,8 @@ function linesOf(values: readonly object[]): Blob {
 export async function openRecording(file: Blob, onProgress?: (share: number) => void): Promise<Recording> {
   if (file.size > MAX_FILE_BYTES)
     throw new Error(
-      `it has ${count(Math.ceil(file.size / 2 ** 20))} MiB, and the limit is ${MAX_FILE_BYTES / 2 ** 20} MiB; record a shorter time`,
+      `it has ${count(Math.ceil(file.size / 2 ** 20))} MiB, and the limit is ${MAX_FILE_BYTES / 2 ** 20} MiB; ` +
+        "make a shorter recording",
     );
   const history = new History();
   let header: Readonly<Record<string, unknown>> = {};

@@ -24,7 +24,7 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
   let before = history.metricsAt(endOf(startMs));
   for (let timeMs = startMs + stepMs; timeMs <= toMs; timeMs += stepMs) {
     const after = history.metricsAt(endOf(timeMs));
-    // Compare two samples of a node only if it has new events and has not restarted. A restart resets its counters.
+    // Leave out the nodes without new events. Also leave out restarted nodes, because a restart resets the counters.
     const pairs = [...after].flatMap(([id, now]) => {
       const then = before.get(id);
       return then?.runId === now.runId && now.seq > then.seq ? [{ then, now }] : [];

@@ -24,7 +24,10 @@ export class PendingCall<T> {
     return this.startedAt + this.timeoutMs;
   }
 
-  /** Created on first use, because the proposals of a node in a worker thread (`lib/isolate`) never need a promise. */
+  /**
+   * The promise is created on first use. A proposal in a worker thread (`lib/isolate`) never uses it, because the
+   * caller's promise lives in the application's thread.
+   */
   get promise(): Promise<T> {
     this.madePromise ??= new Promise((resolve, reject) => {
       this.resolvePromise = resolve;

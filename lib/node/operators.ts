@@ -225,8 +225,8 @@ export interface ActiveLeadership {
 export function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
   return defer(() => {
     const { seq, leadership } = node.metrics.value;
-    // `of(null)` makes `scan` emit the initial leadership, which may start a job at once. `node.events` comes first in
-    // `merge`, so it is already subscribed by then and no event is missed.
+    // `of(null)` makes `scan` emit the initial leadership, which may start a job at once. `merge` subscribes to
+    // `node.events` first, so that no event is missed while the job starts.
     //
     // `scan` skips the events up to `seq`, because the initial leadership already reflects them. Such events arrive if
     // this subscription was made in an event handler: the node updates its metrics for a whole turn before it publishes

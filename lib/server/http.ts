@@ -159,9 +159,9 @@ export class HttpService {
   }
 
   /**
-   * Runs expensive tasks one at a time, and pauses after each task for as long as the task took. The pauses keep the
-   * server responsive. Node.js accepts only one connection per event loop iteration, so if every iteration were slow, a
-   * health check would wait a long time in the accept queue.
+   * Runs expensive tasks one at a time, and pauses after each task for as long as the task took. Without the pauses,
+   * the tasks could make every event loop iteration slow. Node.js accepts only one connection per iteration, so a new
+   * connection, such as a health check, would then wait a long time to be accepted.
    */
   paced(task: () => void): Promise<void> {
     let startedAt = 0;

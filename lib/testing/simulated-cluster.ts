@@ -57,9 +57,9 @@ export class SimulatedCluster {
   /** True once the simulation begins its final shutdown. From then on, no server is restarted. */
   isEnding = false;
   /**
-   * The servers of a second cluster, by id. The `foreign cluster` fault starts that cluster, and gives it ids that this
-   * cluster uses too. Each value is a function that delivers a message to the foreign server. `observeMessage` calls
-   * it, so a message for `n2` reaches the `n2` of both clusters.
+   * For each server of a second cluster, a function that delivers a message to that server. The `foreign cluster` fault
+   * starts the second cluster with ids that this cluster uses too. `observeMessage` calls these functions, so a message
+   * for `n2` reaches the `n2` of both clusters.
    */
   readonly foreigners = new Map<NodeId, (from: NodeId, message: PeerMessage) => void>();
   /**

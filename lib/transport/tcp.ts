@@ -144,9 +144,9 @@ export class TcpTransport implements Transport {
 
   send(to: NodeId, message: PeerMessage): void {
     if (this.#state.type !== "running") return;
-    // If our connection to the peer is down, fall back to the connection that the peer has opened to us. Our connection
-    // may be down only because we dial an outdated address: while this node catches up, it takes its peers' addresses
-    // from old configuration entries.
+    // If our connection to the peer is down, fall back to the connection that the peer has opened to us. We may be
+    // dialing an outdated address of a healthy peer: while this node catches up, it takes its peers' addresses from old
+    // configuration entries.
     const dialer = this.#dialers.get(to);
     const connection = dialer?.isDown === false ? dialer : (this.#state.listener.linkFrom(to) ?? dialer);
     if (connection === undefined || connection.queue === null) return;

@@ -117,8 +117,8 @@ export class Segments {
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
     await this.#active.write(bytes, offset);
 
-    // The disk may have been reported as full because a snapshot from the leader did not fit. New entries show that the
-    // node no longer needs that snapshot, so clear the report.
+    // If a snapshot from the leader did not fit on the disk, the storage reports a full disk. A node that appends
+    // entries again no longer needs that snapshot, so stop reporting a full disk because of the snapshot.
     if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot");
     const isFirstOfSegment = this.#latest !== number;
     this.#latest = number;
@@ -211,7 +211,8 @@ export class Segments {
   async #beginNext(bytes: number): Promise<void> {
     const ended = this.#active;
     const next = this.#nextOf(2 * SECTOR_BYTES + bytes, this.#next);
-    this.#next = next.catch(() => null); // if the end mark can't be written, `close` closes the next segment
+    // Keep the new segment in `#next`, so that `close` still closes it if writing the end mark fails.
+    this.#next = next.catch(() => null);
     const segment = await next;
     const mark = encodeEndOfSegment();
     placeRecord(mark, { salt: ended.salt, offset: this.#position, sequence: this.#sequence + 1 });
@@ -237,8 +238,8 @@ export class Segments {
   #createAhead(): Promise<Segment | null> {
     const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
       if (!isOutOfSpace(error)) {
-        // The node sees this error only when an append needs the new segment. While the disk is reported as full, the
-        // node refuses commands, so such an append might never come. Therefore clear the report.
+        // If an earlier attempt has reported a full disk, withdraw that report. Otherwise the node would keep refusing
+        // commands, and might never make the append that needs this segment and throws this error.
         this.disk.shortages.noteSpace("nextSegment");
         throw error;
       }
@@ -283,6 +284,8 @@ export interface Extent {
  * Maps log indexes to places in the segments. Every entry of the log is in one extent. Neighbouring blocks share an
  * extent. Compared with tracking each block separately, this takes less memory and makes reading small records three
  * times faster.
+ *
+ * In this example, the record in segment 8 truncates the log after entry 3, and appends new entries 4' and 5':
  *
  * ```
  * segment 7   record [1 2 3] · record [4]       segment 8   record, previousIndex 3 [4' 5']

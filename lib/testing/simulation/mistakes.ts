@@ -18,8 +18,8 @@ import type { SimulatedServer } from "./server.js";
 
 /**
  * A server loses its data and starts again under its old id, as a container without a volume does. The server may be a
- * voter, a learner, or a removed server that is added again later. The fault hits only one member at a time, because
- * data lost by a majority can't be recovered.
+ * voter, a learner, or a removed server that is added again later. The fault is skipped while any member has not yet
+ * recovered from an earlier loss, because data lost by a majority can't be restored.
  */
 export function lostDisk(cluster: SimulatedCluster, dice: Dice): boolean {
   const victim = dice.pick(cluster.servers);

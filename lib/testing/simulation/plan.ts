@@ -146,8 +146,8 @@ export function planOf(seed: number): SimulationPlan {
     node: {
       electionTimeoutMinMs,
       // Thesis §9.3: the range of election timeouts must be wider than a round trip, or every election may end in a
-      // split vote. Rounding to `granularityMs` makes simultaneous timeouts more likely, so the range grows with
-      // `granularityMs`.
+      // split vote. Timers are rounded up to multiples of `granularityMs`, which makes simultaneous timeouts more
+      // likely. To make up for that, the range is at least 20 ms plus ten times `granularityMs` wide.
       electionTimeoutMaxMs: Math.max(
         electionTimeoutMinMs * dice.pick([1.05, 1.2, 2]),
         electionTimeoutMinMs + 20 + 10 * granularityMs,
