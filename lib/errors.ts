@@ -197,9 +197,9 @@ export class TimeoutError extends RaftError {
 }
 
 /**
- * The node is not running: it has not started, is stopping, has stopped or has failed. If a follower has forwarded the
- * call, the node that is not running may be the leader. `start()` also rejects with this error if `start()` or `stop()`
- * has been called before.
+ * The node is not running: it has not started, is stopping, has stopped or has failed. A running follower also rejects
+ * a call with this error if it forwarded the call to a leader that is stopping. `start()` rejects with this error if
+ * `start()` or `stop()` has been called before.
  */
 export class StoppedError extends RaftError {
   override readonly name = "StoppedError";
@@ -286,8 +286,8 @@ export interface ConfigProblem {
   readonly value: unknown;
   readonly allowed: string;
   /**
-   * True if no option has this name. `allowed` then holds advice, such as a similar name. `value` is then undefined,
-   * because the real value may be a secret.
+   * True if no option has this name. `allowed` then holds advice, such as a similar name. `value` is left undefined,
+   * because a misspelled option may hold a secret, such as a token.
    */
   readonly isUnknown?: boolean;
 }

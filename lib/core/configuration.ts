@@ -29,8 +29,8 @@ export interface Configuration {
 }
 
 /**
- * Identifies a cluster and the data of its voters (`identity.ts`). An incarnation is a number that identifies a
- * server's data. A server that loses its data gets a new incarnation.
+ * Tells this cluster apart from other clusters, and reveals voters that have lost their data (see `identity.ts`). Each
+ * server's stored data has an identifying number, its incarnation. A server that loses its data gets a new incarnation.
  */
 export interface ClusterIdentity {
   /**

@@ -51,8 +51,8 @@ export interface Introduction {
    */
   readonly founders: number;
   /**
-   * If the receiver is no longer a member: the sender's last committed entry, at which the removal is in effect.
-   * `ORIGIN` if there is no removal to report.
+   * `ORIGIN`, unless the sender reports that the receiver is no longer a member. In that case, the sender's last
+   * committed entry, which need not be the entry that removed the receiver.
    */
   readonly removedAt: LogId;
 }

@@ -63,13 +63,13 @@ function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress,
   if (waitsFor !== null && !isOverdue) return;
   if (needsSnapshot(raft, peer)) sendSnapshot(raft, peer);
   else if (isOverdue)
-    sendAppend(raft, leadership, peer, []); // empty, because the entries already sent may have arrived
+    sendAppend(raft, leadership, peer, []); // don't resend the entries: the peer may already have them
   else sendNext(raft, leadership, peer, CATCH_UP_BYTES); // keep it small, because the peer may reject it
 }
 
 /**
- * Sends new entries within the peer's window. If earlier appends may have been lost, also sends an empty append to find
- * out. If not, tells the peer of any new commit.
+ * Sends new entries within the peer's window. Then sends an empty append if earlier appends may have been lost; the
+ * reply shows whether they arrived. If no loss is suspected, tells the peer of any new commit instead.
  */
 function streamTo(
   raft: RaftState,

@@ -34,9 +34,9 @@ export class RaftState {
   /** The server that got this server's vote in `term` (§5.2). */
   votedFor: NodeId | null = null;
   /**
-   * Each reply to a leader promises that this server will not vote for a certain time (see `lease.ts`). This field is
-   * that time, in ms. If promises of different lengths may still be in effect, the field holds the longest time. The
-   * value is stored with term and vote.
+   * How long this server promises not to vote after each reply to a leader (see `lease.ts`). Stored with term and vote,
+   * so that the server keeps its promise after a restart. If the server restarts with a shorter election timeout, the
+   * old, longer value stays at least until the old promise has expired.
    */
   promiseMs = 0;
   role: RoleState = { type: "follower" };
@@ -98,7 +98,7 @@ export class RaftState {
   pausedTimeouts = 0;
   /** How many terms this server has entered since it last knew a leader. */
   termsWithoutLeader = 0;
-  /** After the application has made it step down, this server refuses leadership until this time. */
+  /** This server refuses leadership until this time, because the application has asked it to step down. */
   noLeadershipBefore = -Infinity;
 
   /** The ongoing transfer of leadership, which this server began as leader; null for none. */
@@ -246,7 +246,7 @@ export class LeaderState {
   isLeaseVoid = false;
   lastTurnAt: number;
   /**
-   * When this leader last resumed after its process seemed to be paused. From this time, the peers get one more
+   * The time at which this leader's process last woke up from an apparent pause. From then on, the peers get one more
    * election timeout to answer before the leader steps down.
    */
   awakeSince = -Infinity;

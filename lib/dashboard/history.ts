@@ -29,8 +29,9 @@ interface Track {
   clockOffsetMs: number;
   lastEvent: RaftEvent | undefined;
   /**
-   * The sum of all jumps of the node's wall clock. A process pause can look like a jump forward followed by a jump
-   * back, and the two jumps cancel out in the sum.
+   * The sum of all jumps of the node's wall clock. The page warns about this sum, not about single jumps, to avoid
+   * false alarms. A node reads an event's `at` before its `wallTime`, so a process pause between the two looks like a
+   * jump forward. The node's next turn then shows an equal jump back.
    */
   jumpedMs: number;
   /** For each kind of event in `FLOODS`, the time of the last event that counted as a change. */
@@ -39,9 +40,9 @@ interface Track {
 
 const CHECKPOINT_EVERY = 1000;
 /**
- * The estimated memory per node in a frame. A frame holds the status of every node, and the page computes a frame for
- * each change (see cluster.ts). Frames count towards the history's `maxBytes`, so that this limit also bounds their
- * memory and the time to compute them.
+ * For each change, the page computes a "frame" with the status of every node (see cluster.ts). This constant estimates
+ * a frame's memory per node. Frames count towards the history's `maxBytes`, so `maxBytes` also limits their memory and
+ * the time to compute them.
  */
 const FRAME_BYTES_PER_NODE = 1000;
 export const MAX_ITEM_CHARACTERS = 256 * 1024;
@@ -368,8 +369,9 @@ export class History {
   }
 
   /**
-   * Drops `bytes` of the oldest facts. For each node, up to two of these facts survive: the last checkpoint, and the
-   * last `Connected` or `Disconnected`. The survivors become the start of the history, and get a negative `order`.
+   * Removes the oldest facts until `bytes` are freed. Puts up to two placeholders for each node in their place: a
+   * `CurrentState` with the metrics of the last removed checkpoint, and the last removed `Connected` or `Disconnected`.
+   * A negative `order` marks a fact as a placeholder.
    */
   #dropOldest(facts: readonly Fact[], bytes: number): Fact[] {
     const beginning = new Map<string, Fact>();
@@ -407,7 +409,10 @@ function isRepeated({ link, metrics }: Track, item: Item): boolean {
   return isEvent(item) && item.runId === metrics.runId && item.seq <= metrics.seq;
 }
 
-/** True if the metrics differ in a field that routine events don't change, such as the role or the term. */
+/**
+ * True if `after` differs from `before` in a field that routine events don't change, such as the role or the term. Then
+ * the page has missed a change between the two.
+ */
 function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
   const fields = ["runId", "runningState", "role", "term", "leaderId", "membership", "unreachable"] as const;
   return fields.some((field) => JSON.stringify(before[field]) !== JSON.stringify(after[field]));

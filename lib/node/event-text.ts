@@ -348,7 +348,7 @@ function because(reason: keyof typeof REASONS): string {
   return becauseText(reason);
 }
 
-/** Like `because`, for a sentence about a leader and its peer. Names the node, because "it" could mean either. */
+/** Like `because`, but replaces "it" with the id of the leader or of the peer, since "it" could mean either. */
 function becauseOfPeer(reason: keyof typeof REASONS, leader: string, peer: string): string {
   if (reason === "leadershipLost") return `, because ${leader} no longer leads`;
   return because(reason).replace("because it ", `because ${peer} `);

@@ -19,9 +19,9 @@ const RETRY_MS = 1;
  */
 export class SnapshotKeeper {
   /**
-   * Set once the log or a snapshot needs a newer version of the state machine. From then on, no snapshots are taken.
-   * The reason: a snapshot from the leader advances `applied` even if the state machine is too old to restore it. A new
-   * snapshot would then store the old state under that newer index.
+   * Set once the log or a snapshot needs a newer version of the state machine. From then on, no snapshots are taken,
+   * because the state may not match `applied`: installing the leader's snapshot advances `applied` even if the state
+   * machine is too old to restore that snapshot.
    */
   outdated: OutdatedError | null = null;
   /** The last entry that the state machine has applied. */
@@ -189,8 +189,8 @@ export class SnapshotKeeper {
   }
 
   /**
-   * Returns the index through which to compact the log after a snapshot at `last`. Keeps `keepEntries` entries. A peer
-   * that was sent an earlier snapshot still needs the entries after `catchUpIndex`. These are kept too, if they fit in
+   * Returns the index through which to compact the log after a snapshot at `last`. Keeps `keepEntries` entries. Also
+   * keeps the entries that peers still need to catch up from an earlier snapshot, if these entries fit in
    * `catchUpBytes`.
    */
   private compactionIndex(last: LogIndex, { keepEntries, catchUpBytes }: SnapshotPolicy): LogIndex {

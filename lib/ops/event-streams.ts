@@ -42,8 +42,8 @@ const DRAINS_PER_TURN = 4;
  * range. A client that stops reading is disconnected.
  *
  * With `?metrics=true`, a client can track the node's metrics. It gets a `CurrentState` with the full metrics at the
- * start and after each gap, and updates the metrics from the events that follow. Such a client also receives the
- * summary: the important older events, such as elections, that the history keeps when it drops the rest.
+ * start and after each gap, and updates the metrics from the events that follow. The history keeps important events,
+ * such as elections, longer than the others. Only a client with `?metrics=true` can receive these older events.
  */
 export class EventStreams {
   readonly #history: RecentEvents;

@@ -25,8 +25,8 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
   /** The state machine on every node. Default: the built-in machine that `plan.workload` names. */
   readonly machine?: SimulatedMachine<C, R, Q, A>;
   /**
-   * Random decisions to leave out. A decision is one fault, one action of an operator, or one action of the clients.
-   * Leaving out a decision does not change the random numbers of the others. Examples:
+   * Names the faults, operator actions and client actions to leave out of the run. Each fault or action is called a
+   * "decision". Leaving out a decision does not change the random numbers of the others. Examples:
    *
    * - `crash`: all crashes.
    * - `f3-9`: the faults 3 to 9.

@@ -30,8 +30,9 @@ export class Link {
   readonly #reader: FrameReader;
   #silentIntervals = 0;
   /**
-   * The peer may request one receipt for every `RECEIPT_BYTES` that it sends. This field holds the bytes received so
-   * far, minus `RECEIPT_BYTES` for each request. A negative value means that the peer has requested too many receipts.
+   * The peer may request one receipt for every `RECEIPT_BYTES` that it sends. This counter grows with each received
+   * byte, and drops by `RECEIPT_BYTES` with each request. If it turns negative, the peer has requested too many
+   * receipts.
    */
   #bytesWithoutReceipt = 0;
   #unwrittenReceipts = 0;
