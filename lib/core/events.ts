@@ -86,8 +86,8 @@ export interface EventBodies {
    */
   QuorumCheckExtended: { readonly sleptMs: number };
   /**
-   * From now on this node leaves campaigning to the other voters, and accepts no transfer of leadership. It still votes
-   * and follows. If it leads, it remains the leader. It campaigns only after five election timeouts without a leader.
+   * From now on this node campaigns only as a last resort, after five election timeouts without a leader. It accepts no
+   * transfer of leadership. It still votes and follows. If it leads, it remains the leader.
    */
   ElectionsPaused: { readonly role: Role };
   ElectionsResumed: { readonly role: Role };
@@ -110,8 +110,10 @@ export interface EventBodies {
   /** This node gave its vote or pre-vote. The reply is sent once term and vote are durable. */
   VoteGranted: { readonly to: NodeId; readonly forTerm: Term; readonly preVote: boolean };
   /**
-   * This node refused its vote or pre-vote. `to` is this node's own id if the application asked it to campaign, and the
-   * node refused because it has recently heard from a leader.
+   * This node refused to give its vote or pre-vote to the candidate `to`.
+   *
+   * The event is also emitted if the application asks this node to campaign, but the node has recently heard from a
+   * leader. In that case `to` is this node's own id.
    */
   VoteRejected: {
     readonly to: NodeId;
@@ -340,9 +342,9 @@ export interface EventBodies {
   /** The disk has space again after `StorageFull`. */
   StorageFreed: object;
   /**
-   * The entry at `index` needs a newer version of the reducer or state machine. `index` is null if it is a snapshot
-   * that needs the newer version. Until it is restarted, the node applies nothing and refuses calls, but it still votes
-   * and stores entries.
+   * An entry or a snapshot needs a newer version of the reducer or state machine. `index` is the entry's index, or null
+   * for a snapshot. The node applies nothing and refuses calls until it is restarted. It still votes and stores
+   * entries.
    */
   ApplyingStopped: { readonly version: number; readonly neededVersion: number; readonly index: LogIndex | null };
   CorruptionDetected: { readonly where: string; readonly action: "refusedToStart" | "stopped" | "discarded" };
@@ -362,7 +364,10 @@ export interface EventBodies {
   MessagesDropped: { readonly count: number; readonly queue: "inbound" | "outbound" };
   /**
    * ⊞ The `reporter` (an option of the node) threw `count` exceptions since the last event of this kind. The reporter
-   * still receives events. If an RxJS `Subscriber` object was passed to `events.subscribe`, its exceptions count too.
+   * still receives events.
+   *
+   * Exceptions from subscribers of `events` are normally not counted, because RxJS catches them first. They are counted
+   * only if the subscriber is an instance of RxJS's class `Subscriber`, rather than a callback or a plain observer.
    */
   SubscriberFailed: { readonly error: string; readonly count: number };
 }

@@ -5,10 +5,10 @@
  * began. The lease (thesis §6.4.1), check-quorum (thesis §6.2) and linearizable reads (thesis §6.4) depend on this
  * knowledge.
  *
- * A reply also contains a promise: the follower will not vote for `promiseMs` after receiving the round. `promiseMs` is
- * the follower's own shortest election timeout. Because the reply states this value, servers can safely use different
- * timeouts. The lease is valid as long as a quorum is bound by such promises. A follower writes `promiseMs` to disk
- * before it replies, so it keeps the promise even if it restarts with a shorter timeout.
+ * A reply also contains a promise: the follower will not vote until `promiseMs` have passed since it received the
+ * round. `promiseMs` is the follower's own shortest election timeout. Because the reply states this value, servers can
+ * safely use different timeouts. The lease is valid as long as a quorum is bound by such promises. A follower writes
+ * `promiseMs` to disk before it replies, so it keeps the promise even if it restarts with a shorter timeout.
  */
 import { isOnlyVoter, quorumReached } from "./configuration.js";
 import type { NodeId } from "./entry.js";

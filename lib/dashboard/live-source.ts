@@ -338,8 +338,8 @@ export class LiveSource implements Source {
           this.#updates.next({ type: "items", node, items: items.filter(isNews) });
         }),
       );
-    // An idle node has no events, so a quiet stream is not always broken. A poll counts as silent only if its `seq`
-    // shows that the node has events which the stream has not delivered.
+    // Detect a stalled stream. Silence alone proves nothing, because an idle node has no events. So `silentPolls`
+    // counts only the polls that show that the stream has not delivered the node's last event (`seq`).
     const polls = timer(POLL_MS).pipe(
       switchMap(() => this.#poll(link)),
       tap(({ seq }) => {

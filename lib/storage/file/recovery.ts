@@ -124,7 +124,7 @@ async function verifyLog(
     throw damage(
       "snapshot",
       found.compacted.index,
-      `the log begins after this index, but the snapshot ends at ${covered}`,
+      `the log begins at index ${found.compacted.index + 1}, but the snapshot ends at ${covered}`,
     );
   if (snapshot !== null && !(await containsEntry(found, snapshot.last, reader)))
     await writer.submit({ type: "reset", last: snapshot.last });
