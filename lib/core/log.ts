@@ -130,8 +130,8 @@ export class RaftLog {
   }
 
   /**
-   * Returns the last entry at or before `index` whose term is at most `term`. Returns `ORIGIN` if that entry is
-   * before `compacted`.
+   * Returns the last entry at or before `index` whose term is at most `term`. The search goes back as far as
+   * `compacted`, and returns `ORIGIN` if it finds no such entry.
    *
    * This method speeds up the search for the last entry that two logs share (§5.3). Suppose that the other log has
    * `term` at `index`. Terms never decrease along a log, so the other log has no higher term up to `index`. Entries of

@@ -16,15 +16,15 @@ export class PeerProgress {
    * have, because the peer can't commit beyond that entry.
    */
   sentCommit: LogIndex = 0;
-  /** The newest round of heartbeats that the peer has answered, or "echoed" (see `lease.ts`); 0 for none. */
+  /** The newest round of heartbeats that the peer has answered; 0 for none. `lease.ts` calls an answer an "echo". */
   ackedRound = 0;
   /** The newest round that the peer answered with a promise not to vote for a while; 0 for none. */
   promisedRound = 0;
-  /** The leader's lease can rely on the peer not voting before this time, monotonic ms. */
+  /** The time (monotonic ms) until which the peer has promised not to vote. The leader's lease relies on it. */
   promisedUntil = -Infinity;
   /**
-   * A peer whose election timeout is shorter than the leader's needs heartbeats at this interval. Infinity for all
-   * other peers.
+   * If the peer has a shorter election timeout than the leader, the leader must send heartbeats at least this often.
+   * Otherwise Infinity.
    */
   heartbeatIntervalMs = Infinity;
   lastContactAt: number | null = null;

@@ -149,9 +149,10 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Answers a query from this node's state machine (thesis §6.4). Unless the read is `stale`, a follower asks the
-   * leader for the read index, and waits until its own state machine has applied the log up to this index. If a
-   * follower needs more than 100 ms to receive and install a snapshot, it refuses proposals, `linearizable` reads and
-   * `lease` reads for the rest of the installation.
+   * leader for the read index, and waits until its own state machine has applied the log up to this index.
+   *
+   * A follower that is catching up from a snapshot refuses `linearizable` reads, `lease` reads and proposals. The
+   * refusals begin 100 ms after the snapshot starts to arrive, and end when it is installed.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */
@@ -164,8 +165,10 @@ export interface RaftNode<C, R, Q = never, A = never> {
   proposeBatch(commands: readonly C[], options?: CallOptions): Promise<Applied<R>[]>;
 
   /**
-   * The greatest possible age of a `stale` answer, ms. Infinity until this node has answered a linearizable or lease
-   * read. After the computer was suspended, the value includes the suspension (isolated nodes) or is Infinity (others).
+   * The greatest possible age of a `stale` answer, ms. A linearizable or lease read proves that this node's state was
+   * up to date when the read began, so the age counts from the latest such read that this node has answered. Infinity
+   * before the first such read. After the computer was suspended, the value either includes the time of the suspension
+   * (isolated nodes) or returns to Infinity (other nodes).
    */
   readonly stalenessMs: number;
 
@@ -182,9 +185,11 @@ export interface RaftNode<C, R, Q = never, A = never> {
 
   /**
    * Transfers leadership to a voter (thesis §3.10). Resolves with the id of the new leader. Works on any member.
-   * Proposals are refused during the transfer. The leader gives up its lease for the rest of the term when it tells the
-   * target to start an election. If the transfer fails after that point, the leader at once starts an election itself,
-   * to get a new term and a new lease.
+   * Proposals are refused during the transfer.
+   *
+   * Once the target has the whole log, the leader tells it to start an election. From then on, the leader has no lease
+   * in this term. If the transfer then fails, the leader at once starts an election itself, to get a new term and a new
+   * lease.
    * @param to the new leader. Default: the voter with the longest log. Voters that don't answer or that decline
    * leadership are passed over.
    * @param options the time limit is `electionTimeoutMaxMs` by default.

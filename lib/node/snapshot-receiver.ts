@@ -35,8 +35,8 @@ interface Reception {
   /** The number of bytes that were acknowledged to the sender. Less than `received` while the disk is too slow. */
   acknowledged: number;
   /**
-   * `term` and `attempt` identify the sender's latest attempt. A new attempt begins with each transfer, and each time
-   * the sender goes back to send missing chunks again.
+   * `term` and `attempt` identify the sender's latest attempt. The sender begins a new attempt whenever it starts a
+   * transfer or goes back to resend missing chunks.
    */
   term: Term;
   attempt: number;

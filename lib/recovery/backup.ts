@@ -59,8 +59,8 @@ export async function* encodeBackup({ meta, chunks }: ExportedSnapshot): AsyncGe
   const info: BackupInfo = { last: meta.last, takenAt: new Date().toISOString(), bytes: meta.bytes };
   let header = Buffer.from(`${JSON.stringify({ format: FORMAT, version: VERSION, ...info })}\n`);
   const hash = createHash("sha256").update(header);
-  // Yield the header together with the first chunk, not before the loop. A consumer may stop at any `yield`. Inside the
-  // loop, `for await` then closes `chunks`. Before the loop, nothing would close it.
+  // Yield the header together with the first chunk, not before the loop. If the consumer stops at a `yield` inside the
+  // loop, `for await` closes `chunks`. If it stopped at a `yield` before the loop, `chunks` would stay open.
   for await (const chunk of chunks) {
     hash.update(chunk);
     yield Buffer.concat([header, chunk]);

@@ -18,9 +18,9 @@ interface HistoryFailure<Operation, Result> {
  * - The failure does not depend on the removed calls. To test this, the shrinker puts them back with unknown outcomes,
  *   so that each may or may not have happened, and checks that the history still fails. Without this test, removing a
  *   write could create a new failure: a later read would return a value that nobody wrote.
- * - The culprit is still the only wrong call. To test this, the shrinker lets the culprit take effect at any time, and
- *   checks that the remaining calls become linearizable. (Some results are impossible at any time, such as a read of a
- *   value that was never written. In that case, the test gives the culprit an unknown outcome instead.)
+ * - The culprit is still the only wrong call. To test this, the shrinker stretches the culprit over the whole history,
+ *   so that it may take effect anywhere in the order, and checks that the history becomes linearizable. (Stretching
+ *   can't fix a read of a value that nobody wrote, for example. Such a culprit gets an unknown outcome instead.)
  */
 export class HistoryShrinker<State, Operation, Result> {
   #stepsLeft: number;
@@ -56,8 +56,8 @@ export class HistoryShrinker<State, Operation, Result> {
     let left = [...kept].sort((a, b) => a.start - b.start);
     let dropped: readonly Call<Operation, Result>[] = [];
     for (let size = Math.ceil(left.length / 2), before = Infinity; size > 0 && this.#stepsLeft > 0;) {
-      // Start at the end, because a call can often be removed only after the later calls that depend on it. Successive
-      // groups overlap, so that two neighbours that can only be removed together end up in the same group.
+      // Start at the end, because a call can often be removed only after the later calls that depend on it. Sometimes
+      // two adjacent calls can only be removed together. The groups overlap, so that some group contains both.
       for (let end = left.length; end > 0; end = Math.min(end - Math.ceil(size / 2), left.length)) {
         const group = left.slice(Math.max(0, end - size), end).filter((call) => call !== culprit);
         const rest = left.filter((call) => !group.includes(call));

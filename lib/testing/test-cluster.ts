@@ -38,7 +38,10 @@ export interface TestCluster<M> extends AsyncDisposable {
   readonly members: readonly M[];
   /** The network between the members. It can also lose and delay messages. */
   readonly network: MemoryNetwork;
-  /** The clock of all members. It ignores fake timers, and stands still while the process is stalled. */
+  /**
+   * The clock of all members. A test runner's fake timers don't affect it. It stands still while the event loop is
+   * blocked, for example at a breakpoint.
+   */
   readonly clock: Clock;
   /** Returns the member with this id. @throws {StoppedError} if it was stopped by `stop()` or `close()`. */
   member(id: NodeId): M;

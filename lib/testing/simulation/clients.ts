@@ -238,7 +238,8 @@ export class RoamingClient {
   #sequence = 0;
   #isActive = true;
   /**
-   * True once the client has missed the result of an attempt. That attempt may have put the current command in the log.
+   * True if the current command may be in the log without the client's knowledge: an attempt timed out, ended with an
+   * unknown outcome, or went to two nodes (the client reads only the first answer).
    */
   #mayBeInLog = false;
 

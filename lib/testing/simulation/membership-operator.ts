@@ -300,8 +300,8 @@ const MEMBERSHIP_CHANGES: Readonly<
  * Builds a change that replaces `lost`, a server with a corrupt disk. If no other server is available, the change only
  * removes `lost`.
  *
- * Unlike `removal`, this function does not mark a plain removal (see `MembershipView.describe`). The mark would change
- * the address of a remaining member. With one voter already lost, the leader may find it unsafe to change another
+ * A change that only removes `lost` gets no mark (see `MembershipView.describe`), because the mark would have to go
+ * into the address of a remaining member. With one voter already lost, the leader may find it unsafe to change another
  * voter's address. The change would then wait until its timeout, and block all later attempts to repair.
  */
 function replacement(view: MembershipView, lost: NodeId): WantedChange | null {

@@ -103,9 +103,11 @@ const ROUND_TRIP_EXPIRY_MS = 30_000;
  *
  * A fixed limit would be too large for a low-bandwidth link, or too small for a high-latency link. Instead, the limit
  * is the amount of data that the peer has acknowledged recently. "Recently" means within the minimum round-trip time
- * plus `TARGET_DELAY_MS`: with a 10 ms round trip, the last 60 ms. As long as a round trip takes less than this period,
- * more data is acknowledged per period than is in flight, so the window grows. It stops growing when data spends about
- * `TARGET_DELAY_MS` in buffers along the way.
+ * plus `TARGET_DELAY_MS`: with a 10 ms round trip, the last 60 ms.
+ *
+ * A busy link acknowledges one full window per round trip. If round trips take 20 ms, those 60 ms contain three full
+ * windows, so the window grows. But once the link is saturated, a larger window only fills buffers and slows the round
+ * trips. The growth ends when a round trip takes the whole 60 ms, of which `TARGET_DELAY_MS` are spent in buffers.
  *
  * The minimum round-trip time can expire (`ROUND_TRIP_EXPIRY_MS`). Before it is measured afresh, the link is drained:
  * the sender waits for all outstanding receipts and restarts with the smallest window. Without draining, the
