@@ -51,9 +51,9 @@ export function notPlainData(path: readonly (string | number)[], problem: string
  * Checks that a reducer's state is plain data, and freezes all its arrays and objects. A frozen state can't change, so
  * it can be written to a snapshot while the reducer applies later actions. JavaScript can't freeze the content of a
  * `Date` or a `Uint8Array`.
- * @param previous an earlier, already checked state. Objects that `state` shares with `previous` are not checked again,
- * unless they have moved to a parent with another path. For example, the elements that remain in `state.todos` after a
- * `filter` are skipped.
+ * @param previous an earlier, already checked state. An object is not checked again if it has the same parent path in
+ * both states. For example, a todo that remains in `state.todos` after a `filter` is skipped, even if its index has
+ * changed. A todo that has moved to `state.done` is checked again.
  * @throws {EncodingError} if a snapshot could not restore the state exactly.
  */
 export function freezeState<S>(state: S, previous?: S): S {

@@ -53,8 +53,10 @@ const PAUSED_TIMEOUTS = 5;
 
 /**
  * True if this server's elections are paused, but it has waited so long for a leader that it campaigns anyway. It must
- * do so, because it may be the only running voter whose log is new enough to win (§5.4.1). The result stays true after
- * the server has won. `transfer.ts` relies on this to hand leadership to another voter as soon as possible.
+ * do so, because it may be the only running voter whose log is new enough to win (§5.4.1).
+ *
+ * This function still returns true after the server has become leader. `transfer.ts` then hands leadership to another
+ * voter as soon as possible.
  */
 export function isLastResort(raft: RaftState): boolean {
   return raft.pausedTimeouts > PAUSED_TIMEOUTS;

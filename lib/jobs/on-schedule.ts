@@ -171,15 +171,12 @@ class Schedule {
     this.createdAt = Math.floor(settings.clock.wallTime());
   }
 
-  /**
-   * Runs slots while this node leads, until the signal aborts. If `progress.attempt` is 0, the latest slot has
-   * finished.
-   */
+  /** Runs slots while this node leads, until the signal aborts. */
   async lead(context: JobContext): Promise<void> {
     const { signal } = context;
     let progress = await this.takeOver(signal);
     while (!signal.aborted) {
-      const { slot, attempt } = progress;
+      const { slot, attempt } = progress; // `attempt` is reset to 0 when the slot finishes
       if (attempt === 0) progress = await this.run(await this.nextSlot(slot, signal), 1, context);
       else if (slot === this.completedSlot) progress = await this.finish(slot, signal);
       else if (attempt < this.settings.maxAttempts) progress = await this.run(slot, attempt + 1, context);

@@ -144,8 +144,9 @@ export class JobRunner<T> implements Job {
   }
 
   /**
-   * Returns the values of the job for one subscription. At first, each subscription starts its own runs. When a run
-   * returns a promise, that subscription's `runs` becomes `asyncRuns`, and all other subscriptions switch to it.
+   * Returns the values of the job for one subscription. At first, each subscription calls the job separately. The first
+   * subscription that gets a promise from the job stores its stream in `asyncRuns`. All other subscriptions then switch
+   * to that stream.
    */
   private runsFor(subscription: Subscription): Observable<T> {
     const runs: Observable<T> = activeLeadership(this.node).pipe(
@@ -205,9 +206,9 @@ export class JobRunner<T> implements Job {
       }
       const values = from(result);
       this.ownSubscription.unsubscribe();
-      // End the run as soon as its owner unsubscribes, without waiting for the `share` in `runsFor`. `share` emits an
-      // error first and ends the run afterwards. A downstream `retry()` would start the next run in between, while this
-      // run is still active.
+      // End the run as soon as its owner unsubscribes. This matters when the job's Observable errors: the `share` in
+      // `runsFor` passes the error on first, and ends the run only afterwards. In between, a downstream `retry()` would
+      // start the next run while this run is still active.
       if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The leadership may have ended during the call of the job.
       if (this.wasSubscribed && !subscriber.closed) values.subscribe(subscriber);

@@ -176,8 +176,8 @@ export class ClientCalls {
   }
 
   /**
-   * Answers the calls that waited for the entries in `range`. Called after the core has learned that these entries are
-   * applied, or when the node stops or fails.
+   * Answers the calls that waited for the entries in `range`. Normally called in the turn in which the core learns that
+   * these entries are applied. If the node stops or fails before that turn, this method is called just before `end`.
    */
   applied(range: AppliedRange, now: number): void {
     this.proposals.applied(range, now);
@@ -317,8 +317,9 @@ export class ClientCalls {
   /** Rejects the calls that wait for entries which this node will never apply. */
   private abandonUnreachable(): void {
     const { history, isRemoved } = this.node.core;
-    // `history` is the id of the cluster that this node belongs to. A node without data can end up in another cluster.
-    // Its pending calls then wait for log indexes of the old cluster, which mean nothing in the new one.
+    // `history` is the id of the cluster that this node belongs to. The id can change while the log is empty: the node
+    // joins the cluster of the first leader that contacts it, and forgets that cluster after a long silence. Pending
+    // calls may still wait for log indexes of the forgotten cluster, which mean nothing in any other cluster.
     const hasLeftCluster = isRemoved || (this.knownHistory !== 0 && history !== this.knownHistory);
     this.knownHistory = history;
     if (hasLeftCluster) this.reads.rejectConfirmed(() => notLeaderError(this.node.core));

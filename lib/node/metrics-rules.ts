@@ -176,7 +176,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   },
   SnapshotStarted: changesNothing,
   SnapshotFailed: changesNothing,
-  /** Reports only one chunk of a snapshot. The counter `snapshotsReceived` grows with `SnapshotInstalled` instead. */
+  /** This event is about one chunk. Whole snapshots are counted in `snapshotsReceived` by `SnapshotInstalled`. */
   SnapshotReceived: changesNothing,
   /** §7: the snapshot replaces the whole log. Every entry through `last` is now committed, applied and compacted. */
   SnapshotInstalled(draft, event) {

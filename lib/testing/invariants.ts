@@ -341,8 +341,8 @@ export interface RunRecord {
   /** Metrics that are computed from the published events alone, independently of the node's own metrics. */
   readonly fold: MetricsFold;
   /**
-   * A cache for `foldEqualsState`. Maps a configuration object from the metrics to the core's configuration object,
-   * once the two have been found equal.
+   * Pairs of configurations that `foldEqualsState` has found equal, so that it need not compare them again. The key is
+   * the object in the metrics, and the value is the object in the core.
    */
   readonly equalConfigurations: Map<unknown, unknown>;
   /** The node's state, rebuilt from the events that it has published. */
