@@ -92,8 +92,10 @@ export interface StateMachine<C, R, Q = never, A = never> {
    * again until this call has finished. An exception stops the node. To refuse a command, return the refusal as its
    * result.
    *
-   * An `OutdatedError` is special: the node stops applying entries, but goes on voting. Throw this error before you
-   * change the state, because the node then calls `apply` again with the part of the batch that precedes `error.index`.
+   * An `OutdatedError` does not stop the node. It means that the command at `error.index` needs a newer version of the
+   * application. The node calls `apply` once more, with only the batch's commands before that index. After that, it
+   * applies no more entries, but goes on voting. Throw this error before you apply any command of the batch, or that
+   * command would be applied twice.
    */
   apply(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]>;
   /**

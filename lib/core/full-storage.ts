@@ -1,7 +1,7 @@
 /**
  * A server with a full disk still votes, replicates and confirms reads. Writes that don't fit simply wait for space, so
- * a full disk is as safe as a slow one. The rules in this file are not needed for safety. They keep callers from
- * waiting until space is freed.
+ * a full disk is as safe as a slow one. The rules in this file are not needed for safety. Without them, though, callers
+ * would have to wait until space is freed.
  */
 import { quorumReached } from "./configuration.js";
 import type { PeerProgress } from "./progress.js";
@@ -32,9 +32,11 @@ export function fullStorageRefusal(raft: RaftState): "storageFull" | "transferri
 
 /**
  * Transfers leadership away from a leader with a full disk, but only once a quorum has stored the whole log and still
- * has space. Disks of the same size tend to fill up together, and a voter with a full disk may be unable to store its
- * vote. Without that quorum, a transfer could therefore end without any leader, and the cluster could not even serve
- * reads.
+ * has space.
+ *
+ * The successor needs the votes of a quorum, and a voter with a full disk may be unable to store its vote. Disks of the
+ * same size tend to fill up together, so the election could fail. The cluster would then have no leader, and could not
+ * even serve reads.
  */
 export function transferFromFullStorage(raft: RaftState, leadership: LeaderState): void {
   if (!raft.isStorageFull || raft.transfer !== null || leadership.isLeaseVoid) return;

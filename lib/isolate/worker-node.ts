@@ -29,7 +29,8 @@ type Node = LocalNode<Uint8Array, unknown, number, void>;
 type Limited = Pick<CallOptions, "signal">;
 
 /**
- * The number of checks per `hungMs`. The application counts as hung if a ping stays unanswered for this many checks.
+ * This thread pings the application's thread, and checks at regular intervals whether the ping was answered. After this
+ * many checks without an answer, the application counts as hung. Together, these checks take `bounds.hungMs`.
  */
 const HUNG_CHECKS = 15;
 /**
@@ -423,10 +424,11 @@ export class OwnProposal extends Proposal {
   }
 
   /**
-   * Called when the command has been applied. Normally the application's thread has already resolved the call. The
-   * exception is a forwarded command: a follower learns the command's index from the leader's reply, which may arrive
-   * late after a reconnect. If the command was sent to the state machine before the reply arrived, `runsOf` could not
-   * match it to this proposal. The result is then lost.
+   * Called when the command has been applied. Normally the application's thread has already resolved the call.
+   *
+   * On a follower, however, the result can get lost. A follower learns the command's index from the leader's reply,
+   * which may arrive late after a reconnect. If the command goes to the state machine before the reply arrives,
+   * `runsOf` can't match the command to this proposal. The call then fails with `resultLost`.
    */
   override resolve(): void {
     this.#end(this.isHandedOver ? null : new ProposalIndeterminateError("resultLost"));

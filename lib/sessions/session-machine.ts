@@ -54,7 +54,10 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
    * command. If you wrap this machine, your wrapper must forward calls to `prepare`.
    */
   prepare(command: SessionCommand<C>): SessionCommand<C>;
-  /** The lowest index for which `hasEffect` is reliable. The machine has forgotten which older entries it skipped. */
+  /**
+   * The lowest index for which `hasEffect` is reliable. The machine remembers only a limited number of retries and
+   * refused commands, so below this index `hasEffect` may wrongly return true.
+   */
   readonly effectsKnownFrom: LogIndex;
   /**
    * True if the command of the entry at `index` was passed to the wrapped state machine. False if the command was a

@@ -148,7 +148,8 @@ export class MemoryStorage implements Storage {
 }
 
 /**
- * Returns the entry at `index` once `operation` is applied, or null. `before` is the entry that was there until then.
+ * Returns the entry that `operation` leaves at `index`, or null if it leaves none.
+ * @param before the entry at `index` before the operation.
  */
 function entryAfter(operation: MemoryOperation, index: LogIndex, before: Entry | null): Entry | null {
   switch (operation.type) {
