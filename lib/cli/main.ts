@@ -21,7 +21,7 @@ import { CliError, createTerminal, EXIT, OUTPUT_CLOSED, pause } from "./terminal
  */
 const HEAP_GROWTH = "--heap-growing-percent=300";
 
-/** `serve` kills its own process if a shutdown exceeds --stop-timeout-ms, but never sooner than this. */
+/** `serve` kills its own process if a shutdown takes longer than both --stop-timeout-ms and `MIN_KILL_MS`. */
 const MIN_KILL_MS = 5000;
 /** How long `serve` waits for its log output to be flushed before it exits. */
 const LOG_FLUSH_MS = 250;

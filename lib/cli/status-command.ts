@@ -51,11 +51,17 @@ export const statusCommand: ClientCommand = {
 /** Returns a hint for the user if no node answered, or if a member's HTTP address is unknown. */
 function adviceOn(nodes: readonly NodeStatus[]): string | null {
   if (!nodes.some((node) => node.reachable))
-    return "No node answered. Check that the nodes run, and that --endpoint has the handler's path and an HTTP port, not a Raft port.";
+    return (
+      "No node answered. Check that the nodes run, and that --endpoint has an HTTP port, not a Raft port. " +
+      "If opsHandler is mounted under a path, include the path, as in http://host:3000/raft."
+    );
   const member = nodes.find(({ http }) => http === null);
   if (member === undefined) return null;
   const command = `rxraft member set-address ${member.id} ${member.address ?? "<address>"} --http <host:port>`;
-  return `To ask every member, list all HTTP addresses in --endpoint, or store each one: ${command}`;
+  return (
+    `The HTTP address of ${member.id} is unknown. List all HTTP addresses in --endpoint, ` +
+    `or add each missing address to the configuration: ${command}`
+  );
 }
 
 async function watchStatus(context: ClientContext, intervalMs: number): Promise<number> {

@@ -82,6 +82,7 @@ export function Lanes({ frames, span: { fromMs, toMs }, timeMs, onSeek }: LanesP
   );
 }
 
+/** A period in which a node keeps the same status. */
 interface Stretch {
   readonly status: Status;
   readonly fromMs: number;
@@ -106,8 +107,8 @@ function lanesOf(frames: readonly Frame[]): [NodeId, Stretch[]][] {
 }
 
 /**
- * The stretches in `span`. A stretch is a period in which a node keeps its status. If several stretches end within the
- * same few pixels, only the first two are returned.
+ * Returns the stretches that overlap the time from `fromMs` to `toMs`. If several stretches end within the same few
+ * pixels, only the first two are returned.
  */
 function visible(stretches: readonly Stretch[], { fromMs, toMs }: Span): Stretch[] {
   const column = (stretch: Stretch | undefined): number =>

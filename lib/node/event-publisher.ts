@@ -83,10 +83,15 @@ export class NodeEvents {
  * Adds the common fields (`seq`, ids and times) to each event, then passes the event to the reporter and to the
  * subscribers of `events`, in order. If nobody is listening, the publisher only counts the events.
  *
- * An exception in one listener (the reporter or a subscriber) does not affect the others. If the reporter throws, the
- * exception is counted and the reporter stays registered. If a subscriber throws, RxJS rethrows the exception from a
- * timer, or passes it to `config.onUnhandledError`. A subscriber that is added during an event receives only later
- * events. A subscriber that unsubscribes during an event receives no later event.
+ * An exception in one listener (the reporter or a subscriber) does not affect the others:
+ * - If the reporter throws, the exception is counted and the reporter stays registered.
+ * - If a subscriber's callback throws, RxJS catches the exception, so it is not counted. RxJS passes it to
+ *   `config.onUnhandledError` if that is set, and otherwise rethrows it from a timer.
+ * - If `subscribe` was given an RxJS `Subscriber` instance, RxJS does not catch its exceptions. They are counted like
+ *   the reporter's.
+ *
+ * A subscriber that is added during an event receives only later events. A subscriber that unsubscribes during an event
+ * receives no later event.
  */
 export class EventPublisher {
   /** A hot Observable. Completes after `NodeStopped`, and errors only if the node fails. */

@@ -46,8 +46,8 @@ export class Player implements Source {
   isReady = false;
   readonly #firstStep: number;
   /**
-   * Visitor actions that wait for the next `tick`. They can't run at once, because they call `cluster.run`, and calls
-   * of `cluster.run` must not overlap.
+   * The visitor's actions, queued until the next `tick`. The actions use `cluster.run`, which must not be called while
+   * an earlier call is still in progress.
    */
   #requests: (() => Promise<unknown>)[] = [];
 

@@ -319,8 +319,8 @@ class SequenceWindow {
    * Yields the oldest element of `waiting`. The iterator is reused, because a new iterator must first scan past the
    * set's deleted elements. With 100,000 waiting commands, that scan doubles the cost of a command.
    *
-   * An idle iterator keeps deleted elements in memory. `cancel` and `refuseAll` delete elements without advancing the
-   * iterator, so they reset it to null.
+   * Until the iterator advances, it can keep deleted elements in memory. `cancel` and `refuseAll` delete elements but
+   * don't advance the iterator. To free that memory, they set `oldest` to null.
    */
   private oldest: Iterator<WaitingSequence> | null = null;
   private onIdle: (() => void) | null = null;

@@ -56,8 +56,9 @@ const BYTES_PER_ENTRY = 64;
 
 /**
  * Searches for a linearizable order of calls. The algorithm is Wing & Gong's with Lowe's cache ("Testing for
- * linearizability", 2017): the search appends one call after another to the order, and backtracks when no call fits. A
- * cache remembers each pair of a set of ordered calls and a state, so that no pair is explored twice.
+ * linearizability", 2017): the search appends one call after another to the order, and backtracks when no call fits.
+ * Different orders of the same calls can lead to the same state. The cache lets the search continue from there only
+ * once.
  *
  * A call is "placed" once it has a position in the order, and "open" if its outcome is unknown. An open call may have a
  * deadline for taking effect, `until`.
@@ -269,8 +270,8 @@ export class Search<State, Operation, Result> {
 
   /**
    * Encodes the set of placed calls as a cache key. An open call that has missed its deadline is encoded as placed,
-   * since either way the search can no longer use it. To keep the key short, the 16-bit words at the start of `#placed`
-   * are replaced by their count if all their bits are set. Words of zeros at the end are dropped.
+   * since either way the search can no longer use it. To keep the key short, leading 0xffff words are replaced by their
+   * count, and trailing zero words are dropped.
    */
   #placedText(latestStart: number): string {
     const words = this.#placed.slice();

@@ -151,8 +151,8 @@ function turnsOf({ turns = 2000 }: { readonly turns?: number }): number {
 }
 
 /**
- * Returns the smallest value of the option `turns` that keeps the faults going until the turn of the failure. The
- * error's `turn` counts the turns of all nodes together, while the option counts turns per node.
+ * Returns a value for the option `turns` that ends the faults just after the failure. The option says how long faults
+ * are injected, in turns per node. The error's `turn` counts the turns of all nodes together.
  */
 function turnsFor({ nodes = 5 }: { readonly nodes?: number }, { turn }: SimulationError): number {
   return Math.floor(turn / nodes) + 1;
