@@ -140,8 +140,8 @@ export class ClusterClient {
   }
 
   /**
-   * Sends a request, and prefixes any error message with the endpoint. `#retry` can't add this prefix, because it
-   * doesn't know which node failed: `leader()` may have followed a redirection from the endpoint that `#retry` chose.
+   * Sends a request, and prefixes any error message with the endpoint. The prefix is added here, because one attempt
+   * may involve two nodes: a follower, and then the leader that the follower names.
    */
   async #send(endpoint: string, method: string, path: string, call: HttpCall): Promise<HttpReply> {
     try {

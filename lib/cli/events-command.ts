@@ -76,9 +76,9 @@ function addressOf(id: string, { answers, configuration }: Survey): string | nul
 interface FollowedNode {
   readonly tail: EventTail;
   /**
-   * The HTTP address that the configuration listed for the node when `tail` was opened. If it listed none, this is the
-   * address that `tail` reads from. `update` compares this field with the latest configuration to detect that the node
-   * has moved.
+   * The node's HTTP address in the configuration, at the time when its event stream was opened. If the configuration
+   * later lists a different address, the node has moved. For a node without a listed address, this is the address of
+   * the stream.
    */
   readonly http: string;
   isMember: boolean;

@@ -51,9 +51,9 @@ export function notPlainData(path: readonly (string | number)[], problem: string
  * Checks that a reducer's state is plain data, and freezes all its arrays and objects. A frozen state can't change, so
  * it can be written to a snapshot while the reducer applies later actions. JavaScript can't freeze the content of a
  * `Date` or a `Uint8Array`.
- * @param previous an earlier, already checked state. An object is not checked again if it has the same parent path in
- * both states. For example, a todo that remains in `state.todos` after a `filter` is skipped, even if its index has
- * changed. A todo that has moved to `state.done` is checked again.
+ * @param previous an earlier, already checked state. An object is not checked again if `previous` has it at the same
+ * path, or at a path that differs only in the last key or index. For example, the elements that remain in
+ * `state.todos` after a `filter` are skipped. An element that moves from `state.todos` to `state.done` is checked.
  * @throws {EncodingError} if a snapshot could not restore the state exactly.
  */
 export function freezeState<S>(state: S, previous?: S): S {
@@ -76,10 +76,9 @@ interface Walk {
 function freeze(value: unknown, previous: unknown, walk: Walk): void {
   const { path } = walk;
   const kind = kindOf(value);
-  // Decoding turns a `Buffer` into a `Uint8Array`, and a null-prototype object into an ordinary one. In a command, this
-  // is harmless: every node decodes the command and gets the same value. But the state is decoded only by a node that
-  // restores a snapshot. That node's state would then differ from the other nodes' states, so both kinds of value are
-  // refused here.
+  // The state must not contain a `Buffer` or a null-prototype object, because decoding turns them into a `Uint8Array`
+  // and an ordinary object. A node that restores a snapshot would then have a different state than the other nodes.
+  // Commands may contain both, because every node decodes a command and so gets the same value.
   if (kind === null || (kind === "bytes" && classOf(value as object) === "Buffer"))
     throw notPlainData(path, problemOf(value));
   if (kind !== "array" && kind !== "object") return;

@@ -40,8 +40,8 @@ export function advanceTerm(raft: RaftState, term: Term, votedFor: NodeId | null
   raft.following = new Following();
   raft.termsWithoutLeader += 1;
   raft.durability.stageHardState(true);
-  // Each reply to a leader promises not to vote for `promiseMs` (see `lease.ts`), and this value must be on disk before
-  // the reply is sent. Writing it together with the term saves a disk sync.
+  // In each reply to a leader, a follower promises to cast no vote during the next `promiseMs` (see `lease.ts`).
+  // `promiseMs` must be on disk before the first reply. Writing it together with the term saves a disk sync.
   storePromise(raft);
   raft.emit({ type: "TermAdvanced", term, from, to: term, cause });
 }
@@ -62,8 +62,8 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
 }
 
 /**
- * Starts a new, random election timeout (§5.2). After a restart, this server must not vote until `noVoteBefore`,
- * because a leader's lease may rely on that. A candidate votes for itself, so the timeout never ends before that time.
+ * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`, because the server would
+ * then campaign and vote for itself. A restarted server must not vote that early: a leader's lease may still be valid.
  */
 export function resetElectionTimer(raft: RaftState): void {
   const { electionTimeoutMinMs, electionTimeoutMaxMs } = raft.options;

@@ -76,8 +76,8 @@ export class LiveSource implements Source {
   /** The last member that the visitor has added. */
   #added: NodeId | null = null;
   /**
-   * True once the page has lost the connection to a node. From then on, the page does not reload itself when the
-   * visitor adds a member (see `#shouldReload`), because a reload could destroy the only copy of a dead node's events.
+   * True once the page has lost the connection to a node. The page may then hold the only copy of that node's events,
+   * and a reload would erase them. So `#shouldReload` no longer reloads the page for a newly added member.
    */
   #hasLostNode = false;
 
@@ -320,8 +320,8 @@ export class LiveSource implements Source {
   /** Publishes the node's events and keeps polling, until the stream or a poll fails. */
   #follow(link: Link, lastSeq: number): Observable<unknown> {
     const { node, url } = link;
-    // A node keeps only a selection of its older events. So on the first connection, gaps up to the node's current
-    // event (`lastSeq`) are expected, and their `EventsMissed` items are dropped.
+    // A node keeps only some of its older events, and sends an `EventsMissed` item in place of the others. On the first
+    // connection, that is normal for events up to the node's latest event (`lastSeq`), so the page ignores such items.
     const expectsGapsThrough = this.#positions.has(node) ? 0 : lastSeq;
     const isNews = (item: StreamItem): boolean => item.type !== "EventsMissed" || item.from > expectsGapsThrough;
     let silentPolls = 0;
@@ -338,8 +338,8 @@ export class LiveSource implements Source {
           this.#updates.next({ type: "items", node, items: items.filter(isNews) });
         }),
       );
-    // Detect a stalled stream. Silence alone proves nothing, because an idle node has no events. So `silentPolls`
-    // counts only the polls that show that the stream has not delivered the node's last event (`seq`).
+    // Detect a stalled stream. Silence alone proves nothing, because an idle node has no events. So each poll asks for
+    // the number of the node's latest event (`seq`), and counts as silent only if the stream is not at that event.
     const polls = timer(POLL_MS).pipe(
       switchMap(() => this.#poll(link)),
       tap(({ seq }) => {
@@ -368,9 +368,9 @@ export class LiveSource implements Source {
     // rounding.
     const leastMs = answer.wallTime - this.now() - 1;
     const mostMs = answer.wallTime - sentAtMs + 1;
-    // A slow response gives a wide range, whose middle may be seconds away from the true offset. So normally move the
-    // estimate just far enough to lie in the range. Use the middle only if the old estimate misses the range by more
-    // than the range's width.
+    // `link.clockOffsetMs` is the estimate from earlier polls. If it lies outside the range, move it to the nearer end.
+    // The middle is a worse choice: after a slow response the range is wide, and its middle may be seconds off. But if
+    // the estimate is further from the range than the range is wide, discard the estimate and use the middle.
     const nearestMs = Math.min(mostMs, Math.max(leastMs, link.clockOffsetMs));
     const errorMs = Math.abs(nearestMs - link.clockOffsetMs);
     link.clockOffsetMs = errorMs > mostMs - leastMs ? Math.round((leastMs + mostMs) / 2) : nearestMs;

@@ -36,8 +36,8 @@ export interface NodeContext {
 }
 
 /**
- * Once the node has been receiving and installing a snapshot for this long, it refuses proposals and all reads except
- * `stale` reads, so that the callers can try another node.
+ * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that
+ * the callers can try another node. It serves `stale` reads until it begins to restore the snapshot.
  */
 const PATIENCE_MS = 100;
 
@@ -308,7 +308,8 @@ export class Engine {
 
   /**
    * Settles the calls whose entries have now been applied. A turn calls this after the core has processed the `applied`
-   * input. That way, when a caller in this thread resumes, the metrics and `committed()` already include its entry.
+   * input. So when a caller's `await` returns, the metrics and `committed()` already include the caller's entry. This
+   * guarantee covers only callers in the same thread as the engine.
    */
   private answerApplied(now: number): void {
     if (this.appliedRanges.length === 0) return;

@@ -233,8 +233,9 @@ function limitsOf(dice: Dice): SimulatedNodeOptions {
 }
 
 /**
- * The families of random decisions: faults, operations, and client calls. A `call` decision starts either a burst of
- * calls or a roaming client (see `SimulationPlan.roamingClients`). The decisions of each family are numbered from 1.
+ * A "decision" is one random action of a simulation. There are three families: `fault` injects a fault, `operation`
+ * performs an operator's action, and `call` starts a burst of client calls or a roaming client (see
+ * `SimulationPlan.roamingClients`). The decisions of each family are numbered from 1.
  */
 export type DecisionFamily = "fault" | "operation" | "call";
 
