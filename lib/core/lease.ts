@@ -140,8 +140,8 @@ export function handleSuspended(raft: RaftState, ms: number): void {
 
 /**
  * The rounds of one leadership, numbered from 1. Stores when each round began, because a peer's promise is measured
- * from that time. A round that is older than the `quorum` round is still kept for a while, because a slow peer may yet
- * echo it.
+ * from that time. Keeps a round for a while even after a quorum has echoed a newer round, because a slow peer may
+ * still echo the older round.
  */
 export class Rounds {
   /** The newest round. */
@@ -243,8 +243,8 @@ export function handleRead(raft: RaftState, { id, lease }: ReadInput): void {
     raft.outbox.reads.push({ id, index: commitIndex, refusal: null });
   } else {
     leadership.waitingReads.push({ id, index: commitIndex });
-    // A follower may have forwarded this read. It can serve the read only after it has learned that the read index is
-    // committed, so announce the commit at once.
+    // A follower may have forwarded this read. The follower can't serve the read until it learns that the read index is
+    // committed, so announce the current commit index at once.
     leadership.urgentCommitIndex = Math.max(leadership.urgentCommitIndex, commitIndex);
   }
 }

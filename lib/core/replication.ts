@@ -68,8 +68,8 @@ function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress,
 }
 
 /**
- * Sends new entries within the peer's window. Then sends an empty append if earlier appends may have been lost; the
- * reply shows whether they arrived. If no loss is suspected, tells the peer of any new commit instead.
+ * Sends new entries within the peer's window. Then, if earlier appends may have been lost, sends an empty append, whose
+ * reply shows whether they arrived. Otherwise, tells the peer of any new commit.
  */
 function streamTo(
   raft: RaftState,
@@ -106,9 +106,9 @@ function sendWindow(raft: RaftState, leadership: LeaderState, peer: PeerProgress
 }
 
 /**
- * How many bytes a peer may get in this turn. There is a limit only if the peer is behind: it lacks committed entries,
- * and the leader has not yet sent it every entry of earlier turns. The limit is at least twice the size of this turn's
- * new entries, so that the peer catches up even if the log grows fast.
+ * How many bytes a peer may get in this turn. Only a peer that is behind has a limit. A peer is behind if it lacks
+ * committed entries, and the next entry to send to it was already in the log before this turn. The limit is at least
+ * twice the size of this turn's new entries, so that the peer catches up even if the log grows fast.
  */
 function turnBytes(raft: RaftState, leadership: LeaderState, peer: PeerProgress): number {
   const isBehind = peer.match < raft.commitIndex && peer.next <= leadership.previousLast;
@@ -162,9 +162,9 @@ function sendAppend(raft: RaftState, leadership: LeaderState, peer: PeerProgress
 }
 
 /**
- * Sends the commit index to a peer in a heartbeat. The next append would contain the commit index too, so the heartbeat
- * is sent only if no append follows within `commitNoticeDelayMs`. If the commit is urgent (see `urgentCommitIndex`),
- * the heartbeat is sent at once.
+ * Sends a new commit index to a peer in a heartbeat. Postpones the heartbeat by up to `commitNoticeDelayMs`, because an
+ * append may carry the commit index in the meantime and make the heartbeat unnecessary. If the commit is urgent (see
+ * `urgentCommitIndex`), sends the heartbeat at once.
  */
 function tellCommit(raft: RaftState, leadership: LeaderState, peer: PeerProgress, noticesDueAt: number): void {
   const commit = Math.min(peer.match, raft.commitIndex);

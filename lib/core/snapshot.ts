@@ -66,7 +66,8 @@ export function handleInstallSnapshot(raft: RaftState, from: NodeId, chunk: Inst
  */
 export function handleSnapshotStaged(raft: RaftState, last: LogId): void {
   // While the chunks arrived, appends may have extended the log to the snapshot's last entry or beyond. This server may
-  // have acknowledged these entries, so the snapshot must not replace the log.
+  // have acknowledged these entries, so the snapshot must not replace the log. Commit through the snapshot's last entry
+  // instead, which is safe because a snapshot covers only committed entries.
   if (raft.log.termAt(last.index) === last.term) advanceCommit(raft, last.index);
   if (last.index > raft.commitIndex) raft.restoring = last;
 }

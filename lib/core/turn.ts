@@ -216,9 +216,8 @@ export interface FoundInput {
 }
 
 /**
- * Announces that the node is about to stop. A failed transfer of leadership can leave a leader without a lease for the
- * rest of its term, so the leader normally starts a new election (`campaignAfterFailedTransfer`). After this input, the
- * leader skips that election.
+ * Announces that the node is about to stop. From now on, a leader does not start a new election if a transfer of its
+ * leadership fails (see `campaignAfterFailedTransfer`).
  */
 export interface StoppingInput {
   readonly type: "stopping";
@@ -264,8 +263,8 @@ export interface HardState {
   readonly votedFor: NodeId | null;
   /**
    * The server promises not to vote for this long after hearing from its leader. The leader's lease relies on this
-   * promise, so the server must wait this long after a restart before it votes. A whole number of ms, at most 60 000.
-   * Missing if the server has promised nothing yet.
+   * promise. A restarted server does not know when it last heard from the leader, so it waits at least this long before
+   * it votes. A whole number of ms, at most 60 000. Missing if the server has promised nothing yet.
    */
   readonly promiseMs?: number;
 }

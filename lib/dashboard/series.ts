@@ -35,8 +35,8 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
       const samples = growth(({ latencies }) => latencies[name].count);
       return samples > 0 ? growth(({ latencies }) => latencies[name].sumMs) / samples : null;
     };
-    // Count only the growth of the cluster's highest commit index. With each node's own commit index, old entries would
-    // count as new writes when a lagging node catches up.
+    // Count only the growth of the cluster's highest commit index. A lagging node's commit index also grows while the
+    // node catches up, but those entries are not new writes.
     const committed = Math.max(0, ...[...before.values()].map((then) => then.committed.index));
     const writes = Math.max(0, ...pairs.map(({ now }) => now.committed.index - committed));
     series.timesMs.push(timeMs);

@@ -64,8 +64,8 @@ export interface ScheduleOptions extends JobOptions {
   /** A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5. */
   readonly maxAttempts?: number;
   /**
-   * How late a slot may start, in ms. A slot that is overdue by more than this is skipped, unless it is the newest slot
-   * that is due. May be Infinity. Default 60 000.
+   * How late a slot may start, in ms. A slot that is later than this is skipped if the time of the next slot has also
+   * come. May be Infinity. Default 60 000.
    */
   readonly catchUpMs?: number;
   /**
@@ -176,7 +176,7 @@ class Schedule {
     const { signal } = context;
     let progress = await this.takeOver(signal);
     while (!signal.aborted) {
-      const { slot, attempt } = progress; // `attempt` is reset to 0 when the slot finishes
+      const { slot, attempt } = progress; // `attempt` is 0 if no slot is unfinished
       if (attempt === 0) progress = await this.run(await this.nextSlot(slot, signal), 1, context);
       else if (slot === this.completedSlot) progress = await this.finish(slot, signal);
       else if (attempt < this.settings.maxAttempts) progress = await this.run(slot, attempt + 1, context);

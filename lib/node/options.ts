@@ -393,9 +393,9 @@ export interface SnapshotPolicy {
    */
   readonly keepEntries: number;
   /**
-   * A peer that receives a snapshot also needs the entries after that snapshot. The leader keeps roughly this many
-   * bytes of such entries. If they outgrow this limit, the leader compacts them anyway and sends the peer a newer
-   * snapshot. Default 1 GiB.
+   * A peer that receives a snapshot also needs the entries after that snapshot. The leader keeps these entries as long
+   * as their total size is at most roughly this many bytes. If they outgrow this limit, the leader compacts them anyway
+   * and sends the peer a newer snapshot. Default 1 GiB.
    */
   readonly catchUpBytes: number;
 }

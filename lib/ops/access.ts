@@ -190,8 +190,9 @@ function isLocalVisit({ incoming }: Exchange, memberOrigins: readonly string[]):
   if (!isOwnMachine(`http://${host}`)) return false;
   if (host.endsWith(`:${incoming.socket.localPort ?? ""}`)) return !isForwarded(incoming);
   // The browser connected to localhost:P, but this node listens on another port, so the port is being forwarded.
-  // - If a member's HTTP address is localhost:P too, assume a container on the browser's machine that publishes port P.
-  // - Otherwise, assume a tunnel from another machine.
+  // - If localhost:P is a member's HTTP address, assume that this node runs in a container on the browser's machine,
+  //   and that the container publishes port P. The visit is local.
+  // - Otherwise, assume a tunnel from another machine. The visit is not local.
   return memberOrigins.some((member) => isSameServer(member, `${new URL(member).protocol}//${host}`));
 }
 

@@ -10,12 +10,12 @@ import { configurationReport, httpOf, leaderReport, membersReport } from "./memb
 
 /**
  * The routes that administer the cluster. Only the leader can change members, transfer leadership or step down, so a
- * follower answers these requests with 421 and the leader's address. If the leader's HTTP address is unknown, the
- * follower accepts a membership change or a transfer, and forwards it to the leader over the Raft connection.
+ * follower answers these requests with 421 and the leader's HTTP address. There is one exception: if that address is
+ * unknown, the follower forwards a membership change or a transfer to the leader over the Raft connection.
  */
 export const ADMIN_ROUTES: Routes = {
   "/members": {
-    help: 'GET: the members of the cluster; POST: changes the members, with add, promote, demote, remove and setAddress, such as {"add":{"d":{"address":"host:port"}}}, or with complete lists of voters and learners; with "expected", the change is refused unless the configuration has this index; with "force": true, it begins even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
+    help: 'GET: the members of the cluster; POST: changes the members. The body gives either changes (add, promote, demote, remove, setAddress), such as {"add":{"d":{"address":"host:port"}}}, or the complete lists of voters and learners. "expected": <index> refuses the change unless the current configuration has this index. "force": true begins the change even if too few of the new voters are up. A follower answers 421 if it knows the leader\'s HTTP address, and otherwise forwards the change',
     GET: (exchange, { node }) => {
       paramsOf(exchange.query, []);
       exchange.json(membersReport(node.metrics.value));

@@ -175,8 +175,8 @@ export class RetryingProposer<C, R> {
         stopListening();
         resolve();
       };
-      // A timer may fire just before the deadline, so that `remainingMs` is almost 0 after the next attempt. Pause for
-      // at least 1 ms anyway, or a burst of attempts would fill the remaining time.
+      // Pause for at least 1 ms, even if the deadline is closer than that. Otherwise a burst of attempts could fill the
+      // last fraction of a millisecond.
       const cancel = this.parts.clock.schedule(Math.max(1, Math.min(ms, remainingMs)), resume);
       this.interrupts.add(resume);
       const stopListening = listen(signal, resume);
@@ -184,8 +184,8 @@ export class RetryingProposer<C, R> {
   }
 
   /**
-   * True if a retry may succeed. A StoppedError is temporary while this node is running: the error then comes from the
-   * leader, and the cluster will elect a new leader.
+   * True if a retry may succeed. If this node is still running, a StoppedError means that the node forwarded the call
+   * to a leader that is stopping. That error is temporary, because the cluster will elect a new leader.
    */
   private isTemporary(error: unknown, isUncertain: boolean): boolean {
     // A StorageFullError tells the caller that the command has no effect. But if an earlier attempt had an unknown

@@ -148,8 +148,8 @@ class AgreedConfigurations {
  * independently". So the set of voters may change only by way of a joint configuration. This function checks one step,
  * from `before` to `configuration`.
  *
- * For example, a change from the voters {a b c} to {c d e} must pass through a configuration that has the voters {c d
- * e} and the outgoing voters {a b c}.
+ * For example, a change from the voters {a b c} to {c d e} must pass through a joint configuration that has the
+ * voters {c d e} and the outgoing voters {a b c}.
  */
 export function decisionsOverlap(server: string, before: Configuration, { index, configuration }: Membership): void {
   if (before.voters.length === 0) return; // the previous configuration is unknown
