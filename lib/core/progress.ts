@@ -16,7 +16,7 @@ export class PeerProgress {
    * have, because the peer can't commit beyond that entry.
    */
   sentCommit: LogIndex = 0;
-  /** The newest round of heartbeats that the peer has answered; 0 for none. `lease.ts` calls an answer an "echo". */
+  /** The newest round of heartbeats that the peer has echoed in a reply (see `lease.ts`); 0 for none. */
   ackedRound = 0;
   /** The newest round that the peer answered with a promise not to vote for a while; 0 for none. */
   promisedRound = 0;

@@ -319,8 +319,8 @@ class SequenceWindow {
    * Yields the oldest element of `waiting`. The iterator is reused, because a new iterator must first scan past the
    * set's deleted elements. With 100,000 waiting commands, that scan doubles the cost of a command.
    *
-   * Until the iterator advances, it can keep deleted elements in memory. `cancel` and `refuseAll` delete elements but
-   * don't advance the iterator. To free that memory, they set `oldest` to null.
+   * Until the iterator advances, it can keep deleted elements in memory. `cancel` and `refuseAll` delete elements
+   * without advancing the iterator, so they set this field to null.
    */
   private oldest: Iterator<WaitingSequence> | null = null;
   private onIdle: (() => void) | null = null;
@@ -443,8 +443,8 @@ class KeepAlive {
     if (this.stopped.signal.aborted) return;
     this.cancelTimer = this.parts.clock.schedule(delayMs, () => {
       const remainingMs = this.third - (this.parts.clock.now() - this.activeAt);
-      if (remainingMs >= 1)
-        this.arm(remainingMs); // less than 1 ms is a rounding error of the timer
+      // The timer may fire slightly early because of rounding. So send at once if less than 1 ms remains.
+      if (remainingMs >= 1) this.arm(remainingMs);
       else this.send();
     });
   }

@@ -87,9 +87,9 @@ export class Segment implements SegmentHeader {
     const header: SegmentHeader = { number, length, salt: randomBytes(4).readUInt32LE() };
     const temporary = `${file}.tmp`;
     try {
-      // The zeros are written in pieces. On Linux, `O_DSYNC` syncs each piece separately. Meanwhile, appends to the
-      // current segment compete for the same disk. Each of them waits for the sync of one piece at most, rather than of
-      // the whole file. This makes a series of 16 kB appends 20 % faster.
+      // Appends to the current segment use the same disk, and would have to wait while the whole new file is synced.
+      // So the zeros are written in pieces, and on Linux `O_DSYNC` syncs each piece separately. An append then waits
+      // for one piece at most. This makes a series of 16 kB appends 20 % faster.
       const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC;
       const handle = await files.open(temporary, flags, FILE_MODE);
       try {
