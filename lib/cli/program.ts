@@ -231,7 +231,7 @@ function recoverCommand(): Command {
     .requiredOption("--data <directory>", "data directory of the node")
     .option(
       "--addresses <id=host:port/http-port,…>",
-      "the addresses have changed: store the new ones; run this on every node; loses nothing",
+      "use this on every node if the members' addresses have changed. It stores the new addresses and loses no data",
       parsed(parsePeers),
     )
     .addOption(

@@ -124,7 +124,8 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const isLeaderGone = raft.now - raft.lastLeaderContactAt > 2 * raft.options.electionTimeoutMaxMs;
   if (isLeaderGone && raft.restoring === null) {
     raft.joinedHistory = 0;
-    // Stop forwarding calls. They would now carry the `history` 0, which passes every cluster's check (`isForeign`).
+    // Forget the leader too, so that no more calls are forwarded to it. That server may be in another cluster by now.
+    // It would still accept the calls, because they would carry the `history` 0, which `isForeign` never rejects.
     setLeader(raft, null);
   }
   if (raft.now < founding.listenUntil) return;
@@ -140,8 +141,8 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   const disagreeing = others.filter((id) => {
     const answer = answerOf(id);
     if (answer?.history !== 0) return false;
-    // `founders` is 0 for a server that was started without `peers`. Such a server never writes the first entry. That
-    // blocks the founding only if its id sorts first, because no other founder would write the entry.
+    // `founders` is 0 for a server that was started without `peers`. Such a server never writes the first entry. So
+    // it blocks the founding if it is the founder that must write the entry: the founder whose id sorts first.
     return answer.founders === 0 ? voters.every((other) => id <= other) : answer.founders !== founding.hash;
   });
   const isComplete = silent.length + members.length + disagreeing.length === 0;

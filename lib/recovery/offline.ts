@@ -58,8 +58,8 @@ export async function recoverAddresses(
       ]);
     const moves = stored.identity?.moves ?? 0;
     // The new addresses are saved outside the log, as a numbered "move" that overrides the addresses in the log
-    // (core/move.ts). The move leaves out addresses that the log already has. This node's log may be behind, so an
-    // entry that changes such an address may still arrive. If the move listed the address, it would undo that change.
+    // (core/move.ts). The move leaves out each member whose address is the same as in the log, because this node's log
+    // may be behind. A missing entry may change that member's address, and the move must not override the change.
     const all = { ...(before === stored ? {} : state.move?.nodes), ...given };
     const moved = withMove(stored, { number: moves + 1, nodes: all });
     const nodes = Object.fromEntries(
@@ -76,8 +76,8 @@ export async function recoverAddresses(
       "If this directory is a copy, the original must never run again.",
     ];
     if (!(await confirm(statement.join("\n")))) return false;
-    // A script may run the command again after a leader has written the previous move to the log. If the log already
-    // has the given addresses in that case, no new move is needed.
+    // A script may repeat this command. So skip the write if a leader has already written the previous move to the log,
+    // and the new move would change nothing.
     if (moves === 0 || before !== stored || !isDeepStrictEqual(after, stored))
       await writeMove(dataDir, { number: moves + 1, nodes });
     return true;

@@ -55,8 +55,8 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
    */
   prepare(command: SessionCommand<C>): SessionCommand<C>;
   /**
-   * The lowest index for which `hasEffect` is reliable. The machine remembers only a limited number of retries and
-   * refused commands, so below this index `hasEffect` may wrongly return true.
+   * The lowest index for which `hasEffect` is reliable. The machine remembers only the latest retries and refused
+   * commands. For a lower index, `hasEffect` always returns true.
    */
   readonly effectsKnownFrom: LogIndex;
   /**

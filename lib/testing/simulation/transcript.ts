@@ -199,8 +199,8 @@ export interface SimulationCounts {
   /** Calls made by clients and operators, by outcome: `propose done`, `propose: NotLeaderError`. */
   readonly calls: Record<string, number>;
   /**
-   * The calls that were checked for linearizability, by kind, such as `put`. Additional keys count unanswered calls and
-   * retries, such as `retry in the log`: the number of log entries that repeat an earlier command.
+   * The calls that were checked for linearizability, by kind, such as `put`. Also counts unanswered calls and retries.
+   * For example, `retry in the log` is the number of log entries that repeat an earlier command.
    */
   readonly checked: Record<string, number>;
 }
