@@ -92,10 +92,9 @@ export interface StateMachine<C, R, Q = never, A = never> {
    * again until this call has finished. An exception stops the node. To refuse a command, return the refusal as its
    * result.
    *
-   * An `OutdatedError` does not stop the node. It means that the command at `error.index` needs a newer version of the
-   * application. The node calls `apply` once more, with only the batch's commands before that index. After that, it
-   * applies no more entries, but goes on voting. Throw this error before you apply any command of the batch, or that
-   * command would be applied twice.
+   * An `OutdatedError` is special: the node stops applying entries, but goes on voting. After this error, the node
+   * calls `apply` once more, with the commands of the batch that precede `error.index`. So throw the error before you
+   * apply any command of the batch; otherwise those commands are applied twice.
    */
   apply(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]>;
   /**
@@ -164,7 +163,7 @@ export interface RecoveredState {
   readonly terms: readonly TermStart[];
   /** Every configuration entry in the log, in order. */
   readonly configurations: readonly Entry[];
-  /** New addresses of the members, which an operator has set with `recoverAddresses`. Only `FileStorage` has them. */
+  /** The members' new addresses, if an operator has run `recoverAddresses`. Only `FileStorage` sets this field. */
   readonly move?: Move;
 }
 

@@ -353,8 +353,8 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   }
 
   /**
-   * Publishes the events of one turn. Also updates `state` at `NodeStarted`, and at a `NodeStopped` that `stop()` has
-   * caused.
+   * Publishes the events of one turn. If they show that the node has started, or has stopped because of `stop()`, also
+   * updates `state`.
    */
   private relayTurn(events: readonly RaftEventBody[], at: number, wallTime: number): void {
     if (this.state === "starting" && events.some(({ type }) => type === "NodeStarted")) this.state = "running";

@@ -70,7 +70,7 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined, number,
     return this.#ask("reset", () => undefined);
   }
 
-  /** Handles a message from the state machine. `machineDone` with request 0 means that `apply` has failed. */
+  /** Handles a message from the state machine. */
   handle(message: Extract<ToWorker, { type: "applied" | "machineDone" | "notice" }>): void {
     if (message.type === "notice") return this.#noticed.next(message.notice);
     if (message.type === "applied") {
@@ -79,6 +79,7 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined, number,
       return;
     }
     const { request, error } = message;
+    // Request numbers start at 1. Calls of `apply` are not numbered, so a failed `apply` is reported with the number 0.
     if (request === 0) {
       if (error !== null) this.#applying?.reject(this.options.errors.decode(error));
       return;

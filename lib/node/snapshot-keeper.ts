@@ -20,8 +20,8 @@ const RETRY_MS = 1;
 export class SnapshotKeeper {
   /**
    * Set once the log or a snapshot needs a newer version of the state machine. From then on, no snapshots are taken,
-   * because the state may not match `applied`: installing the leader's snapshot advances `applied` even if the state
-   * machine is too old to restore that snapshot.
+   * because they could claim entries that the state lacks. This would happen after the state machine has failed to
+   * restore a snapshot from the leader: the node still counts the entries of that snapshot as applied.
    */
   outdated: OutdatedError | null = null;
   /** The last entry that the state machine has applied. */
@@ -92,9 +92,9 @@ export class SnapshotKeeper {
   }
 
   /**
-   * False while a snapshot from the leader is being restored. Also false while the latest committed configuration entry
-   * is not applied yet. A snapshot taken then would have to record the previous configuration, which the core no longer
-   * has.
+   * True if no snapshot from the leader is being restored, and the latest committed configuration entry is applied.
+   * The second condition is needed because a snapshot records the configuration as of the last applied entry, and the
+   * core forgets a configuration once a newer one is committed.
    */
   private get isTakeable(): boolean {
     const { committedMembership, restoring } = this.node.core;
@@ -200,7 +200,7 @@ export class SnapshotKeeper {
   }
 }
 
-/** Takes a snapshot that is at least as fresh as a read with these options. */
+/** Performs a read with `options`, then takes a snapshot. The snapshot includes every command that the read saw. */
 export async function takeFreshSnapshot<C, R, Q, A>(node: RaftNode<C, R, Q, A>, options: ReadOptions): Promise<void> {
   await node.read(NO_QUERY as Q, options);
   // If a snapshot began before the read and is still being taken, the first call returns that old snapshot. The second

@@ -51,7 +51,10 @@ export class Player implements Source {
    */
   #requests: (() => Promise<unknown>)[] = [];
 
-  /** @param place `figure-8/3` for a step of a story, or `nodes/7` for free play. Anything else means `nodes/5`. */
+  /**
+   * @param place where to start: a story and a step, such as `figure-8/3`, or free play with a number of nodes, such as
+   * `nodes/7`. An unknown story name gives free play with five nodes.
+   */
   constructor(place: string) {
     const [name, digits = ""] = place.split("/");
     const number = (min: number, max: number, otherwise: number): number =>

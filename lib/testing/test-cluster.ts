@@ -39,8 +39,8 @@ export interface TestCluster<M> extends AsyncDisposable {
   /** The network between the members. It can also lose and delay messages. */
   readonly network: MemoryNetwork;
   /**
-   * The clock of all members. A test runner's fake timers don't affect it. It stands still while the event loop is
-   * blocked, for example at a breakpoint.
+   * The clock of all members. A test runner's fake timers don't affect it. It does not count the time for which the
+   * process is blocked, for example at a breakpoint, so such a pause causes no election.
    */
   readonly clock: Clock;
   /** Returns the member with this id. @throws {StoppedError} if it was stopped by `stop()` or `close()`. */

@@ -52,7 +52,7 @@ export class Faults {
   /** True once all faults have ended for good. */
   isOver = false;
   /**
-   * How often `healLater` was called, which is once for each fault that cuts links (except `flapping link`).
+   * The number of faults that have cut links so far, not counting `flapping link`.
    * `healLater` uses this count to notice that a newer fault has cut links while it was waiting.
    */
   cuts = 0;

@@ -180,7 +180,7 @@ const LOOKUP_WAIT_MS = 20;
  *
  * Those addresses may be outdated, and dialing them can waste all of `handshakeTimeoutMs`. If the slow look-up
  * eventually returns different addresses, `giveUp` is called to abort the connection attempt, and the next attempt uses
- * the new addresses. `giveUp` returns true if there was an attempt to abort.
+ * the new addresses. `giveUp` returns false if the dialer is not trying to connect at that moment.
  */
 function lookupWithFallback(giveUp: () => boolean): LookupFunction {
   type Callback = Parameters<LookupFunction>[2];
