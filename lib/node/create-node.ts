@@ -274,8 +274,11 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     this.end("stopped", undefined, [{ type: "NodeStopped", term: this.metrics.value.term, reason: "requested" }]);
     this.state = "stopped";
     this.nodeEvents.complete();
-    await this.options.transport.stop();
-    if (state !== "initial") await this.options.storage.close();
+    try {
+      await this.options.transport.stop();
+    } finally {
+      if (state !== "initial") await this.options.storage.close();
+    }
   }
 
   private async drain(engine: Engine, deadline: number): Promise<void> {

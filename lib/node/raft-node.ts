@@ -127,6 +127,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * transfers its leadership. Both steps together take at most `drainTimeoutMs`. Then the node rejects all calls that
    * are still pending, publishes `NodeStopped`, completes its streams, and closes transport and storage. A second call
    * returns the same promise.
+   * @throws the error of a transport or storage that fails to close. The node has stopped nevertheless.
    */
   stop(): Promise<void>;
   /** Calls `stop()` at the end of the block of an `await using`. */

@@ -146,6 +146,15 @@ describe("a node's life", () => {
     await cluster.stop();
   });
 
+  test("stop rejects with the error of a transport that can't stop, and closes the storage", async () => {
+    const cluster = await MemoryCluster.started({ ids: ["a"] });
+    const { node, options } = await cluster.leader();
+    const close = jest.spyOn(options.storage, "close");
+    options.transport.stop = () => Promise.reject(new Error("the socket is stuck"));
+    await expect(node.stop()).rejects.toThrow("the socket is stuck");
+    expect(close).toHaveBeenCalledTimes(1);
+  });
+
   test("stop after a fault resolves once the storage is closed", async () => {
     const cluster = await MemoryCluster.started({ ids: ["a"] });
     const { node } = await cluster.leader();
