@@ -364,6 +364,11 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
 ];
 
 const SOCKETS_PER_NODE = 2;
+/**
+ * A node gives up on a write after 10 s and answers with the cause. The default of --timeout-s is also 10 s. So the
+ * client waits this much longer, or it would never show the cause.
+ */
+const REPLY_MARGIN_MS = 1_000;
 
 /** Runs a command against the cluster at --endpoint. Resolves with the exit code. @throws {CliError} */
 export async function runClient(
@@ -374,7 +379,7 @@ export async function runClient(
   env: NodeJS.ProcessEnv = process.env,
 ): Promise<number> {
   const timeoutMs = (flags.timeoutS ?? (flags.wait === true ? DEFAULT_WAIT_S : DEFAULT_TIMEOUT_S)) * 1000;
-  const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs, credentialsOf(flags, env));
+  const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs + REPLY_MARGIN_MS, credentialsOf(flags, env));
   try {
     const endpoints = flags.endpoint ?? DEFAULT_ENDPOINTS;
     const cluster = new ClusterClient({ http, endpoints, timeoutMs, now: () => processContext.now() });

@@ -1,8 +1,10 @@
 import { snapshotCommand } from "../../lib/cli/admin-commands.js";
+import { putCommand } from "../../lib/cli/kv-commands.js";
 import { CLIENT_COMMANDS, type ClusterFlags, runClient, runProgram } from "../../lib/cli/program.js";
 import { type ClientFlags, type ProcessContext } from "../../lib/cli/client-command.js";
 import { type ServeFlags } from "../../lib/cli/serve.js";
 import { createTerminal } from "../../lib/cli/terminal.js";
+import { ProposalIndeterminateError } from "../../lib/index.js";
 import { HttpFixture } from "../support/http-fixture.js";
 
 const SERVE = ["serve", "--id", "a", "--peers", "a=h:1/81,b=:2/x:82,c=[::1]:3", "--data", "./d"];
@@ -189,6 +191,14 @@ describe("runClient", () => {
     const flags = { endpoint: [new URL(http.url("/")).host], timeoutS: 300 };
     const code = await runClient(snapshotCommand, [], flags, context);
     expect([code, out]).toEqual([0, "a  through 1@1, 100 bytes\n"]);
+  });
+
+  it("shows the error with which a node gives up on a write after 10 s", async () => {
+    http.node.onCall = () => jest.advanceTimersByTime(10_100);
+    http.node.failure = new ProposalIndeterminateError("timeout", { diagnosis: "the disk is slow" });
+    const context = { terminal: createTerminal({ write: () => true }, {}), now: () => 0 } as ProcessContext;
+    const flags = { endpoint: [new URL(http.url("/")).host] };
+    await expect(runClient(putCommand, ["k", "v"], flags, context)).rejects.toThrow("the disk is slow");
   });
 });
 
