@@ -210,7 +210,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   SnapshotInstalled: ["info", (e, node) => `${node} caught up to entry ${e.last.index} with the leader's snapshot`],
 
   // — Clients —
-  ProposalsAccepted: ["debug", (e, node) => `${some(e.count, "command")} proposed on ${node} entered the leader's log`],
+  ProposalsAccepted: ["debug", (e, node) => `the leader added ${some(e.count, "command")} from ${node} to its log`],
   ProposalForwarded: [
     "debug",
     (e, node) => `${node} passed a command to the leader ${e.to}; it was ${e.outcome} after ${ms(e.ms)}`,

@@ -452,8 +452,8 @@ export const MUTANTS: readonly Mutant[] = [
         "    const nextSeq = this.publisher.nextSeq;\n",
       ],
       [
-        "    // Reading `metrics.value`",
-        "    this.metrics.apply(events, atMs, nextSeq);\n    this.metrics.emitTurn();\n    // Reading `metrics.value`",
+        "    // Check `hasFailure` first",
+        "    this.metrics.apply(events, atMs, nextSeq);\n    this.metrics.emitTurn();\n    // Check `hasFailure` first",
       ],
     ],
     expectedFailure: /./,
