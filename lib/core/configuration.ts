@@ -261,17 +261,15 @@ function majorityVote(voters: readonly NodeId[], voteOf: (id: NodeId) => boolean
   return refused > voters.length - needed ? "lost" : "pending";
 }
 
-/** The largest value that a majority of `voters` has reached. Sorts by insertion, since there are few voters. */
+/** The largest value that a majority of `voters` has reached. There are few voters, so counting beats sorting. */
 function majorityReached(voters: readonly NodeId[], valueOf: (id: NodeId) => number): number {
-  const sorted: number[] = [];
+  let reached = -Infinity;
   for (const id of voters) {
     const value = valueOf(id);
-    let at = sorted.length;
-    while (at > 0 && (sorted[at - 1] ?? 0) < value) {
-      sorted[at] = sorted[at - 1] ?? 0;
-      at -= 1;
-    }
-    sorted[at] = value;
+    if (value <= reached) continue;
+    let count = 0;
+    for (const other of voters) if (valueOf(other) >= value) count += 1;
+    if (count >= majorityOf(voters.length)) reached = value;
   }
-  return sorted[majorityOf(voters.length) - 1] ?? 0;
+  return reached;
 }

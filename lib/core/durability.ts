@@ -129,6 +129,7 @@ export class Durability {
   }
 
   #release(id: number): readonly Outbound[] {
+    if (this.#held.length === 0) return [];
     const released = this.#held.filter(({ afterWrite }) => afterWrite <= id);
     if (released.length > 0) this.#held = this.#held.filter(({ afterWrite }) => afterWrite > id);
     return released;

@@ -72,15 +72,15 @@ export function entriesBytes(entries: readonly Entry[]): number {
  * nodes would spend 3 × 46 ns on the hash, compared with 1,000 ns for the whole proposal.
  */
 export function entriesChecksum(entries: readonly Entry[]): number {
-  return entries.reduce(addChecksum, 0);
-}
-
-function addChecksum(sum: number, { index, term, payload }: Entry): number {
-  const { length } = payload;
-  const stride = (length + 3) >>> 2;
-  let hash = mix(mix(mix(0x811c9dc5, index), term), length);
-  for (let at = length - 1; at >= 0; at -= stride) hash = mix(hash, payload[at] ?? 0);
-  return (sum + (hash ^ (hash >>> 15))) & 0x3fff_ffff;
+  let sum = 0;
+  for (const { index, term, payload } of entries) {
+    const { length } = payload;
+    const stride = (length + 3) >>> 2;
+    let hash = mix(mix(mix(0x811c9dc5, index), term), length);
+    for (let at = length - 1; at >= 0; at -= stride) hash = mix(hash, payload[at] ?? 0);
+    sum = (sum + (hash ^ (hash >>> 15))) & 0x3fff_ffff;
+  }
+  return sum;
 }
 
 function mix(hash: number, value: number): number {

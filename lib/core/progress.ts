@@ -1,4 +1,5 @@
 import type { Incarnation, LogIndex, NodeId } from "./entry.js";
+import { Queue } from "./queue.js";
 
 /** The leader's view of one peer's log, and the state of replication to this peer (thesis §10.2). */
 export class PeerProgress {
@@ -133,31 +134,20 @@ interface ReceivingSnapshot {
 
 /** The appends that the peer has not acknowledged, oldest first. The caller limits their number and total size. */
 export class Inflight {
-  #lasts: LogIndex[] = [];
-  #sizes: number[] = [];
-  #head = 0;
+  readonly #appends = new Queue<{ readonly through: LogIndex; readonly bytes: number }>();
   bytes = 0;
 
   get count(): number {
-    return this.#lasts.length - this.#head;
+    return this.#appends.length;
   }
 
-  add(last: LogIndex, bytes: number): void {
-    this.#lasts.push(last);
-    this.#sizes.push(bytes);
+  add(through: LogIndex, bytes: number): void {
+    this.#appends.push({ through, bytes });
     this.bytes += bytes;
   }
 
   /** Removes every append that ends at or before `matched`. */
   release(matched: LogIndex): void {
-    while (this.#head < this.#lasts.length && (this.#lasts[this.#head] ?? 0) <= matched) {
-      this.bytes -= this.#sizes[this.#head] ?? 0;
-      this.#head += 1;
-    }
-    if (this.#head > 64 || this.#head === this.#lasts.length) {
-      this.#lasts.splice(0, this.#head);
-      this.#sizes.splice(0, this.#head);
-      this.#head = 0;
-    }
+    while ((this.#appends.first?.through ?? Infinity) <= matched) this.bytes -= this.#appends.shift()?.bytes ?? 0;
   }
 }

@@ -77,6 +77,7 @@ export class SnapshotSender {
 
   /** Cancels every transfer, because this node stops or is no longer the leader. */
   cancelAll(): void {
+    if (this.transfers.size === 0) return;
     for (const peer of this.transfers.keys()) this.cancel(peer, "leadershipLost");
   }
 
