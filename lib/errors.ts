@@ -101,7 +101,8 @@ export class ActionRefusedError extends RaftError {
  * - `skipped`: slots were skipped because they were overdue by more than `catchUpMs`.
  * - `gaveUp`: a slot has used up its `maxAttempts`.
  * - `unrecorded`: the node could not record in the log that a slot has finished, so the slot may run again.
- * - `clock`: according to this node's clock, the time of the last finished slot is still in the future.
+ * - `clock`: a clock is or was wrong. The log records a slot as finished, but by this node's clock that slot is still
+ *   more than a minute in the future. The schedule waits until the clock reaches the following slot.
  */
 export class JobError extends RaftError {
   override readonly name = "JobError";

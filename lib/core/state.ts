@@ -34,9 +34,9 @@ export class RaftState {
   /** The server that got this server's vote in `term` (§5.2). */
   votedFor: NodeId | null = null;
   /**
-   * How long this server promises not to vote after each reply to a leader (see `lease.ts`). Stored with term and vote,
-   * so that the server keeps its promise after a restart. If the server restarts with a shorter election timeout, the
-   * old, longer value stays at least until the old promise has expired.
+   * How long this server promises not to vote after each reply to a leader (see `lease.ts`). Normally this is its
+   * `electionTimeoutMinMs`. Stored with term and vote, so that the server keeps its promise after a restart. If the
+   * server restarts with a lower `electionTimeoutMinMs`, this field is not lowered before the old promise has expired.
    */
   promiseMs = 0;
   role: RoleState = { type: "follower" };
@@ -224,8 +224,9 @@ export class LeaderState {
   /** True if more entries may now be on a quorum. `commitByCounting` then runs at the end of the turn. */
   isCommitDue = false;
   /**
-   * Tracks the entries of this term until they are both committed and durable on this server. There is one element for
-   * each batch of appended entries, oldest first.
+   * The last index and the size of each batch that this leader has appended, oldest first. A batch is removed once it
+   * is both committed and durable on this server. The leader refuses proposals to keep the total size,
+   * `uncommittedBytes`, within `maxUncommittedBytes`.
    */
   readonly uncommitted = new Queue<{ readonly through: LogIndex; readonly bytes: number }>();
   uncommittedBytes = 0;
@@ -260,7 +261,10 @@ export class LeaderState {
   confirmingReads: ReadIndexRequest[] = [];
   readRound = 0;
 
-  /** The last entry of the log at the end of the previous turn. `turnBytes` uses it to find peers that are behind. */
+  /**
+   * The last entry of the log at the end of the previous turn. A peer counts as behind if the leader has not sent it
+   * this entry yet, and the peer also lacks committed entries.
+   */
   previousLast: LogIndex;
   /** The size of the entries that were appended in this turn. */
   appendedBytes = 0;

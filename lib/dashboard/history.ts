@@ -29,9 +29,9 @@ interface Track {
   clockOffsetMs: number;
   lastEvent: RaftEvent | undefined;
   /**
-   * The sum of all jumps of the node's wall clock. The page warns about this sum, not about single jumps, to avoid
-   * false alarms. A node reads an event's `at` before its `wallTime`, so a process pause between the two looks like a
-   * jump forward. The node's next turn then shows an equal jump back.
+   * The sum of all jumps of the node's wall clock, measured against its monotonic clock. The page warns about this sum,
+   * not about single jumps, to avoid false alarms. A node reads its monotonic clock first and its wall clock later. If
+   * the process pauses in between, the wall clock seems to jump forward, and in the next turn to jump back by as much.
    */
   jumpedMs: number;
   /** For each kind of event in `FLOODS`, the time of the last event that counted as a change. */
@@ -40,9 +40,9 @@ interface Track {
 
 const CHECKPOINT_EVERY = 1000;
 /**
- * For each change, the page computes a "frame" with the status of every node (see cluster.ts). This constant estimates
- * a frame's memory per node. Frames count towards the history's `maxBytes`, so `maxBytes` also limits their memory and
- * the time to compute them.
+ * The estimated memory for one node's status in a frame. A frame is the status of all nodes at one moment (see
+ * cluster.ts). The page computes a frame for every fact with `isChange`, such as an election. Frames count towards the
+ * history's `maxBytes`, so `maxBytes` also limits their memory and the time to compute them.
  */
 const FRAME_BYTES_PER_NODE = 1000;
 export const MAX_ITEM_CHARACTERS = 256 * 1024;
@@ -53,7 +53,7 @@ export const MAX_ITEM_CHARACTERS = 256 * 1024;
 const MIN_OFFSET_MS = 50;
 /** The page warns about clock offsets and clock jumps above this size. */
 const CLOCK_PROBLEM_MS = 1000;
-/** These kinds of event can arrive in floods. For each kind, at most one event per second counts as a change. */
+/** These kinds of event can arrive in floods. Only one event of each kind per node and second gets `isChange`. */
 const FLOODS: ReadonlySet<string> = new Set([
   "MessageRejected",
   "SubscriberFailed",
@@ -369,9 +369,12 @@ export class History {
   }
 
   /**
-   * Removes the oldest facts until `bytes` are freed. Puts up to two placeholders for each node in their place: a
-   * `CurrentState` with the metrics of the last removed checkpoint, and the last removed `Connected` or `Disconnected`.
-   * A negative `order` marks a fact as a placeholder.
+   * Removes the oldest facts until `bytes` are freed. So that each node's state is still known, the result begins with
+   * up to two placeholders per node:
+   * - a `CurrentState` with the metrics of the node's last removed checkpoint;
+   * - the node's last removed `Connected` or `Disconnected`.
+   *
+   * Placeholders have a negative `order`.
    */
   #dropOldest(facts: readonly Fact[], bytes: number): Fact[] {
     const beginning = new Map<string, Fact>();

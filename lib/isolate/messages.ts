@@ -64,8 +64,9 @@ export type ToWorker =
   /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
   /**
-   * Answers a `machine` message (see `ToApplication`) whose operation was `reset` or `restore`. If `request` is 0, this
-   * message instead reports that the state machine failed to apply a batch.
+   * This message has two uses:
+   * - A `reset` or `restore` has ended. `request` is the number from the `machine` message that asked for it.
+   * - The state machine has failed to apply a batch. `request` is 0.
    */
   | { readonly type: "machineDone"; readonly request: number; readonly error: EncodedError | null }
   | { readonly type: "notice"; readonly notice: MachineNotice }

@@ -29,13 +29,14 @@ type Node = LocalNode<Uint8Array, unknown, number, void>;
 type Limited = Pick<CallOptions, "signal">;
 
 /**
- * This thread pings the application's thread, and checks at regular intervals whether the ping was answered. After this
- * many checks without an answer, the application counts as hung. Together, these checks take `bounds.hungMs`.
+ * The application counts as hung if it leaves a ping unanswered for `BacklogBounds.hungMs`. `#watchApplication` checks
+ * for the answer this many times during that period.
  */
 const HUNG_CHECKS = 15;
 /**
- * A state machine counts as fast if its last batch took less than this. `#postBatch` delays batches only for a fast
- * state machine, because a slow one may already be falling behind.
+ * A state machine counts as fast if it applied its last batch in less than this time. To save CPU time, `#postBatch`
+ * may briefly hold back the next batch of a fast state machine. A slow state machine gets its batch at once, because it
+ * may already be falling behind.
  */
 const FAST_BATCH_MS = 1;
 

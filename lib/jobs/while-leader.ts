@@ -144,9 +144,9 @@ export class JobRunner<T> implements Job {
   }
 
   /**
-   * Returns the values of the job for one subscription. At first, each subscription calls the job separately. The first
-   * subscription that gets a promise from the job stores its stream in `asyncRuns`. All other subscriptions then switch
-   * to that stream.
+   * Returns the values of the job for one subscription. Each subscription starts its own runs until the job turns out
+   * to be async. From then on, all subscriptions share one stream of runs (`asyncRuns`): the stream in which the job
+   * first returned a promise.
    */
   private runsFor(subscription: Subscription): Observable<T> {
     const runs: Observable<T> = activeLeadership(this.node).pipe(
@@ -206,9 +206,9 @@ export class JobRunner<T> implements Job {
       }
       const values = from(result);
       this.ownSubscription.unsubscribe();
-      // End the run as soon as its owner unsubscribes. This matters when the job's Observable errors: the `share` in
-      // `runsFor` passes the error on first, and ends the run only afterwards. In between, a downstream `retry()` would
-      // start the next run while this run is still active.
+      // End this run as soon as the subscription that started it ends. Otherwise two runs could overlap: if the job's
+      // Observable errors, a downstream `retry()` resubscribes at once, before the `share` in `runsFor` has ended the
+      // failed run.
       if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The leadership may have ended during the call of the job.
       if (this.wasSubscribed && !subscriber.closed) values.subscribe(subscriber);

@@ -31,8 +31,9 @@ export interface RaftMetrics {
   readonly fatalError: string | null;
   readonly role: Role;
   readonly term: Term;
-  /** The vote that is stored on disk. It was cast in `persistedTerm`, the term on disk, which may lag behind `term`. */
+  /** The vote on disk: the node that this node voted for in `persistedTerm`. */
   readonly votedFor: NodeId | null;
+  /** The term on disk. It lags behind `term` until a new term has been written. */
   readonly persistedTerm: Term;
   readonly leaderId: NodeId | null;
   /**

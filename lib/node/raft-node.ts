@@ -152,8 +152,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Answers a query from this node's state machine (thesis §6.4). Unless the read is `stale`, a follower asks the
    * leader for the read index, and waits until its own state machine has applied the log up to this index.
    *
-   * A follower that is catching up from a snapshot refuses `linearizable` reads, `lease` reads and proposals. The
-   * refusals begin 100 ms after the snapshot starts to arrive, and end when it is installed.
+   * A follower does not keep callers waiting for a slow snapshot from the leader. Once it has spent 100 ms receiving
+   * and installing the snapshot, it serves only `stale` reads until it is done. Meanwhile it also refuses `propose`.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */
@@ -166,10 +166,11 @@ export interface RaftNode<C, R, Q = never, A = never> {
   proposeBatch(commands: readonly C[], options?: CallOptions): Promise<Applied<R>[]>;
 
   /**
-   * The greatest possible age of a `stale` answer, ms. A linearizable or lease read proves that this node's state was
-   * up to date when the read began, so the age counts from the latest such read that this node has answered. Infinity
-   * before the first such read. After the computer was suspended, the value either includes the time of the suspension
-   * (isolated nodes) or returns to Infinity (other nodes).
+   * The greatest possible age of a `stale` answer, ms. Infinity until this node has answered a linearizable or lease
+   * read.
+   *
+   * If the computer is suspended, a node in a worker thread (the option `isolate`) counts the time asleep towards the
+   * age. Any other node reports Infinity again, until it answers the next such read.
    */
   readonly stalenessMs: number;
 

@@ -300,7 +300,7 @@ const MEMBERSHIP_CHANGES: Readonly<
  * Builds a change that replaces `lost`, a server with a corrupt disk. If no other server is available, the change only
  * removes `lost`.
  *
- * A change that only removes `lost` gets no mark (see `MembershipView.describe`), because the mark would have to go
+ * Such a change carries no mark (the address suffix from `MembershipView.describe`), because the mark would have to go
  * into the address of a remaining member. With one voter already lost, the leader may find it unsafe to change another
  * voter's address. The change would then wait until its timeout, and block all later attempts to repair.
  */

@@ -105,9 +105,9 @@ const ROUND_TRIP_EXPIRY_MS = 30_000;
  * is the amount of data that the peer has acknowledged recently. "Recently" means within the minimum round-trip time
  * plus `TARGET_DELAY_MS`: with a 10 ms round trip, the last 60 ms.
  *
- * A busy link acknowledges one full window per round trip. If round trips take 20 ms, those 60 ms contain three full
- * windows, so the window grows. But once the link is saturated, a larger window only fills buffers and slows the round
- * trips. The growth ends when a round trip takes the whole 60 ms, of which `TARGET_DELAY_MS` are spent in buffers.
+ * In this example, the peer acknowledges a full window every 10 ms, or six windows in 60 ms, so the window grows. Once
+ * the link is saturated, data waits in buffers and round trips get longer. The window stops growing when a round trip
+ * takes 60 ms, that is, when data waits for about `TARGET_DELAY_MS`.
  *
  * The minimum round-trip time can expire (`ROUND_TRIP_EXPIRY_MS`). Before it is measured afresh, the link is drained:
  * the sender waits for all outstanding receipts and restarts with the smallest window. Without draining, the
