@@ -259,7 +259,7 @@ function obstacleOf(
     .filter((id) => !counts(id))
     .map((id) => `${id} ${isMoved(id) ? "gets an untested address" : "is down or lacks committed entries"}`);
   return (
-    `the voters ${voters.join(", ")} might commit nothing more: ${reasons.join(", ")}. ` +
+    `with the voters ${voters.join(", ")}, the cluster might lose its majority: ${reasons.join(", ")}. ` +
     "Start or remove servers that are down first, and move less than half of the voters at a time; `force` skips this check"
   );
 }

@@ -256,7 +256,7 @@ describe("the commands for a running cluster", () => {
     expect(await run("member set-address", [moved, "h:9"])).toMatchObject({
       code: 1,
       error:
-        "membership change refused: the voters a, b, c might commit nothing more: " +
+        "membership change refused: with the voters a, b, c, the cluster might lose its majority: " +
         `${moved} gets an untested address, ${down} is down or lacks committed entries. ` +
         "Start or remove servers that are down first, and move less than half of the voters at a time; `force` skips this check",
     });
