@@ -163,8 +163,9 @@ export class ReplicatedStore<S, A> {
     const { machine, node, shown } = this;
     return defer(() => {
       refuseUnknownOptions(options, ["from", "signal"]);
-      // By default, start after both the last action (`shown`) and the last applied entry. The last action alone is not
-      // enough: entries without an action may follow it, and reading them fails if they are already compacted.
+      // By default, start after the last applied entry. The metrics have its index, but only from the next turn on.
+      // `shown` is updated at once, but has only the index of the last action. Entries without an action may follow
+      // that index, and reading them fails if they are already compacted. So take the higher of the two indexes.
       const { from = Math.max(shown.value.index, node.metrics.value.applied.index) + 1 } = options;
       return node.committed({ ...options, from }).pipe(
         filter(({ index, command }) => {

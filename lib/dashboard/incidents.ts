@@ -23,8 +23,8 @@ export interface Reign {
 }
 
 /**
- * The frames that an incident already gives as its cause. They get no incident of their own. Each frame maps to the
- * time of the incident that mentions it.
+ * Maps each frame that is the cause of an incident to the time of that incident. The incident already describes the
+ * frame, so the frame gets no incident of its own.
  */
 type Told = Map<Frame, number>;
 
@@ -264,6 +264,7 @@ function* absences(frames: readonly Frame[], told: Told): Iterable<Incident> {
 }
 
 function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
+  /** Only configurations with a higher index than `known.committedIndex` are reported. */
   let known: MembershipMetrics | undefined;
   for (const frame of frames) {
     const membership = frame.fact.metrics?.membership;
@@ -271,8 +272,8 @@ function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
     const after = membership.committed;
     if (after.voters.length === 0 || after.votersOutgoing.length > 0) continue;
     const before = known?.committed ?? after;
-    // A restarted node commits the old configurations in its log again. These are not changes. To skip them, `known`
-    // starts at the latest configuration in the log, committed or not. The loop ignores all configurations up to it.
+    // A restarted node commits the old configurations in its log again, and these must not be reported as changes. So
+    // the first time, take the latest configuration in the node's log (`effective`), even if it is not committed yet.
     known =
       known === undefined
         ? { ...membership, committed: membership.effective, committedIndex: membership.effectiveIndex }

@@ -164,8 +164,8 @@ export class Answers<C, R, Q, A> {
   }
 
   /**
-   * Rejects the calls with the decoded error. The calls share one error object, because creating an error costs more
-   * than a whole call. Only calls with different abort reasons get different objects: the error may contain the reason.
+   * Rejects the calls with the decoded error. Creating an error costs more than a whole call, so calls share error
+   * objects. An error may contain the abort reason of the call's signal, so there is one object for each reason.
    */
   private refuse(ids: readonly number[], encoded: EncodedError): void {
     const byReason = new Map<unknown, unknown>();

@@ -27,7 +27,7 @@ import type { ResolvedOptions } from "./options.js";
 import { type AppliedRange, limitError, Proposal, ProposalTable } from "./proposals.js";
 import { PendingRead, ReadTable } from "./reads.js";
 
-/** The greatest size of the entries in `ClientCalls.recent`. */
+/** `ClientCalls.recent` is trimmed to this total size of entries before each new range is added. */
 const MAX_RECENT_BYTES = 256 << 10;
 
 /** `expire` scans all pending calls. To limit that work, the next scan waits at least 1 ms for every 1,000 calls. */
@@ -293,8 +293,8 @@ export class ClientCalls {
 
   private forward(proposal: Proposal): void {
     try {
-      // A command that can't be decoded must not get into the log. Check it here, because a leader that runs in a
-      // worker thread does not have the application's codec.
+      // A command that can't be decoded must not get into the log. The leader checks this too (`serve`), but a
+      // leader in a worker thread lacks the application's codec and accepts any bytes. So the follower checks first.
       this.node.commandCodec.decode(proposal.payload);
     } catch (error) {
       return proposal.reject(error);

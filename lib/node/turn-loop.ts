@@ -225,7 +225,10 @@ export class TurnLoop {
     return !this.isClosed() && (this.isTurnDue || this.reports.length > 0);
   }
 
-  /** An inline check in `run` would not compile: TypeScript narrows `phase`, unaware that a turn can change it. */
+  /**
+   * This is a method because `this.phase === "closed"` would not compile after the turns in `run`. TypeScript assumes
+   * there that `phase` is still "running", although a turn can close the loop.
+   */
   private isClosed(): boolean {
     return this.phase === "closed";
   }

@@ -378,9 +378,9 @@ export class Quorums {
    *    configuration keeps these voters, either as its voters or as its outgoing voters (see `decisionsOverlap`).
    *
    * The second check ignores the outgoing voters of a joint configuration, because they may lack the entry. For
-   * example, a joint configuration with voters a, b, c and outgoing voters x, y, z is committed, and the leader appends
-   * the final configuration {a b c}. From then on, two of a, b and c are enough to commit an entry, although the joint
-   * configuration is still the newest committed one.
+   * example, suppose that the voters change from {x y z} to {a b c}. The leader commits the joint configuration, then
+   * appends the final configuration {a b c}. From then on, two of a, b and c are enough to commit an entry, although
+   * the joint configuration is still the newest committed one.
    */
   committedEntriesSurvive(): void {
     const property = "committed entries survive (§5.4)";
