@@ -116,14 +116,17 @@ export class RaftLog {
     return this.#cache.bytes;
   }
 
-  /** True if at least `keptBytes` would remain in memory after removing the oldest batch of entries. */
+  /**
+   * Entries are removed from memory in whole segments (see `EntryList`). True if at least `keptBytes` would remain
+   * without the oldest segment.
+   */
   canTrimCache(keptBytes: number): boolean {
     return this.#cache.bytes - this.#cache.firstSegmentBytes >= keptBytes;
   }
 
   /**
    * Removes entries up to and including `through` from memory, oldest first, but keeps at least `keptBytes` of entries.
-   * Entries are stored and removed in whole batches, so some entries before `through` may stay.
+   * Entries are stored and removed in whole segments, so some entries before `through` may stay.
    */
   trimCache(through: LogIndex, keptBytes: number): void {
     this.#cache.dropSegments(through, keptBytes);

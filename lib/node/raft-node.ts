@@ -166,11 +166,12 @@ export interface RaftNode<C, R, Q = never, A = never> {
   proposeBatch(commands: readonly C[], options?: CallOptions): Promise<Applied<R>[]>;
 
   /**
-   * The greatest possible age of a `stale` answer, ms. Infinity until this node has answered a linearizable or lease
-   * read.
+   * The greatest possible age of a `stale` answer, ms. A linearizable or lease read proves that this node's state was
+   * up to date when the read began, so the age counts from the latest such read that this node has answered. Infinity
+   * before the first such read.
    *
-   * If the computer is suspended, a node in a worker thread (the option `isolate`) counts the time asleep towards the
-   * age. Any other node reports Infinity again, until it answers the next such read.
+   * If the node runs in its own thread (`isolate`), the value includes any time that the computer was suspended. On
+   * other nodes, a suspension resets the value to Infinity.
    */
   readonly stalenessMs: number;
 

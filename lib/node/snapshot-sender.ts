@@ -91,8 +91,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Reads the snapshot from the first byte that the peer needs, and sends it. Moves to a different offset if the peer
-   * reports a missing chunk or already has more bytes than were sent.
+   * Reads the snapshot from the first byte that the peer needs, and sends it. Goes back if the peer reports a missing
+   * chunk. Skips ahead if the peer already has the next bytes from an earlier transfer.
    */
   private async run(transfer: SnapshotTransfer): Promise<Ending> {
     let source = null as SnapshotSource | null;

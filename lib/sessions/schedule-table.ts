@@ -13,7 +13,10 @@ export interface ScheduleProgress {
   readonly term: Term;
 }
 
-/** A command of `onSchedule`. Its result is the schedule's progress. Repeating a command has no further effect. */
+/**
+ * A command that `onSchedule` (jobs/on-schedule.ts) proposes to record a schedule's progress in the replicated state.
+ * Its result is the schedule's progress. Repeating a command has no further effect.
+ */
 export type ScheduleCommand =
   /** Creates the schedule if it does not exist. In this command, `slot` is the schedule's creation time. */
   | { readonly type: "openSchedule"; readonly name: string; readonly slot: number }

@@ -167,8 +167,8 @@ function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" 
 }
 
 /**
- * In half of the runs that can spare a server, switches off voters until only a bare majority is left. Returns the
- * servers that were switched off.
+ * With a chance of 50 %, switches off voters until only a bare majority is left. Does nothing in a run without faults,
+ * or if the cluster might not survive the loss of a server. Returns the servers that were switched off.
  */
 function switchOffAMinority(cluster: SimulatedCluster): SimulatedServer[] {
   const dice = new Dice(cluster.seed, "minority");

@@ -53,9 +53,10 @@ export class TlsSockets implements Sockets {
 
   accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null {
     const end = remoteEnd(raw);
-    // `#pending` may already hold an older handshake under this key. A new connection may reuse a port, and connections
-    // that were reset all share one key, because they have no address or port. Fail the older handshake now: once its
-    // entry is overwritten, nothing could settle it.
+    // `#pending` may already hold an older handshake for `end`, in two cases:
+    // - The new connection reuses the address and port of the older one.
+    // - Both connections were reset. A reset socket has no address or port, so `end` is the same for both.
+    // Fail the older handshake now: once its entry is overwritten, nothing could settle it.
     this.#pending.get(end)?.(null, CLOSED_IN_HANDSHAKE);
     const settle = (socket: tls.TLSSocket | null, reason: string, isOurFault = false): void => {
       if (this.#pending.get(end) !== settle) return;
