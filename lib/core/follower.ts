@@ -152,7 +152,8 @@ function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: re
       origin: "leader",
     });
   }
-  return previous.index; // if this log has later entries, they may differ from the leader's
+  // Don't return the last index of this log: any entries after the accepted ones may differ from the leader's.
+  return previous.index;
 }
 
 /** Returns why `entry` can't follow `previous`; null if it can. */

@@ -91,7 +91,8 @@ export function admit(raft: RaftState, from: NodeId, message: RaftMessage): bool
   if (type === "introduction") return true;
   const isOurCluster = checkHistory(raft, from, history);
   if (namesSender(type)) {
-    // While this server belongs to no cluster, it sends no requests. So it ignores replies from members of a cluster.
+    // A server that belongs to no cluster sends no requests. If it still gets a reply from a member of a cluster, the
+    // reply answers an old request, for example one sent before this server lost its data. Such a reply is ignored.
     const isUnasked = history !== 0 && historyOf(raft) === 0;
     if (!isOurCluster || isUnasked || isReplaced(raft.configuration, from, incarnation)) return false;
     return checkMembership(raft, from, message);
@@ -165,7 +166,8 @@ function checkFoundedAlone(raft: RaftState, from: NodeId): void {
   invariant(
     !isFoundedAlone(raft),
     () =>
-      `${from} belongs to another cluster, whose member ${id} has this server's address. If this server is that member, it has lost its data and founded a second cluster: ` +
+      `${from} belongs to another cluster. That cluster lists a member ${id} at this server's address. ` +
+      "If this server is that member, it has lost its data and founded a second cluster: " +
       `move its data directory aside, and start it without \`peers\`. Otherwise correct the address of ${id} in the cluster of ${from}`,
   );
 }

@@ -144,8 +144,8 @@ class SliceLength {
    * commit. Shorter slices can't avoid this time. So the time budget of a slice is `SLICE_MS` or `2 * fixedMs`,
    * whichever is longer. This leaves at least half of the budget for the commands.
    *
-   * The estimate is the duration of the latest slice with a single command. Each longer slice lowers the estimate, in
-   * case that duration was an outlier.
+   * The estimate is the duration of the latest slice with a single command. That duration may be an outlier, so each
+   * slice with several commands lowers the estimate by at least 1 %.
    */
   private fixedMs = 0;
 

@@ -67,7 +67,7 @@ export interface MetricsDraft extends Omit<
   readonly latencies: { readonly [K in keyof RaftLatencies]: Mutable<LatencySummary> };
 }
 
-/** Copies each field explicitly, because spreading the frozen metrics took about half the time of `reduceMetrics`. */
+/** Copies field by field, for speed. With `...metrics`, `reduceMetrics` spent about half of its time on this copy. */
 function draftOf(metrics: RaftMetrics): MetricsDraft {
   const { replication, counters, latencies } = metrics;
   return {

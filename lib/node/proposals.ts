@@ -102,7 +102,10 @@ export class ProposalTable {
     return this.count === 0;
   }
 
-  /** Queues a proposal for the next turn. Local and forwarded proposals never share a batch. */
+  /**
+   * Queues a proposal for the next turn. This node's own proposals never share a batch with proposals that other nodes
+   * have forwarded here (`isRemote`).
+   */
   add(proposal: Proposal): void {
     this.count += 1;
     this.bytes += proposal.payload.length;

@@ -73,7 +73,7 @@ export const READINGS: readonly Reading[] = [
     "peer",
     "peer.lag_entries",
     "{entry}",
-    "Entries that the peer lacks. Only the leader reports this, and only for peers that have answered.",
+    "Entries that the peer lacks. On the leader only, and only for peers that have answered.",
     (m) =>
       // A new leader does not know a peer's log until the peer has answered.
       byPeer(m, ({ matched, lastContactAt }) =>
