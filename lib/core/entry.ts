@@ -68,8 +68,8 @@ export function entriesBytes(entries: readonly Entry[]): number {
 
 /**
  * Computes the field `checksum` of the event `LatestLog`: the sum of the entries' hashes, modulo 2³⁰. For speed, the
- * hash reads at most 4 bytes of a payload. Every node hashes every entry, so even 16 bytes would be too slow: three
- * nodes would spend 3 × 46 ns on the hash, compared with 1,000 ns for the whole proposal.
+ * hash reads at most 4 bytes of a payload. Reading 16 bytes would take 46 ns per entry on each node. On three nodes,
+ * that is about 14 % of the 1,000 ns that a whole proposal takes.
  */
 export function entriesChecksum(entries: readonly Entry[]): number {
   let sum = 0;

@@ -166,7 +166,7 @@ export interface EventBodies {
     readonly checksum: number;
     readonly origin: "proposal" | "leader" | "noop" | "membership";
   };
-  /** ⊞ This node's log is durable through `through`. */
+  /** ⊞ Entries were written to disk. `through` is this node's last durable entry. */
   EntriesPersisted: { readonly through: LogId; readonly ioMs: number };
   /** Uncommitted entries were removed, because they conflict with the leader's log. */
   LogTruncated: { readonly after: LogId; readonly removed: number; readonly persisted: LogId };
@@ -355,7 +355,7 @@ export interface EventBodies {
   PeerUnreachable: {
     readonly peer: NodeId;
     readonly error: string;
-    /** True if this node has known no leader since its start. In that case the peer may simply not be up yet. */
+    /** True if this node has not learned of any leader since it started. The peer may then simply not be up yet. */
     readonly atStart: boolean;
   };
   PeerRecovered: { readonly peer: NodeId };

@@ -24,8 +24,8 @@ export interface CoreOptions {
   readonly heartbeatIntervalMs: number;
   /**
    * Followers usually learn of a commit from the next append. If the leader sends no append within this time, it
-   * announces the commit in a heartbeat. The leader sends the heartbeat at once if the commit is urgent, for example
-   * because a caller on another server may be waiting. Default 2.
+   * announces the commit in a heartbeat. An urgent commit skips this delay. A commit is urgent if, for example, a
+   * caller on another server may be waiting for it. Default 2.
    */
   readonly commitNoticeDelayMs: number;
   /**

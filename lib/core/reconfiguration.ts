@@ -167,8 +167,8 @@ function expireChanges(raft: RaftState, leadership: LeaderState): void {
 
 /**
  * Begins the oldest queued change. If this change must be refused, tries the next change. Servers that are not members
- * yet join as learners before they become voters. Returns true if a change is now under way, even if it is still
- * waiting for those learners.
+ * yet join as learners first, and the change stays queued until they are ready to become voters (see `obstacleOf`).
+ * Returns true if the change has appended a configuration, in this turn or an earlier one.
  */
 function beginNextChange(raft: RaftState, leadership: LeaderState): boolean {
   for (let next = leadership.waitingChanges[0]; next !== undefined; next = leadership.waitingChanges[0]) {

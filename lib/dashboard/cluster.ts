@@ -46,8 +46,8 @@ export interface Frame extends ClusterView, Moment {
 export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0, configuration: configurationOf({}) };
 
 /**
- * When a node dies, its peers may notice before the page does. So if the page loses its connection to a node, it
- * believes the peers that reported the node as unreachable up to this long before.
+ * When a node dies, its peers may notice before the page does. So for this long before the page lost its connection to
+ * a node, the open connection does not count as proof that the node was alive.
  */
 const NOTICE_MS = 10_000;
 /**
@@ -105,8 +105,9 @@ export function framesOf(history: History, previous: readonly Frame[] = []): Fra
     const witnesses = [...metrics].filter(([id, own]) => {
       if (hasEnded(own)) return false;
       if ((id === node && !isLink(item)) || history.continuesAfter(id, own.runId, fact)) return true;
-      // The node has no later events, but it may just be an idle follower. So the page's connection to it decides.
-      // If the state of that connection is unknown, or the connection is about to be lost, the node's peers decide.
+      // The node has no later events, but it may just be an idle follower. So it counts as a witness while the page is
+      // connected to it. The state of the connection may be unknown, or the history may show that the connection broke
+      // within `NOTICE_MS`. In both cases, the node is a witness only if no peer reports it as unreachable.
       if (links.get(id) === "Disconnected") return false;
       if (links.has(id) && !soonLost.some((loss) => loss.node === id)) return true;
       return !peers.some((peer) => ofNode(peer.unreachable, id) !== undefined);
@@ -226,8 +227,8 @@ function absenceOf(
   const errors = reports.flatMap(({ unreachable }) => ofNode(unreachable, id) ?? []);
   const [error] = errors;
   if (error === undefined || (isWitness && errors.length <= (reports.length - 1) / 2)) return null;
-  // A node that has just woken from a pause may wrongly report `id` as unreachable (see `LostInPause`). So `id` counts
-  // as present if only such nodes report it as unreachable, unless every node in `reports` does.
+  // A node that has just woken from a pause may wrongly report `id` as unreachable (see `LostInPause`). So ignore the
+  // reports of such nodes, provided that at least one node in `reports` does not list `id` as unreachable.
   const awake = reports.filter(({ nodeId }) => lostInPause.get(nodeId)?.has(id) !== true);
   const hasDoubter = errors.length < reports.length;
   if (hasDoubter && awake.every(({ unreachable }) => ofNode(unreachable, id) === undefined)) return null;
@@ -284,7 +285,7 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
   const spare = spareVoters(configuration, (id) => failureOf(id, cluster, metrics) === null);
   if (spare < 0)
     return spareVoters(configuration, (id) => mayRunUnseen(nodes.get(id))) >= 0
-      ? report("error", "No majority in reach", "These nodes are down, or still running but cut off by the network.")
+      ? report("error", "No majority in reach", "The missing nodes are either down or cut off by the network.")
       : report(
           "error",
           "No majority: writes have stopped",

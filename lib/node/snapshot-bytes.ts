@@ -1,7 +1,7 @@
 import type { Clock, Storage } from "../ports.js";
 import type { NodeContext } from "./engine.js";
 
-/** How many bytes `paced` yields between pauses, when the bytes are only being copied. */
+/** By default, `paced` pauses a stream after this many bytes. This suits a reader that only copies the bytes. */
 export const PACE_BYTES = 256 << 10;
 
 /**

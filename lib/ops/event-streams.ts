@@ -42,8 +42,10 @@ const DRAINS_PER_TURN = 4;
  * range. A client that stops reading is disconnected.
  *
  * With `?metrics=true`, a client can track the node's metrics. It gets a `CurrentState` with the full metrics at the
- * start and after each gap, and updates the metrics from the events that follow. The history keeps important events,
- * such as elections, longer than the others. Only a client with `?metrics=true` can receive these older events.
+ * start and after each gap, and updates the metrics from the events that follow.
+ *
+ * When the history drops an important event, such as an election, the event moves to a second buffer, the summary. The
+ * summary is replayed only to clients with `?metrics=true`.
  */
 export class EventStreams {
   readonly #history: RecentEvents;

@@ -117,8 +117,8 @@ export class Segments {
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
     await this.#active.write(bytes, offset);
 
-    // If a snapshot from the leader did not fit on the disk, the storage reports a full disk. A node that appends
-    // entries again no longer needs that snapshot, so stop reporting a full disk because of the snapshot.
+    // If a snapshot from the leader did not fit on the disk, the storage has reported a full disk. Withdraw that
+    // report: this node is appending entries, so it no longer needs the snapshot.
     if (record.entries.length > 0) this.disk.shortages.noteSpace("snapshot");
     const isFirstOfSegment = this.#latest !== number;
     this.#latest = number;
@@ -238,8 +238,8 @@ export class Segments {
   #createAhead(): Promise<Segment | null> {
     const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
       if (!isOutOfSpace(error)) {
-        // If an earlier attempt has reported a full disk, withdraw that report. Otherwise the node would keep refusing
-        // commands, and might never make the append that needs this segment and throws this error.
+        // If an earlier attempt has reported a full disk, withdraw that report. This error surfaces only when an append
+        // needs the segment. That append might never come, because a node with a full disk refuses commands.
         this.disk.shortages.noteSpace("nextSegment");
         throw error;
       }

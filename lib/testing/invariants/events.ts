@@ -48,8 +48,8 @@ export function metricsAreCurrent(id: NodeId, run: RunRecord, event: RaftEvent):
 
 /**
  * Checks that subscribers never see metrics that reflect only some of a turn's events. A node must emit its metrics
- * once per turn (one batch of inputs), and then publish that turn's events. So when new metrics arrive, the previous
- * metrics must have the same `seq` as the last published event.
+ * once per turn (one batch of inputs), and then publish that turn's events. The metrics of a turn must have the `seq`
+ * of the turn's last event. That event is not published yet, so the check waits until the next metrics arrive.
  */
 export function metricsAreWhole(id: NodeId, run: RunRecord, { seq }: RaftMetrics): void {
   must(
