@@ -1,7 +1,7 @@
 /**
  * A server with a full disk still votes, replicates and confirms reads. Writes that don't fit simply wait for space, so
- * a full disk is as safe as a slow one. The rules in this file are not needed for safety. Without them, though, callers
- * would have to wait until space is freed.
+ * a full disk is as safe as a slow one. The rules in this file only keep callers from waiting for space: they refuse
+ * proposals, and transfer leadership away from a leader whose disk is full.
  */
 import { quorumReached } from "./configuration.js";
 import type { PeerProgress } from "./progress.js";

@@ -32,8 +32,8 @@ export type RaftMessage = MessageHeader &
  * `identity.ts`). In both fields, 0 or a missing value means that the sender does not know the number.
  *
  * - `history` identifies the sender's cluster.
- * - `incarnation` identifies a server's data. A request carries the receiver's incarnation, and a reply carries the
- *   sender's.
+ * - `incarnation` identifies a server's data. When A sends a request to B, both the request and B's reply carry B's
+ *   incarnation.
  */
 export interface MessageHeader {
   readonly history?: Incarnation;
@@ -51,8 +51,8 @@ export interface Introduction {
    */
   readonly founders: number;
   /**
-   * `ORIGIN`, unless the sender reports that the receiver is no longer a member. In that case, the sender's last
-   * committed entry, which need not be the entry that removed the receiver.
+   * To tell the receiver that it is no longer a member, the sender puts its own last committed entry here. This need
+   * not be the entry that removed the receiver. Otherwise the field is `ORIGIN` (index 0).
    */
   readonly removedAt: LogId;
 }
@@ -135,8 +135,8 @@ export interface AppendRejected {
   /** `previous.index` of the refused append; 0 if the refused message has an old term. */
   readonly rejected: LogIndex;
   /**
-   * The last entry that both logs may share, so that the leader can skip whole terms (§5.3). `ORIGIN` if the refused
-   * message has an old term.
+   * The follower's last entry that could still match the leader's log. With this hint, the leader can skip whole terms
+   * in its search for a match (§5.3). `ORIGIN` if the refused message has an old term.
    */
   readonly hint: LogId;
 }

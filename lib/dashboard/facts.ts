@@ -1,6 +1,6 @@
 /**
- * The dashboard's history of a cluster is a sorted list of facts. A fact is an item, such as an event, together with
- * its node and its time. This file defines facts and their order.
+ * The dashboard's history of a cluster is a sorted list of facts. Each fact has a node, a time and an "item". The item
+ * comes from the node's event stream, or says that the page has gained or lost its connection to the node.
  */
 import {
   describeEvent,

@@ -163,9 +163,9 @@ export class RecentEvents extends Observable<StreamItem> {
 
   /**
    * Emits every event numbered above `seq`. If some of these events are no longer kept, an `EventsMissed` and a
-   * `CurrentState` take their place. A node numbers its events anew after a restart, so pass the `runId` of the event
-   * `seq`. If the node now has another `runId`, or has not published the event `seq` yet, the stream begins with a
-   * `CurrentState`, just like a plain subscription.
+   * `CurrentState` take their place. Take both `seq` and `runId` from the last event that you have seen, because a node
+   * numbers its events anew after a restart. If the node now has another `runId`, or its events have not reached `seq`
+   * yet, the stream begins with a `CurrentState`, just like a plain subscription.
    */
   since(seq: number, runId?: string): Observable<StreamItem> {
     return new Observable((subscriber) =>
@@ -240,8 +240,8 @@ class EventHistory {
   }
 
   /**
-   * True if this run of the node has published the event `seq`. Both arguments may come from the network, so they may
-   * be invalid.
+   * True if the node's event numbers have reached `seq`, and `runId` is the node's current run or undefined. Both
+   * arguments may come from the network, so they may be invalid.
    */
   isReached(seq: number, runId: string | undefined): boolean {
     const metrics = this.node.metrics.value;
@@ -307,8 +307,8 @@ class EventHistory {
   }
 
   /**
-   * Emits each new event whose number is above `seen`. A new event can have a number of `seen` or less, because `seen`
-   * may come from the node's metrics. The node updates its metrics for a whole turn before it publishes the events.
+   * Emits each new event whose `seq` is above `seen`. The node updates its metrics for a whole turn before it publishes
+   * the turn's events. So if `seen` was taken from the metrics, events up to `seen` may still arrive, and are skipped.
    */
   private follow(subscriber: Subscriber<StreamItem>, seen: number): Subscription {
     return this.live.pipe(filter((event) => event.seq > seen)).subscribe(subscriber);

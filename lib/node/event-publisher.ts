@@ -104,7 +104,7 @@ export class EventPublisher {
   private failures = 0;
   /** Failures that no `SubscriberFailed` event has counted yet. */
   private unreportedFailures = 0;
-  /** The message of the latest exception that needs a `SubscriberFailed` event; null if there is none. */
+  /** The error message for the next `SubscriberFailed` event; null if no such event is due. */
   private failure: string | null = null;
 
   constructor(private readonly options: EventPublisherOptions) {

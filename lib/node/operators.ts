@@ -98,9 +98,10 @@ export interface KnownRole {
 }
 
 /**
- * Emits this node's role: first on subscription, then whenever the role changes. Also emits if the role is still
- * `leader`, but the node has won a later term. Does not emit a change that the node reverts in the same turn. To see
- * every change, use `ofType('RoleChanged')`. Completes when the node stops, and errors if the node fails.
+ * Emits this node's role: first on subscription, then whenever the role changes. Does not emit a change that the node
+ * reverts in the same turn, with one exception: if a leader steps down and is elected again, `leader` is emitted with
+ * the new term. To see every change, use `ofType('RoleChanged')`. Completes when the node stops, and errors if the node
+ * fails.
  *
  * @example
  * roleChanges(node).subscribe({

@@ -62,7 +62,10 @@ export class Cluster implements Surroundings {
     });
   }
 
-  /** Starts the founders, and runs the clock until node A leads and a round of heartbeats has just been answered. */
+  /**
+   * Starts the founders, and gives them time to elect a leader: node A, because its id sorts first. Then runs the clock
+   * until the next exchange of messages (a round of heartbeats) has ended, and the cluster is at rest.
+   */
   async start(): Promise<void> {
     this.updates.next({ type: "access", role: "admin" });
     for (const id of this.founders) this.addServer(id);

@@ -38,7 +38,7 @@ export interface CachedResult {
 
 interface Session extends Omit<SessionLimits, "maxSessions"> {
   readonly id: SessionId;
-  /** The value of `SessionTable.time` at the session's last log entry, ms. */
+  /** When the session was last used, in ms since 1970. The time comes from the log (see `SessionTable.time`). */
   lastActiveAt: number;
   /** Results up to and including this sequence number were deleted. */
   ackedThrough: number;
@@ -265,18 +265,20 @@ class SkippedEntries {
 }
 
 /*
- * A session table as bytes, big-endian. All f64 values except the times are whole numbers below 2^53:
+ * A session table as bytes, big-endian. All f64 values except the times are whole numbers below 2^53. A row marked
+ * "× n" is repeated n times. Each session is followed by its own results. Sessions and schedules are sorted with the
+ * least recently used first.
  *
  *   header   'RXSE' u32  version u32  neededVersion f64  time f64  skippedFrom f64  skipped u32  sessions u32
  *   skipped  index f64                                                      × skipped
  *   session  id f64  sessionTimeoutMs f64  maxResultsPerSession f64
- *            lastActiveAt f64  ackedThrough f64  results u32                × sessions, longest idle first
- *   result   sequence f64  index f64  term f64  length u32  bytes           × results, after their session
+ *            lastActiveAt f64  ackedThrough f64  results u32                × sessions
+ *   result   sequence f64  index f64  term f64  length u32  bytes           × results
  *
  * Version 3 adds the schedules. A table without schedules is written as version 2, which older builds can read:
  *
  *   count    schedules u32
- *   schedule slot f64  attempt f64  term f64  length u32  name in UTF-8     × schedules, longest unused first
+ *   schedule slot f64  attempt f64  term f64  length u32  name in UTF-8     × schedules
  *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The table has no checksum,
  * because the storage adds one. Two nodes in the same state write the same bytes.

@@ -70,8 +70,8 @@ export class MemoryDisk {
   }
 
   /**
-   * Simulates a power cut. The oldest `survivingWrites` unsynced writes (default 0) reach the disk just in time. All
-   * other unsynced writes are lost.
+   * Simulates a power cut. By default, all unsynced writes are lost. With `survivingWrites: n`, the oldest n of them
+   * still reach the disk.
    */
   crash(options: { readonly survivingWrites?: number } = {}): void {
     const survivors = this.#unsynced.slice(0, options.survivingWrites ?? 0);

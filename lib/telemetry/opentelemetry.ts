@@ -159,8 +159,8 @@ export function traceProposals<C, R>(node: TracedNode<C, R>, options: TracePropo
 const IS_TRACED = Symbol("isTraced");
 
 /**
- * At most this many spans wait for the commit of their entry, which limits their memory. Any further span ends as soon
- * as its entry is appended.
+ * A span stays open until its entry is committed. To limit memory use, at most this many spans are open at once. Any
+ * further span ends as soon as its entry is appended.
  */
 const MAX_OPEN_SPANS = 10_000;
 

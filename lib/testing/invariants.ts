@@ -127,8 +127,8 @@ export class Invariants {
   }
 
   /**
-   * Call this when the process of a node is paused. A paused node can't notice that its lease has expired, but can't
-   * use the lease either. The lease check therefore ignores the node until its next turn.
+   * Call this when the process of a node is paused. The lease check then ignores the node until its next turn. A paused
+   * node may still seem to hold a lease that has expired. This is harmless, because a paused node serves no reads.
    */
   suspend(id: NodeId): void {
     const { run } = this.#server(id);

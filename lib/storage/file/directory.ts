@@ -34,8 +34,10 @@ const MAX_SOCKET_PATH_BYTES = 100;
  * ```
  *
  * Two processes can't both get the lock: if B announces itself after A, then B always sees A. If two processes start at
- * the same moment, both may withdraw. A socket is created as `starting-…` and is renamed to `lock-…` once it is
- * listening. This way, a socket that is still starting is never mistaken for a dead `lock-…` file.
+ * the same moment, both may withdraw.
+ *
+ * A new socket looks dead until it is listening. So it is created as `starting-…`, and is renamed to `lock-…` only once
+ * it is listening. A `lock-…` file that refuses connections is therefore really dead.
  *
  * On Windows the lock is a named pipe, which can have only one owner.
  */
@@ -108,7 +110,10 @@ async function refuseNetworkFileSystem(directory: string, files: Files): Promise
   );
 }
 
-/** Returns the type of the innermost mount that contains `path`. Each line of `mounts` is "device place type …". */
+/**
+ * Returns the file system type of the innermost mount that contains `path`. Each line of `mounts` begins with
+ * `<device> <mount point> <type>`.
+ */
 function fileSystemOf(path: string, mounts: string): string {
   let found = { place: "", type: "" };
   for (const line of mounts.split("\n")) {

@@ -68,7 +68,8 @@ export class LogWriter {
   }
 
   /**
-   * Why the log can't be written any more: the first error, or the argument of `finish`. Null while it can be written.
+   * The error that has stopped all writing; null while the log can be written. If the writer has finished without a
+   * failure, this is the `closed` error that was passed to `finish`.
    */
   get failure(): Error | null {
     return this.#failure;
