@@ -40,7 +40,7 @@ const HEADER_BYTES = [1, 1, 1, 1, 2, 3, 5, 2, 3, 5, 5, 9, 2, 3, 5, 9, 2, 3, 5, 9
  * stop at the end of one chunk and resume with the next.
  *
  * The input is a sequence of "items". An item is a scalar, or the start of an array or map. Each item has a header that
- * begins with a token (type byte). Strings, bytes and extensions also have a body.
+ * begins with a token. Strings, bytes and extensions also have a body.
  */
 export class Decoder {
   #bytes: Uint8Array = NO_BYTES;

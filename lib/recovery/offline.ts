@@ -58,8 +58,8 @@ export async function recoverAddresses(
       ]);
     const moves = stored.identity?.moves ?? 0;
     // The new addresses are saved outside the log, as a numbered "move" that overrides the addresses in the log
-    // (core/move.ts). The move leaves out each member whose address is the same as in the log, because this node's log
-    // may be behind. A missing entry may change that member's address, and the move must not override the change.
+    // (core/move.ts). The move leaves out each member whose address and metadata are the same as in the log. This
+    // node's log may be behind: a later entry may change that member's address, and the move must not undo the change.
     const all = { ...(before === stored ? {} : state.move?.nodes), ...given };
     const moved = withMove(stored, { number: moves + 1, nodes: all });
     const nodes = Object.fromEntries(

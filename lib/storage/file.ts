@@ -19,8 +19,8 @@ export interface FileStorageOptions {
    */
   readonly path: string;
   /**
-   * A function that wraps each write to the log. Tests use it to count writes and to make them fail. It is not called
-   * for the write that initialises a new directory. Default: none.
+   * A function that wraps the write of each new log record, except for the first record of a new directory. Tests use
+   * it to count writes and to make them fail. Default: none.
    */
   readonly aroundWrite?: AroundWrite;
 }
@@ -49,8 +49,8 @@ type State =
  * lock-…           a socket that keeps other processes out             file/directory.ts
  * ```
  *
- * Appends that arrive during a write are collected and then written together (file/log-writer.ts). All calls to the
- * file system run in the storage's own threads (file/disk.ts).
+ * Appends that arrive during a write are collected and then written together (file/log-writer.ts). The storage calls
+ * the file system in its own threads. It uses Node's thread pool only if such a thread can't start (file/disk.ts).
  *
  * **When the disk hangs,** `close` rejects after 2 seconds. The directory stays locked until the disk responds, because
  * a pending write may still complete. Until then, only a signal can end the process: even `process.exit()` waits for
@@ -71,8 +71,8 @@ type State =
  * ```
  *
  * **When the data of a snapshot can't be written,** `saveSnapshot` rejects, and the previous snapshot is kept. The
- * storage keeps working. Only the last step, renaming the finished file, is critical. If it fails for a reason other
- * than a full disk, the storage writes nothing more, as after a failed write to the log.
+ * storage keeps working. But the last steps are critical: renaming the finished file, and syncing the directory. If
+ * either fails, the storage writes nothing more, unless the rename merely found the disk full.
  *
  * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. Damaged
  * entries are never skipped. If a crash interrupts a write, the incomplete record does not count as damage: `open`

@@ -85,8 +85,8 @@ export class MemoryDisk {
   }
 
   /**
-   * Simulates a small disk: an append fails if it would make the log larger than `limitBytes`. Entries are measured
-   * with `entryBytes`. Null removes the limit.
+   * Simulates a small disk: an append fails if it would make the log larger than `limitBytes`. All later operations
+   * then fail too, as after `failNextSync`. Entries are measured with `entryBytes`. Null removes the limit.
    */
   limitBytes(limitBytes: number | null): void {
     this.#limitBytes = limitBytes;

@@ -25,8 +25,8 @@ const MAX_SOCKET_PATH_BYTES = 100;
  * would not work, because each container numbers its processes separately.)
  *
  * A socket with a fixed name would be unsafe: two processes could both find its file dead, and both replace it.
- * Instead, each process "announces" itself by creating a socket with a unique name. Then it looks for the sockets of
- * other processes, and withdraws if one of them is alive:
+ * Instead, each process "announces" itself by creating a socket with a unique name. Then it looks for the `lock-…`
+ * sockets of other processes, and withdraws if one of them is alive:
  *
  * ```
  * A  announce ───── look ── sees B: withdraw

@@ -44,7 +44,7 @@ const RESTART_MS = 60_000;
 
 /**
  * The threads in which one storage calls the file system. The storage avoids Node's thread pool, because the
- * application can saturate it: with eight `crypto.scrypt` calls running, an append through the pool takes 123 ms
+ * application can saturate it: with eight `crypto.scrypt` calls in the pool, an append through the pool takes 123 ms
  * instead of 0.24 ms. Each thread starts on first use.
  */
 export class Disk {

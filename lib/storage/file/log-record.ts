@@ -29,7 +29,7 @@ import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-bl
  * state           u32  CRC-32 of the rest of the state
  *                 u8   format version
  *                 u8   length of votedFor in bytes, 255 for no vote
- *                 u16  promiseMs: how long the node has promised its leader not to vote (see `HardState`); 0 if unset
+ *                 u16  promiseMs: how long to refuse votes after a restart (see `HardState`); 0 for none
  *                 f64  current term
  *                 f64  index of the last compacted entry
  *                 f64  term of the last compacted entry

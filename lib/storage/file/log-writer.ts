@@ -28,7 +28,7 @@ interface PendingChange {
 }
 
 /**
- * Writes changes to the log. Each write to the disk is one "record" (log-record.ts). While a record is being written,
+ * Writes changes to the log. They are stored as "records" (log-record.ts). While a record is being written,
  * new changes wait. They then go into the next record together (group commit), up to `MAX_GROUP_BYTES`. Changes become
  * durable in the order of the `submit` calls, and the promises of these calls resolve in the same order.
  *

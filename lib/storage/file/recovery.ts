@@ -51,12 +51,11 @@ const NEW_STATE: LogState = { hardState: { term: 0, votedFor: null }, compacted:
 
 /**
  * Opens a directory that this process has locked. If the directory is new, creates its files. Otherwise verifies all
- * entries and repairs the effects of a crash. The log consists of files ("segments"), and each write to a segment is
- * one "record" (log-record.ts). The repairs are:
+ * entries, and repairs the effects of a crash on the log's records (log-record.ts):
  *
  * - If the last record was written only in part ("torn"), it is overwritten with zeros. This is safe, because no caller
  *   was told that the record is durable.
- * - The last complete record is written again, because it may have reached only the page cache, not the disk.
+ * - The last complete write is repeated, because it may have reached only the page cache, not the disk.
  * - If the log lacks the snapshot's last entry, or has a different term at that index, the whole log is discarded (§7).
  *
  * @throws {CorruptLogError} when anything else is damaged, or when the snapshot or a part of the log is missing. The

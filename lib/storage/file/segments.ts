@@ -238,8 +238,8 @@ export class Segments {
   #createAhead(): Promise<Segment | null> {
     const next = this.#createNext(this.#nextLength(), this.disk.thread("nextSegment")).catch((error: unknown) => {
       if (!isOutOfSpace(error)) {
-        // If an earlier attempt has reported a full disk, withdraw that report. This error surfaces only when an append
-        // needs the segment. That append might never come, because a node with a full disk refuses commands.
+        // This error surfaces only when an append needs the segment. If an earlier attempt has reported a full disk,
+        // withdraw that report. Otherwise the node would keep refusing commands, and the append might never come.
         this.disk.shortages.noteSpace("nextSegment");
         throw error;
       }
@@ -282,8 +282,8 @@ export interface Extent {
 
 /**
  * Maps log indexes to places in the segments. Every entry of the log is in one extent. Neighbouring blocks share an
- * extent. Compared with tracking each block separately, this takes less memory and makes reading small records three
- * times faster.
+ * extent, up to `MAX_EXTENT_BYTES`. Compared with tracking each block separately, this takes less memory and makes
+ * reading small records three times faster.
  *
  * In this example, the record in segment 8 truncates the log after entry 3, and appends new entries 4' and 5':
  *

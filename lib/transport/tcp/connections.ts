@@ -408,7 +408,7 @@ export class Listener {
         this.#openLinks -= 1;
         if (this.#links.get(from) === link) this.#links.delete(from);
       },
-      // The partly received frames of all guests together may take at most `maxFrameBytes` of memory.
+      // All guests share `maxFrameBytes` for partly received frames. Each guest may always hold 64 KiB (link.ts).
       mayHoldMore: () => this.context.isPeer(from) || this.#bytesHeldForGuests() <= settings.maxFrameBytes,
     });
     this.#openLinks += 1;
