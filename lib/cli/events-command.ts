@@ -233,8 +233,7 @@ interface EventTailOptions {
 
 /**
  * Reads the event stream of a node (`GET /events`) until `close()`. After a lost connection or a restart of the node,
- * this reader (the "tail", as in `tail -f`) connects again and continues with the next event. A handler may call
- * `close()`.
+ * the reader connects again and continues with the next event. A handler may call `close()`.
  */
 export class EventTail {
   #lastEventId: string;

@@ -51,8 +51,8 @@ export const NO_CLUSTER: ClusterView = { nodes: new Map(), leader: null, term: 0
  */
 const NOTICE_MS = 10_000;
 /**
- * This duration has two uses. A stall of a node's event loop counts as a pause if it lasts at least this long. And if
- * the node loses a peer at most this long after waking, the pause is taken as the cause (see `LostInPause`).
+ * A stall of a node's event loop counts as a pause if it lasts at least this long. After a pause, the node needs at
+ * most this long to notice that its connections are closed (see `LostInPause`).
  */
 const WAKING_MS = 1000;
 
@@ -325,7 +325,7 @@ function mayRunUnseen(node: NodeView | undefined): boolean {
   return node?.isWitness === false && !/^stopped|connection (refused|broken)|closed/.test(node.absence ?? "");
 }
 
-/** Returns the reason why a member can't acknowledge log entries; null if it can. */
+/** Returns the reason why a member has failed and can't count towards a majority; null if the member works. */
 function failureOf(
   id: NodeId,
   { nodes, leader }: ClusterView,

@@ -39,8 +39,8 @@ export interface Fact extends Moment {
   readonly item: Item;
   readonly severity: Severity;
   /**
-   * True if the item is notable, such as a new term or a lost connection. The page builds its list of incidents
-   * (elections, failures and the like) from these facts.
+   * True if the item may change a role or belong to an incident, such as a new term or a lost connection. The page
+   * computes the nodes' statuses and the list of incidents from these facts only.
    */
   isChange: boolean;
   /** The node's metrics after this item. Only some facts store the metrics; they are called checkpoints. */

@@ -40,9 +40,8 @@ interface Track {
 
 const CHECKPOINT_EVERY = 1000;
 /**
- * The estimated memory for one node's status in a frame. A frame is the status of all nodes at one moment (see
- * cluster.ts). The page computes a frame for every fact with `isChange`, such as an election. Frames count towards the
- * history's `maxBytes`, so `maxBytes` also limits their memory and the time to compute them.
+ * The estimated memory for one node's status in a `Frame` (cluster.ts). The page computes a frame for every fact with
+ * `isChange`. Frames count towards the history's `maxBytes`, which limits their memory and the time to compute them.
  */
 const FRAME_BYTES_PER_NODE = 1000;
 export const MAX_ITEM_CHARACTERS = 256 * 1024;

@@ -22,7 +22,7 @@ export interface LiveSourceOptions {
   readonly url: string;
   /**
    * The origins that the page's content security policy lets it connect to, besides its own origin. Null if the node
-   * that served the page knew no members at that time.
+   * that served the page knew no member's HTTP address at that time.
    */
   readonly allowedOrigins: readonly string[] | null;
   /** Reloads the page, so that its content security policy lists the current members. */
@@ -221,8 +221,8 @@ export class LiveSource implements Source {
   }
 
   /**
-   * If the node that served the page was removed from the cluster, returns a text that tells the visitor where to go.
-   * Returns null otherwise.
+   * Returns a text that tells the visitor where to go, if the node that served the page was removed from the cluster
+   * and the connections to all other nodes have failed. Returns null otherwise.
    *
    * The removal is detected from events (see `#trackRemoval`), because polling may never reveal it. The remaining
    * members refuse requests from this page, and a removed follower still lists itself as a member.

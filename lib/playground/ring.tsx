@@ -151,7 +151,7 @@ function Message({ flight, from, to, timeMs, isLost }: MessageProps): JSX.Elemen
   const distance = HIDDEN_RADIUS + length * (hasVanished ? 0.4 : share);
   const degrees = (Math.atan2(to.y - from.y, to.x - from.x) * 180) / Math.PI;
   const { kind, isReply } = lookOf(flight.message);
-  // Messages keep to the right of their link, like cars on a road, so that requests and replies don't overlap.
+  // Messages keep to the right of their link, so that requests and replies don't overlap.
   return (
     <g
       class="ring-message"
