@@ -308,7 +308,7 @@ export const campaignCommand: ClientCommand = {
 export const pauseCommand = electionsCommand(
   "pause",
   true,
-  "Let other nodes lead, for maintenance. The node still votes and follows. It campaigns only after five election timeouts without a leader. `resume` or a restart ends the pause.",
+  "Leave elections to the other voters, for maintenance. The node still votes and follows, and a leader stays the leader. It campaigns only after five election timeouts without a leader. `resume` or a restart ends the pause.",
   "leaves elections to the other voters until `rxraft resume`",
 );
 

@@ -10,13 +10,16 @@ const MAX_PAUSE_MS = 200;
  */
 const MIN_REQUEST_MS = 250;
 /**
- * The longest wait for one node, so that the client can still ask the other nodes if this node hangs. A node gives up
- * on most requests after 10 s and answers with an error; the extra second lets that error arrive. If the timeout of the
- * `HttpClient` is shorter, that timeout applies instead.
- *
- * This limit does not apply to the requests of `node()` and `download()`, because they have no other node to ask.
+ * A node gives up on most requests after 10 s, and answers with the cause. The default of --timeout-s is also 10 s. The
+ * client waits this much longer, so that it can show the cause.
  */
-const MAX_REQUEST_MS = 11_000;
+export const REPLY_MARGIN_MS = 1_000;
+/**
+ * The longest wait for one node, so that the client can still ask the other nodes if this node hangs. If the timeout of
+ * the `HttpClient` is shorter, that timeout applies instead. `node()` and `download()` have no other node to ask, so
+ * this limit does not apply to them.
+ */
+const MAX_REQUEST_MS = 10_000 + REPLY_MARGIN_MS;
 
 export interface ClusterClientOptions {
   readonly http: HttpClient;
@@ -104,7 +107,7 @@ export class ClusterClient {
   async #askNode(id: string, method: string, path: string, given: HttpCall): Promise<HttpReply> {
     const endpoint = await this.#find(id, this.#deadline());
     if (endpoint === null) throw new CliError(unknownAddress(id));
-    const call = { ...given, timeoutMs: this.options.timeoutMs };
+    const call = { ...given, timeoutMs: this.options.timeoutMs + REPLY_MARGIN_MS };
     const isWrite = method !== "GET" && call.isStreamed !== true;
     return this.#retry(isWrite, () => this.#send(endpoint, method, path, call), endpoint);
   }

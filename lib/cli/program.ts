@@ -25,7 +25,7 @@ import {
   type OptionSpec,
   type ProcessContext,
 } from "./client-command.js";
-import { ClusterClient } from "./cluster-client.js";
+import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { HttpClient } from "./http-client.js";
 import { eventsCommand } from "./events-command.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
@@ -364,11 +364,6 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
 ];
 
 const SOCKETS_PER_NODE = 2;
-/**
- * A node gives up on a write after 10 s and answers with the cause. The default of --timeout-s is also 10 s. So the
- * client waits this much longer, or it would never show the cause.
- */
-const REPLY_MARGIN_MS = 1_000;
 
 /** Runs a command against the cluster at --endpoint. Resolves with the exit code. @throws {CliError} */
 export async function runClient(

@@ -300,7 +300,7 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
       "No leader: writes must wait",
       candidates.length > 0
         ? `An election is under way, with ${list(candidates)} asking for votes.`
-        : "A voter starts an election when its timer runs out, unless its elections are paused.",
+        : "A voter starts an election when its timer runs out. A voter with paused elections waits longer.",
     );
   }
   let margin = `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;

@@ -183,12 +183,15 @@ describe("runClient", () => {
     await http.close();
   });
 
-  it("lets a snapshot take as long as --timeout-s, because no other node can answer", async () => {
-    http.node.onCall = () => jest.advanceTimersByTime(299_000);
+  it.each([
+    ["lets a snapshot take as long as --timeout-s, because no other node can answer", 300, 299_000],
+    ["waits for an answer that the node sends just as --timeout-s ends", 10, 10_100],
+  ])("%s", async (_name, timeoutS, answerMs) => {
+    http.node.onCall = () => jest.advanceTimersByTime(answerMs);
     let out = "";
     const terminal = createTerminal({ write: (text: string | Uint8Array) => (out += String(text)) !== "" }, {});
     const context = { terminal, now: () => 0 } as ProcessContext;
-    const flags = { endpoint: [new URL(http.url("/")).host], timeoutS: 300 };
+    const flags = { endpoint: [new URL(http.url("/")).host], timeoutS };
     const code = await runClient(snapshotCommand, [], flags, context);
     expect([code, out]).toEqual([0, "a  through 1@1, 100 bytes\n"]);
   });
