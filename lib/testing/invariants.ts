@@ -175,8 +175,7 @@ export class Invariants {
     if (before === null) run.log = new ShadowLog(server.image.compacted, server.image.entries);
     turnsLeaveNothingDue(id, turn);
     leaderAppendOnly(id, before, turn);
-    // Check this before `logMatching`. Two leaders in one term can break both properties, and Election Safety is the
-    // cause.
+    // Check this before `logMatching`, which would report only a symptom of two leaders in one term.
     electionSafety(this.#leaders, id, turn);
     logMatching(this.log, id, run, turn.output);
     run.status = status;

@@ -202,9 +202,9 @@ export interface Call<Operation, Result> {
  * Describes the system under test as if it handled one call at a time. A state is immutable plain data.
  *
  * A state may leave some details unknown. For example, after a write that was never answered, the key's revision is
- * unknown until a read reveals it; `step` then fills in the revision. In such a model, `stepOpen` must return a state
- * that is vague enough to cover every result the operation could have had. For the write in the example, the state
- * from `stepOpen` must allow a read to return any revision that the write could have created.
+ * unknown until a read reveals it; `step` then fills in the revision. In such a model, the state from `stepOpen` must
+ * cover every result that the operation could have had: any call that is valid after `step` must also be valid after
+ * `stepOpen`. In the example, a read must be able to return any revision that the write could have created.
  */
 export interface Model<State, Operation, Result> {
   readonly initial: State;

@@ -7,9 +7,8 @@ export interface ShrinkOptions {
   /** The search ends after this many runs. Default 200. */
   readonly maxRuns?: number;
   /**
-   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the size of the smallest
-   * failing simulation so far: its number of faults, operations and client calls. This number does not yet reflect the
-   * run that has just ended.
+   * Called after each run of the search. `runs` is the number of runs so far. `decisions` is the number of faults,
+   * operations and client calls in the smallest failing simulation found before the run that has just ended.
    */
   readonly onProgress?: (runs: number, decisions: number) => void;
 }

@@ -103,8 +103,8 @@ export class SimulatedCluster {
   }
 
   /**
-   * All servers: members, former members, and servers that wait to be added. A former member drops out of this list
-   * once an operator has shut it down for good and wiped its disk.
+   * All servers: members, former members, and servers that wait to be added. A server drops out of this list once an
+   * operator has shut it down for good and wiped its disk.
    */
   get servers(): readonly SimulatedServer[] {
     return this.#servers;

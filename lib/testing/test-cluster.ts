@@ -63,7 +63,7 @@ export interface TestCluster<M> extends AsyncDisposable {
   partition(...ids: readonly NodeId[]): void;
   /** Restores all links. */
   heal(): void;
-  /** Disconnects a member without telling its peers, and stops it. Its data is kept for `restart()`. */
+  /** Disconnects a member as a crash would, and then stops it. Its data is kept for `restart()`. */
   stop(id: NodeId): Promise<void>;
   /** Stops a member if it is running. Then starts and returns a new member with the same data. */
   restart(id: NodeId): Promise<M>;

@@ -188,14 +188,12 @@ export interface MembershipCall {
   readonly node: NodeId;
   readonly change: MembershipChange;
   /**
-   * The simulation tags a change by giving one member an address that no other change uses. The checks search the log
-   * for this address to find the change. Null for the two kinds of change that have no tag: deliberately invalid
-   * changes, and changes that only remove a server with a corrupt disk.
+   * The simulation marks a change by giving one member an address that no other change uses. The checks search the log
+   * for this address to find the change. Null for a deliberately invalid change, and for a change that only removes a
+   * server with a corrupt disk.
    */
   readonly uniqueAddress: string | null;
-  /**
-   * The change may happen only if the current configuration has this log index. Null for an unconditional change.
-   */
+  /** The change may happen only if the current configuration has this log index. Null for an unconditional change. */
   readonly expected: LogIndex | null;
 }
 

@@ -371,8 +371,8 @@ export class Quorums {
    * after a crash.
    *
    * 1. A quorum of the configuration that committed the entry. This quorum still has the entry, because a crash loses
-   *    nothing that is durable, and because a server's disk is wiped only after a later configuration has removed the
-   *    server.
+   *    nothing that is durable, and because a server's disk is wiped only after a later configuration without the
+   *    server is committed.
    * 2. A majority of the `voters` in the newest committed configuration. No candidate can win without the votes of a
    *    majority of these voters. A candidate may already use a newer, uncommitted configuration, but that
    *    configuration keeps these voters, either as its voters or as its outgoing voters (see `decisionsOverlap`).

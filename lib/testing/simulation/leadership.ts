@@ -2,8 +2,8 @@
 import type { SimulatedCluster } from "../simulated-cluster.js";
 
 /**
- * Each simulated node registers a dummy job with `whileLeader`, so the job runs while the node leads.
- * `expectRunningJob` waits at most this many election timeouts for that job.
+ * Each simulated node registers a dummy job with `whileLeader`. `expectRunningJob` waits at most this many election
+ * timeouts until that job runs steadily on a leader.
  */
 const JOB_TIMEOUTS = 20;
 /** With slow disks, a new leader must start the dummy job within this many election timeouts. */

@@ -123,8 +123,8 @@ export class MembershipOperator {
   }
 
   /**
-   * Returns up to `atMost` servers outside the configuration: former members that still have their data, and new
-   * servers with empty disks. May start a new server for this purpose.
+   * Returns up to `atMost` servers outside the configuration: former members that are not retired, and new servers
+   * with empty disks. May start a new server for this purpose.
    */
   #outsiders(members: readonly NodeId[], atMost: number, dice: Dice): NodeId[] {
     const { cluster } = this;
@@ -193,10 +193,7 @@ interface MembershipView {
   /** The latest configuration that `asked` knows, which may be out of date. `index` is its log index. */
   readonly configuration: Configuration;
   readonly index: LogIndex;
-  /**
-   * Returns up to `atMost` servers that are not in the configuration: new servers, and former members that still have
-   * their data.
-   */
+  /** Returns up to `atMost` servers that are not in the configuration: new servers and former members. */
   readonly outsiders: (atMost: number) => readonly NodeId[];
   /**
    * Returns the server's `NodeInfo`, with an address such as `n3#7`. The suffix `#7` is the "mark": it is unique to
@@ -300,9 +297,9 @@ const MEMBERSHIP_CHANGES: Readonly<
  * Builds a change that replaces `lost`, a server with a corrupt disk. If no other server is available, the change only
  * removes `lost`.
  *
- * Such a change carries no mark (the address suffix from `MembershipView.describe`), because the mark would have to go
- * into the address of a remaining member. With one voter already lost, the leader may find it unsafe to change another
- * voter's address. The change would then wait until its timeout, and block all later attempts to repair.
+ * A plain removal carries no mark (see `MembershipView.describe`), because the mark would have to go into the address
+ * of a remaining member. With one voter already lost, the leader may find it unsafe to change another voter's address.
+ * The change would then wait until its timeout, and block all later attempts to repair.
  */
 function replacement(view: MembershipView, lost: NodeId): WantedChange | null {
   const [id] = view.outsiders(1).filter((outsider) => outsider !== lost);

@@ -147,7 +147,7 @@ export function planOf(seed: number): SimulationPlan {
       electionTimeoutMinMs,
       // Thesis §9.3: the range of election timeouts must be wider than a round trip, or every election may end in a
       // split vote. Timers are rounded up to multiples of `granularityMs`, which makes simultaneous timeouts more
-      // likely. To make up for that, the range is at least 20 ms plus ten times `granularityMs` wide.
+      // likely, so widen the range further.
       electionTimeoutMaxMs: Math.max(
         electionTimeoutMinMs * dice.pick([1.05, 1.2, 2]),
         electionTimeoutMinMs + 20 + 10 * granularityMs,

@@ -15,9 +15,7 @@ import { machineOptions } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
 import { Process, ProcessStorage, ProcessTransport } from "./process.js";
 
-/**
- * A word in an error message that identifies a disk fault: a failed fsync, a full disk, or corrupt data.
- */
+/** A word in an error message that identifies a disk fault: a failed fsync, a full disk, or corrupt data. */
 type DiskError = "EIO" | "ENOSPC" | "checksum";
 
 export type SimulatedNode = RaftNode<unknown, unknown, unknown, unknown>;
