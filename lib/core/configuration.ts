@@ -35,7 +35,7 @@ export interface Configuration {
 export interface ClusterIdentity {
   /**
    * Identifies the cluster. The value is the incarnation of the server that founded the cluster, or a new random number
-   * after a recovery with `rxraft recover`.
+   * after `rxraft recover --lost-majority` or `rxraft restore`.
    */
   readonly history: Incarnation;
   /** The incarnation of every voter. Votes and acknowledgements from other incarnations don't count. */

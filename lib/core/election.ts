@@ -191,7 +191,8 @@ export function handleTimeoutNow(raft: RaftState, from: NodeId, term: number): v
  */
 export function campaignAfterFailedTransfer(raft: RaftState): void {
   if (raft.transfer !== null || raft.leadership?.isLeaseVoid !== true || raft.isStopping) return;
-  if (raft.leadership.change !== null) return; // first finish the membership change under way
+  // First finish the membership change under way, or its caller would get `leadershipLost`.
+  if (raft.leadership.change !== null) return;
   becomeFollower(raft, raft.term, "transferFailed");
   startElection(raft, "transfer", "transferFailed");
 }

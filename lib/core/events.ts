@@ -44,12 +44,12 @@ export interface EventBodies {
   /** This node has written the first configuration of a new cluster to its empty storage. */
   ClusterBootstrapped: { readonly configuration: Configuration };
   /**
-   * This node has no data and can't found a cluster yet. The lists name the nodes of the option `peers` that cause the
-   * delay:
+   * This node has no data and can't found a cluster yet. The founders are the nodes in the option `peers`.
    *
-   * - `silent`: they have not answered.
-   * - `members`: they belong to a cluster already, so this node must be added to that cluster.
-   * - `disagreeing`: they have a different list of `peers`.
+   * - `silent`: founders that have not answered.
+   * - `members`: nodes that belong to a cluster already. If that cluster lists this node, this node rejoins by itself.
+   *   Otherwise it must be added to that cluster.
+   * - `disagreeing`: founders that have a different list of `peers`.
    */
   FoundingDelayed: {
     readonly silent: readonly NodeId[];

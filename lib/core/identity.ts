@@ -8,7 +8,7 @@
  * - `incarnation` is a random number that identifies a server's data. A request carries the receiver's incarnation, or
  *   0 if the sender does not know it. A reply carries the incarnation of the server that replies.
  * - `history` identifies the sender's cluster. It is the incarnation of the server that wrote the cluster's first
- *   entry, or a new random number after a recovery with `rxraft recover`.
+ *   entry, or a new random number after `rxraft recover --lost-majority` or `rxraft restore`.
  *
  * If the numbers in a request don't match the receiver's, the receiver answers with an `introduction` that has its own
  * numbers. This is how a leader learns that a follower has lost its data.
@@ -151,7 +151,7 @@ function isNews({ reported }: RaftState, about: NodeId, finding: string): boolea
 
 /** True if this server has founded its cluster without other servers, and the membership has never changed. */
 export function isFoundedAlone({ membership: { effective }, id, incarnation }: RaftState): boolean {
-  // A recovery with `rxraft recover` can also leave a sole voter, but it gives the cluster a new, random `history`.
+  // `rxraft recover --lost-majority` and `rxraft restore` also leave a sole voter, but with a new, random `history`.
   const isOwnHistory = effective.configuration.identity?.history === incarnation;
   return isOwnHistory && effective.index === 1 && isOnlyVoter(effective.configuration, id);
 }

@@ -131,8 +131,8 @@ function refuseProposals(
 }
 
 /**
- * Ends a leader's turn: moves the commit index, then advances membership changes, reads and transfers, and sends
- * entries and heartbeats to the peers.
+ * Ends a leader's turn: moves the commit index, advances membership changes and reads, sends heartbeats and entries to
+ * the peers, then advances a transfer of leadership.
  */
 export function finishLeaderTurn(raft: RaftState, leadership: LeaderState): void {
   if (leadership.isCommitDue) commitByCounting(raft, leadership);

@@ -11,7 +11,7 @@ export interface CoreOptions {
   readonly seed: number;
   /**
    * The shortest election timeout (§5.2). After a server has heard from a leader, it refuses to vote for this long,
-   * except in an election that transfers leadership (thesis §4.2.3). A leader steps down if no quorum has answered
+   * unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has answered
    * within this time (thesis §6.2). May differ between servers. Default 500.
    */
   readonly electionTimeoutMinMs: number;
@@ -45,7 +45,7 @@ export interface CoreOptions {
   /**
    * The maximum total size of a leader's pending entries. A new entry is pending until it is both committed and on the
    * leader's disk. The leader refuses proposals that would exceed this size. If no entries are pending, it accepts one
-   * command of any size. Default 64 MiB.
+   * command even if that command exceeds this size. Default 64 MiB.
    */
   readonly maxUncommittedBytes: number;
   /**

@@ -21,7 +21,7 @@ export class PeerProgress {
   ackedRound = 0;
   /** The newest round that the peer answered with a promise not to vote for a while; 0 for none. */
   promisedRound = 0;
-  /** The time (monotonic ms) until which the peer has promised not to vote. The leader's lease relies on it. */
+  /** Until this time (monotonic ms), the lease may rely on the peer's promise not to vote. Allows for clock drift. */
   promisedUntil = -Infinity;
   /**
    * If the peer has a shorter election timeout than the leader, the leader must send heartbeats at least this often.

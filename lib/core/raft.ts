@@ -188,7 +188,7 @@ export class RaftCore {
   }
 
   /**
-   * A transport may refuse peers whose history id differs from this value. If the value is 0, it must accept all peers.
+   * A transport may refuse a peer whose history id differs from this value, unless either of the two is 0.
    *
    * The value equals `history`, except that it is 0 on a server that has founded a cluster alone. The founding may have
    * been an accident: the server may really belong to an existing cluster, and have restarted with an empty directory.
@@ -395,7 +395,8 @@ const SHARED_TAIL_BYTES = 256 << 10;
 /**
  * Removes old entries from memory. The oldest entries go first:
  *
- * - Entries that are applied and that every peer has are removed until the cache is down to `SHARED_TAIL_BYTES`.
+ * - Applied entries are removed until the cache is down to `SHARED_TAIL_BYTES`. On a leader, this rule covers only
+ *   entries that every peer has.
  * - Other committed entries are removed until the cache is down to `logCacheBytes`. Storage still has them.
  * - An entry is never removed before it is committed and durable.
  *

@@ -40,8 +40,8 @@ export function advanceTerm(raft: RaftState, term: Term, votedFor: NodeId | null
   raft.following = new Following();
   raft.termsWithoutLeader += 1;
   raft.durability.stageHardState(true);
-  // In each reply to a leader, a follower promises to cast no vote during the next `promiseMs` (see `lease.ts`).
-  // `promiseMs` must be on disk before the first reply. Writing it together with the term saves a disk sync.
+  // `promiseMs` must be on disk before the first reply to a leader (see `lease.ts`). Writing it together with the term
+  // saves a disk sync.
   storePromise(raft);
   raft.emit({ type: "TermAdvanced", term, from, to: term, cause });
 }

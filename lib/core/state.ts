@@ -34,7 +34,7 @@ export class RaftState {
   /** The server that got this server's vote in `term` (§5.2). */
   votedFor: NodeId | null = null;
   /**
-   * How long this server promises not to vote after each reply to a leader (see `lease.ts`). Normally this is its
+   * How long this server promises not to vote after hearing from a leader (see `lease.ts`). Normally this is its
    * `electionTimeoutMinMs`. Stored with term and vote, so that the server keeps its promise after a restart. If the
    * server restarts with a lower `electionTimeoutMinMs`, this field is not lowered before the old promise has expired.
    */

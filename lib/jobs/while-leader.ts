@@ -58,8 +58,8 @@ export interface Job {
  * - Its state machine has applied all commands of earlier leaders.
  *
  * The job is told to end (`x` in the picture) as soon as the leadership or the lease ends. This happens before another
- * leader can be established, unless this process was paused or its clock is too slow. `fencingToken` protects external
- * systems in these two cases.
+ * leader can be established, unless this process was paused or its clock is too slow. To be safe in these two cases,
+ * external systems must check `fencingToken`.
  *
  *     leadership  ──┤ term 3 ├────────┤ term 7 ├──
  *     job           ├─a──b──x         ├─a──b──x

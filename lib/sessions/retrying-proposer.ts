@@ -69,10 +69,10 @@ export class RetryingProposer<C, R> {
 
   /**
    * @param build creates the command. Called for each attempt, so that every attempt carries the current time.
-   * @throws {TimeoutError} at the deadline, if no attempt took effect.
-   * @throws the signal's reason on abort, if no attempt took effect.
-   * @throws {ProposalIndeterminateError} at the deadline or on abort, if an attempt may have taken effect.
+   * @throws {TimeoutError} at the deadline.
+   * @throws the signal's reason on abort.
    * @throws the node's own error if retrying would not help.
+   * @throws {ProposalIndeterminateError} instead of any of these, if an attempt may have taken effect.
    */
   propose(build: () => SessionCommand<C>, limits: Limits): Promise<Persisted<Applied<SessionResult<R>>>> {
     const proposeOnce = (options: CallOptions): Promise<Applied<SessionResult<R>>> => {
@@ -175,8 +175,8 @@ export class RetryingProposer<C, R> {
         stopListening();
         resolve();
       };
-      // Pause for at least 1 ms, even if the deadline is closer than that. Otherwise a burst of attempts could fill the
-      // last fraction of a millisecond.
+      // Pause for at least 1 ms, even if the deadline is closer than that. A timer may fire slightly early, so shorter
+      // pauses could cause a burst of attempts just before the deadline.
       const cancel = this.parts.clock.schedule(Math.max(1, Math.min(ms, remainingMs)), resume);
       this.interrupts.add(resume);
       const stopListening = listen(signal, resume);

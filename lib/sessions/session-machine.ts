@@ -98,7 +98,7 @@ export function withSessions<C, R, Q = never, A = never>(
 
 /**
  * Says where the result of a log entry comes from. `judge` decides this before the inner (wrapped) state machine
- * applies the batch. If the entry does not need the inner machine, the verdict is already its `SessionResult`.
+ * applies the batch. The verdict is already the `SessionResult`, except for a new command and for a retry.
  */
 type Verdict<R> =
   | SessionResult<R>
