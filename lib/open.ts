@@ -144,7 +144,7 @@ export interface OpenReplicatedOptions<S, A> {
   readonly version?: number;
   /**
    * Encodes the state for snapshots. Needed only if the state is not plain data. This codec blocks the thread until the
-   * whole state is encoded. Without a `stateCodec`, the store makes the state immutable with `Object.freeze`. It can
+   * whole state is encoded. Without a `stateCodec`, the store freezes the state deeply with `Object.freeze`. It can
    * then encode the state as MessagePack a slice at a time, and apply new actions between the slices.
    */
   readonly stateCodec?: Codec<S>;

@@ -154,9 +154,9 @@ export class ReplicatedStore<S, A> {
    * Without `from`, emits only actions that this node has not applied yet. Actions that the reducer refused are
    * included. The observable is cold. It completes when the node stops, and errors when the node fails.
    *
-   * It errors with `StorageError` in two cases:
-   * - The next entry is compacted away.
-   * - The next entry is so old that the node no longer knows whether it was a retry. A retried action can be in the log
+   * It errors with `StorageError` if the next entry is unusable:
+   * - The entry is compacted away, or storage fails to read it.
+   * - The entry is so old that the node no longer knows whether it was a retry. A retried action can be in the log
    *   several times, and the node skips the duplicates. It remembers at least the last 4,096 skipped commands.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {

@@ -10,9 +10,8 @@ export interface FramePort {
 }
 
 /**
- * The two threads of a `Channel` exchange batches of messages, called frames. Each frame also acknowledges the bytes
- * that its sender has received. Once a thread has this many bytes to acknowledge, it sends a frame even if it has no
- * message to send.
+ * Each frame (a batch of messages) acknowledges the bytes that its sender has received. Once a thread has this many
+ * bytes to acknowledge, it sends a frame even if it has no message to send.
  */
 const ACKNOWLEDGE_BYTES = 64 << 10;
 

@@ -166,9 +166,7 @@ export class AdminCalls {
     else call?.resolve(outcome);
   }
 
-  /**
-   * Builds an answer that reports a failure. Used when there is no answer from the leader, for example after a timeout.
-   */
+  /** Builds a failure answer when there is no usable answer from the leader's core, for example after a timeout. */
   private failure(request: AdminRequest, outcome: TransferError["outcome"], reason: string): AdminAnswer {
     if (request.type === "transfer") return { outcome, to: request.to, reason };
     return { index: 0, configuration: this.node.core.configuration, refusal: reason, hasBegun: outcome !== "refused" };

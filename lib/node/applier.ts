@@ -133,7 +133,7 @@ export interface RemoteMachine {
 
 /** One slice should block the state machine's thread for at most this long. */
 const SLICE_MS = 4;
-/** The number of commands in the first slice. It is small because the cost per command is not known yet. */
+/** The number of commands in the first slice of a burst. It is small because the cost per command is not known yet. */
 const FIRST_SLICE_LENGTH = 16;
 
 /** Chooses the number of commands in the next slice based on how long the previous slice took. */

@@ -68,12 +68,8 @@ export class Engine {
   readonly admin: AdminCalls;
   readonly snapshots: SnapshotKeeper;
   /**
-   * Emits whenever pending calls may have ended, that is, when:
-   * - entries have been applied,
-   * - the core has accepted or refused proposals,
-   * - a forwarded request or its reply has arrived, or
-   * - a connection has gone up or down.
-   *
+   * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
+   * changes, because each of these may end pending calls. Timeouts and aborts go to `calls.interrupted` instead.
    * Completes when the node stops, and errors if the node fails.
    */
   readonly progress: Observable<void>;
@@ -320,8 +316,8 @@ export class Engine {
 
   /**
    * Queues a message for the next turn. Drops the message if the queue is full, which is safe because Raft resends lost
-   * messages. Forwarded calls and their replies are handled at once and never dropped. They need no limit here, because
-   * each follower already limits how many calls it forwards.
+   * messages. Forwarded calls and their replies bypass the queue and its limit, because each follower already limits
+   * how many calls it forwards.
    */
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {

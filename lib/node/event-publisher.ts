@@ -52,8 +52,7 @@ export class NodeEvents {
   /**
    * Publishes the events of a turn. Updates the metrics first, so that every event handler sees current metrics.
    * @param atMs the turn's monotonic time.
-   * @returns a `SubscriberFailed` event if the reporter or a subscriber has thrown, and null otherwise. The next turn
-   * must publish that event.
+   * @returns a `SubscriberFailed` event that the next turn must publish, or null; see `EventPublisher.takeFailure`.
    */
   publish(events: readonly RaftEventBody[], atMs: number): RaftEventBody | null {
     if (events.length === 0) return null;

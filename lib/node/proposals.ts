@@ -34,7 +34,7 @@ export class Proposal extends ClientCall<Applied<unknown>> {
   }
 
   /**
-   * Once the proposal has left the stage `queued`, its command may still take effect. The error is then a
+   * In any stage other than `queued`, the command may still take effect. The error is then a
    * ProposalIndeterminateError.
    */
   override errorFor(reason: InterruptReason, cause?: unknown, diagnosis?: string): unknown {

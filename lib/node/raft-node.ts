@@ -153,7 +153,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * leader for the read index, and waits until its own state machine has applied the log up to this index.
    *
    * A follower does not keep callers waiting for a slow snapshot from the leader. Once it has spent 100 ms receiving
-   * and installing the snapshot, it serves only `stale` reads until it is done. Meanwhile it also refuses `propose`.
+   * and installing the snapshot, it refuses reads and proposals until it is done. It still serves `stale` reads while
+   * the snapshot is arriving, but not while the snapshot is being restored.
    * @throws {NotLeaderError | TimeoutError | OverloadedError | StoppedError} retry later or on another node.
    * @throws the signal's reason, or the exception of the state machine's `query`.
    */
@@ -170,8 +171,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * up to date when the read began, so the age counts from the latest such read that this node has answered. Infinity
    * before the first such read.
    *
-   * If the node runs in its own thread (`isolate`), the value includes any time that the computer was suspended. On
-   * other nodes, a suspension resets the value to Infinity.
+   * If the node runs in its own thread (`isolate`), the value includes any time that the computer was suspended.
+   * Without `isolate`, a suspension resets the value to Infinity.
    */
   readonly stalenessMs: number;
 
