@@ -6,12 +6,22 @@
  *
  * Node.js and Jest load dist/cjs/ for both `import` and `require`. Bundlers load dist/ for both, because they know the
  * export condition "module". So a program never has two copies of a class.
+ *
+ * Rolldown bundles the code, TypeScript 7 writes the declarations, and Rollup bundles them. Nothing is minified but the
+ * embedded modules. A chunk has the name of its largest source file.
  */
-import { build } from "esbuild";
-import { chmodSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join, posix } from "node:path";
-import ts from "typescript";
+import { execFileSync } from "node:child_process";
+import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { rolldown } from "rolldown";
+import { rollup } from "rollup";
+import { dts } from "rollup-plugin-dts";
+import { chunkNames, withPlainBindings } from "./chunks.mjs";
 import { embeddedModules } from "./embedded-modules.mjs";
+
+const PACKAGES = /^(node:|@|[\w-]+(\/|$))/;
+const OUTPUT = { minifyInternalExports: false, hoistTransitiveImports: false };
 
 const [directory = "dist"] = process.argv.slice(2);
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
@@ -22,20 +32,9 @@ const command = fileOf(manifest.bin.rxraft);
 // The field "browser" replaces files by name, so these files must not become chunks.
 const browserFiles = Object.entries(manifest.browser).flat().map(fileOf);
 
-const modules = await bundle(new Set([...entryPoints, command, ...browserFiles]));
 rmSync(directory, { recursive: true, force: true });
-for (const [file, code] of modules) write(file, code);
-chmodSync(join(directory, command), 0o755);
-
-// Each of these modules is one long string, so both formats share one file.
-for (const { file, name, code } of await embeddedModules()) {
-  write(file, `export { ${name} } from "../cjs/${file}";\n`);
-  modules.set(file, code);
-}
-
-write("cjs/package.json", '{ "type": "commonjs" }\n');
-for (const [file, code] of reachable((file) => modules.get(file))) write(`cjs/${file}`, commonJsOf(code));
-writeTypes();
+const exportedValues = await writeCode();
+await writeTypes(exportedValues);
 
 /** Checks one entry of `exports`, and returns its file, such as `core/index.js`. */
 function entryPointOf(key, conditions) {
@@ -49,77 +48,86 @@ function entryPointOf(key, conditions) {
   return file;
 }
 
-/** Returns the code of each output file. Shared code goes into chunks. Nothing is minified, for the stack traces. */
-async function bundle(files) {
-  const { outputFiles } = await build({
-    entryPoints: [...files].map(sourceOf),
-    outbase: "lib",
-    outdir: "/dist",
-    chunkNames: "chunks/[hash]",
-    bundle: true,
-    splitting: true,
-    format: "esm",
+/** Writes both formats, and returns the names that each file exports. */
+async function writeCode() {
+  const library = [...entryPoints, ...browserFiles];
+  const imports = new Map();
+  const plugins = [{ name: "imports", moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds) }];
+  const names = chunkNames(await bundle([...library, command], {}, plugins), imports);
+  const groups = [{ name: (id) => names.get(id), debugName: "small chunks" }];
+  const codeSplitting = { groups, includeDependenciesRecursively: false };
+
+  const modules = await bundle([...library, command], { codeSplitting });
+  for (const { fileName, code } of modules) write(fileName, code);
+  chmodSync(join(directory, command), 0o755);
+
+  // Jest needs `require()` instead of `import()`.
+  const commonJs = { codeSplitting, format: "cjs", dynamicImportInCjs: false, esModule: true, strict: true };
+  const chunks = await bundle(library, commonJs);
+  for (const chunk of chunks) write(`cjs/${chunk.fileName}`, withPlainBindings(chunk, chunks));
+  write("cjs/package.json", '{ "type": "commonjs" }\n');
+
+  // Each of these modules is one long string, so both formats share one file.
+  for (const { file, name, text } of await embeddedModules()) {
+    write(file, `export { ${name} } from "../cjs/${file}";\n`);
+    write(`cjs/${file}`, `exports.${name} = ${JSON.stringify(text)};\n`);
+  }
+  return new Map(modules.map(({ fileName, exports }) => [fileName, exports]));
+}
+
+async function bundle(files, options, plugins = []) {
+  const build = await rolldown({
+    input: inputOf(files, (file) => `./lib/${file.replace(/\.js$/, ".ts")}`),
+    external: [PACKAGES, /\/worker-code\.js$/, /\/dashboard\/html\.js$/],
     platform: "node",
-    target: "node20",
-    packages: "external",
-    external: ["*/worker-code.js", "*/dashboard/html.js"],
-    write: false,
+    tsconfig: "tsconfig.json",
+    preserveEntrySignatures: "allow-extension",
+    // This option would move chunks into entry points, and not the same chunks in both formats.
+    experimental: { chunkOptimization: false },
+    plugins,
   });
-  return new Map(
-    outputFiles.map(({ path, text }) => [fileOf(path.replaceAll("\\", "/")), withClassNames(withoutDocs(text))]),
-  );
-}
-
-/** The declarations have the docstrings. The comments that name each source file stay. */
-function withoutDocs(code) {
-  return code.replaceAll(/^ +\/\*\*\s[^]*?\*\/\n?/gm, "");
-}
-
-/** esbuild renames a class that refers to itself from `X` to `_X`. Its option `keepNames` would wrap every closure. */
-function withClassNames(code) {
-  const names = new Set([...code.matchAll(/^var (\w+) = class _\1\b/gm)].map(([, name]) => name));
-  return code.replaceAll(/\b_(\w+)/g, (word, name) => (names.has(name) ? name : word));
-}
-
-/** Also turns `import()` into `require()`, which Jest needs. esbuild's CommonJS would put every import behind getters. */
-function commonJsOf(code) {
-  const compilerOptions = { module: ts.ModuleKind.CommonJS, target: ts.ScriptTarget.ES2022 };
-  return ts.transpileModule(code, { fileName: "module.js", compilerOptions }).outputText;
+  // The declarations have the docstrings. The comments that name each source file stay.
+  const { output } = await build.generate({
+    ...OUTPUT,
+    chunkFileNames: "chunks/[name].js",
+    comments: false,
+    ...options,
+  });
+  await build.close();
+  return output;
 }
 
 /** Writes the declarations that users can reach. `npm run typecheck` checks the types. */
-function writeTypes() {
-  const { config } = ts.readConfigFile("tsconfig.build.json", ts.sys.readFile);
-  const { options } = ts.parseJsonConfigFileContent(config, ts.sys, process.cwd());
-  const program = ts.createProgram(entryPoints.map(sourceOf), { ...options, emitDeclarationOnly: true, noCheck: true });
+async function writeTypes(exportedValues) {
+  const declarations = mkdtempSync(join(tmpdir(), "rxraft-types-"));
+  process.on("exit", () => rmSync(declarations, { recursive: true, force: true }));
+  const flags = ["-p", "tsconfig.build.json", "--emitDeclarationOnly", "--noCheck", "--outDir", declarations];
+  execFileSync(process.execPath, ["node_modules/typescript-7/bin/tsc", ...flags], { stdio: "inherit" });
+
+  const input = inputOf(entryPoints, (file) => join(declarations, typesOf(file)));
+  // The plugin lists the types that no entry point exports. They are internal on purpose.
+  const onwarn = (warning, print) => warning.message.includes("private shared type exports") || print(warning);
+  const build = await rollup({ input, external: PACKAGES, plugins: [dts()], onwarn });
   // These references let the types compile in projects whose `lib` has no `AsyncDisposable` or `ErrorOptions`.
   const references = '/// <reference lib="es2022.error" />\n/// <reference lib="esnext.disposable" />\n';
-  const declarationsOf = (file) => {
-    let types = entryPoints.includes(file) ? references : "";
-    const { diagnostics } = program.emit(program.getSourceFile(sourceOf(file)), (_, text) => (types += text));
-    if (diagnostics.length > 0) throw new Error(ts.formatDiagnostics(diagnostics, ts.createCompilerHost(options)));
-    return types;
-  };
-  for (const [file, types] of reachable(declarationsOf)) write(`cjs/${typesOf(file)}`, types);
+  const { output } = await build.generate({ ...OUTPUT, chunkFileNames: "types/[name].ts" });
+  for (const { name, fileName, code, isEntry } of output)
+    write(`cjs/${fileName}`, isEntry ? references + withTypeExports(code, exportedValues.get(`${name}.js`)) : code);
 }
 
-/** Yields the entry points and all files that they import, directly or not, each with its text. */
-function* reachable(textOf) {
-  const files = new Set(entryPoints);
-  for (const file of files) {
-    const text = textOf(file);
-    yield [file, text];
-    for (const [, path] of text.matchAll(/\b(?:from |import |import\()"(\.\.?\/[^"]+\.js)"/g))
-      files.add(posix.join(posix.dirname(file), path));
-  }
+/** The plugin drops `type` from the export of a class. Users could then import a value that doesn't exist. */
+function withTypeExports(declarations, values) {
+  const mark = (item) => (values.includes(item.split(" ").at(-1)) ? item : `type ${item}`);
+  return declarations.replaceAll(/(?<=^export { ).+(?= })/gm, (items) => items.split(", ").map(mark).join(", "));
+}
+
+/** Maps the name of each output file, without its extension, to the path of its source. */
+function inputOf(files, sourceOf) {
+  return Object.fromEntries(files.map((file) => [file.replace(/\.js$/, ""), sourceOf(file)]));
 }
 
 function fileOf(path) {
   return path.replace(/^.*?\/dist\//, "");
-}
-
-function sourceOf(file) {
-  return `lib/${file.replace(/\.js$/, ".ts")}`;
 }
 
 function typesOf(file) {

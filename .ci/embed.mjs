@@ -3,4 +3,5 @@
 import { writeFileSync } from "node:fs";
 import { embeddedModules } from "./embedded-modules.mjs";
 
-for (const { file, code } of await embeddedModules()) writeFileSync(`${process.argv[2]}/${file}`, code);
+for (const { file, name, text } of await embeddedModules())
+  writeFileSync(`${process.argv[2]}/${file}`, `export const ${name} = ${JSON.stringify(text)};\n`);

@@ -1,31 +1,28 @@
-import { buildSync } from "esbuild";
+import { resolve } from "node:path";
+import { rolldown } from "rolldown";
 import { bundlePage } from "./page.mjs";
 
 /** Returns the modules that the build replaces. Each exports a whole program as one string. */
 export async function embeddedModules() {
   return [
-    moduleOf("isolate/worker-code.js", "workerCode", bundleWorker()),
-    moduleOf("dashboard/html.js", "dashboardHtml", await bundlePage("rxraft", ["lib/dashboard/main.ts"])),
+    { file: "isolate/worker-code.js", name: "workerCode", text: await bundleWorker() },
+    { file: "dashboard/html.js", name: "dashboardHtml", text: await bundlePage("rxraft", ["lib/dashboard/main.ts"]) },
   ];
 }
 
-function moduleOf(file, name, text) {
-  return { file, name, code: `export const ${name} = ${JSON.stringify(text)};\n` };
-}
-
-export function bundleWorker() {
-  const { outputFiles } = buildSync({
-    entryPoints: ["lib/isolate/worker.ts"],
-    bundle: true,
+export async function bundleWorker() {
+  const build = await rolldown({
+    input: "lib/isolate/worker.ts",
     platform: "node",
-    target: "node20",
-    // Only the ES modules of RxJS let esbuild leave out the operators that are not used.
-    alias: { rxjs: "./node_modules/rxjs/dist/esm/index.js" },
-    banner: { js: "/*! Contains parts of RxJS (https://rxjs.dev), under the Apache License 2.0. */" },
-    // Names stay: stack traces must be readable.
-    minifyWhitespace: true,
-    lineLimit: 200,
-    write: false,
+    tsconfig: "tsconfig.json",
+    // Only the ES modules of RxJS let the bundler leave out the operators that are not used.
+    resolve: { alias: { rxjs: resolve("node_modules/rxjs/dist/esm/index.js") } },
   });
-  return outputFiles[0].text;
+  // Functions and classes keep their names: stack traces must be readable.
+  const minify = { mangle: { keepNames: true }, compress: false };
+  const { output } = await build.generate({ format: "cjs", strict: true, comments: false, minify });
+  await build.close();
+  const notice = "/*! Contains parts of RxJS (https://rxjs.dev), under the Apache License 2.0. */\n";
+  // Node.js prints the whole line of an uncaught error, so each function and class starts a line.
+  return notice + output[0].code.replaceAll(/(?<=[;}])(?=(async )?function\*? ?[\w$]+\(|var [\w$]+=class)/g, "\n");
 }

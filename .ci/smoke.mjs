@@ -13,7 +13,7 @@ import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 
 const MAX_FILES = 299;
-const MAX_TARBALL_KB = 1000;
+const MAX_TARBALL_KB = 600;
 /** For three replicated stores with RxJS, minified. */
 const MAX_BROWSER_KB = 300;
 /** Ends a program that does not end by itself, for example because of an open handle. */
@@ -58,6 +58,8 @@ test("F8: npx rxraft works in a project and in the clone", () => {
 });
 
 test("F2: import and require give one copy of every entry point", () => passes("entry-points.cjs"));
+
+test("chunks that import each other load in any order", () => passes("chunks.cjs"));
 
 test("F2: it runs in Node.js", () => passes("main.mjs"));
 
