@@ -16,7 +16,7 @@ import {
 } from "./election.js";
 import type { Entry, LogId, NodeId, Term } from "./entry.js";
 import { handleAppend, handleHeartbeat, replyToLeader } from "./follower.js";
-import { continueFounding, handleFound } from "./founding.js";
+import { continueFounding, type Founding, handleFound } from "./founding.js";
 import { handleStorageSpace } from "./full-storage.js";
 import {
   address,
@@ -107,7 +107,7 @@ export class RaftCore {
   }
 
   /** Null unless this server is trying to found a cluster. */
-  get founding(): Readonly<RaftState["founding"]> {
+  get founding(): Readonly<Founding> | null {
     return this.#raft.founding;
   }
 
