@@ -61,6 +61,8 @@ test("F2: import and require give one copy of every entry point", () => passes("
 
 test("chunks that import each other load in any order", () => passes("chunks.cjs"));
 
+test("both module formats behave alike", () => passes("formats.cjs"));
+
 test("F2: it runs in Node.js", () => passes("main.mjs"));
 
 test("F2: it runs in tsx, in a CommonJS project", () => assert.equal(npx("tsx", "tsx.cts"), "passed"));
