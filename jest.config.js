@@ -13,19 +13,6 @@ export default {
   maxWorkers: availableParallelism() + 1,
   // This ends a test that hangs. No test may need a limit of its own, because a busy machine can be slow without end.
   testTimeout: 600_000,
-  // In Jest's sandbox, each use of a global is a slow lookup. This list saves about 15 % in tests that compute.
-  sandboxInjectedGlobals: [
-    "Array",
-    "DataView",
-    "JSON",
-    "Map",
-    "Math",
-    "Number",
-    "Object",
-    "Set",
-    "String",
-    "Uint8Array",
-  ],
   moduleNameMapper: {
     // Jest loads all modules again for each test file. RxJS has over 200, and this bundle has them in one.
     "^rxjs$": "<rootDir>/node_modules/rxjs/dist/bundles/rxjs.umd.js",

@@ -1,5 +1,29 @@
 import { AsyncLocalStorage } from "node:async_hooks";
+import { setFlagsFromString } from "node:v8";
+import vm from "node:vm";
 import { TestEnvironment } from "jest-environment-node";
+
+// V8 optimizes the same functions again for each test file, and most files end before this pays off. This flag makes V8
+// wait longer, which saves about 15 % of a worker's processor time. Later versions of Node.js don't have the flag.
+if (process.version.startsWith("v20.")) setFlagsFromString("--interrupt-budget=1000000");
+
+/** The modules that this worker has compiled, by file name. */
+const compiled = new Map<string, { readonly code: string; readonly script: vm.Script }>();
+const { compileFunction, createContext } = vm;
+
+// Jest compiles each module again for each test file. A script is compiled only once, which saves about 14 %. It still
+// runs again in each sandbox, so test files share no state.
+vm.compileFunction = (code, parameters = [], options = {}) => {
+  const { filename, parsingContext } = options;
+  if (filename === undefined || parsingContext === undefined) return compileFunction(code, parameters, options);
+  let module = compiled.get(filename);
+  if (module?.code !== code) {
+    const source = `(function (${parameters.join()}) {\n${code.replace(/^#!/, "//")}\n})`;
+    module = { code, script: new vm.Script(source, { filename, lineOffset: -1 }) };
+    compiled.set(filename, module);
+  }
+  return module.script.runInContext(parsingContext) as ReturnType<typeof compileFunction>;
+};
 
 /** The storages that the current test file has used. */
 const storages = new Set<AsyncLocalStorage<unknown>>();
@@ -11,13 +35,23 @@ AsyncLocalStorage.prototype.run = new Proxy(Reflect.get(AsyncLocalStorage.protot
   },
 });
 
-/**
- * Jest's Node.js environment, without its leak. Jest 30 creates an `AsyncLocalStorage` for each test file and never
- * disables it. Before version 24, Node.js updates all enabled storages for every new promise. So each file makes all
- * later files in the same worker slower.
- */
+/** Jest's Node.js environment, with faster globals and without its leak. */
 // eslint-disable-next-line no-restricted-exports -- Jest requires a default export
 export default class Environment extends TestEnvironment {
+  /**
+   * Gives the sandbox an ordinary global object. Jest's global object is a proxy, which makes each use of a global a
+   * slow lookup. This saves about 20 % in tests that compute.
+   */
+  constructor(...args: ConstructorParameters<typeof TestEnvironment>) {
+    vm.createContext = () => createContext(vm.constants.DONT_CONTEXTIFY);
+    super(...args);
+    vm.createContext = createContext;
+  }
+
+  /**
+   * Jest 30 creates an `AsyncLocalStorage` for each test file and never disables it. Before version 24, Node.js updates
+   * all enabled storages for every new promise. So each file would make all later files in the same worker slower.
+   */
   override async teardown(): Promise<void> {
     await super.teardown();
     for (const storage of storages) storage.disable();
