@@ -1,5 +1,9 @@
 import { availableParallelism } from "node:os";
 
+// With this variable, Node.js 20 parses all root certificates at every start, which takes 0.1 s. The tests start
+// hundreds of processes, and none of them connects to another machine.
+delete process.env.NODE_EXTRA_CA_CERTS;
+
 /**
  * `npm test` runs every `*.spec.ts` but the `*.long.spec.ts`: long random runs, mutants and chaos, which `npm run test:all` adds.
  * Tests run as CommonJS through ts-jest, which doesn't check types. `spec/types/project.spec.ts` checks them once for all files.

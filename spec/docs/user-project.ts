@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { Child } from "../support/child.js";
+import { installBundledRxjs } from "../support/transpile.js";
 import { Addresses } from "./addresses.js";
 import { ROOT, type Program } from "./markdown.js";
 
@@ -50,6 +51,7 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
     () => [],
     (failure: unknown) => errorsIn(failure, programs),
   );
+  installBundledRxjs(project); // only now, because the bundle has no types
 
   const scriptOf = (program: Program): string => join(project, "out", `${fileNameOf(program)}.js`);
   const emptyDirectory = (): string => mkdtempSync(join(project, "run-"));

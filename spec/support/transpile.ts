@@ -10,7 +10,8 @@ import {
   writeFileSync,
 } from "node:fs";
 import { dirname, join, relative, resolve } from "node:path";
-import { transformSync } from "esbuild";
+import { buildSync, transformSync } from "esbuild";
+import { defined } from "./defined.js";
 
 const ROOT = resolve(__dirname, "../..");
 /** Inside `node_modules`, so that imports of packages resolve as usual. */
@@ -37,10 +38,26 @@ export interface Transpiled {
  */
 export function transpile(entries: readonly string[]): Transpiled {
   writeAtomically(join(CACHE, "package.json"), readFileSync(join(ROOT, "package.json"), "utf8"));
+  installBundledRxjs(CACHE);
 
   const sources = new Set(entries.map((entry) => resolve(ROOT, entry)));
   for (const source of sources) for (const imported of importsOf(transpileOnce(source), source)) sources.add(imported); // the loop also visits the files that are added here
   return transpiledIn(CACHE, sources);
+}
+
+/**
+ * Installs RxJS as one file for the programs in `directory`. The package has over 200 files, so this saves about 0.2 s
+ * at each start of a process.
+ */
+export function installBundledRxjs(directory: string): void {
+  const source = join(ROOT, "node_modules/rxjs/dist/esm/index.js");
+  const target = join(directory, "node_modules/rxjs/index.js");
+  const { mtime } = statSync(source);
+  if (isUpToDate(target, mtime)) return;
+
+  const { outputFiles } = buildSync({ entryPoints: [source], bundle: true, format: "esm", write: false });
+  writeAtomically(join(dirname(target), "package.json"), JSON.stringify({ type: "module", exports: "./index.js" }));
+  writeAtomically(target, defined(outputFiles[0]).text, mtime);
 }
 
 function transpiledIn(directory: string, sources: ReadonlySet<string>): Transpiled {
@@ -63,16 +80,20 @@ function transpiledIn(directory: string, sources: ReadonlySet<string>): Transpil
   };
 }
 
-/** Returns the JavaScript of one source file. A cached file is up to date if it has its source's modification time. */
+/** Returns the JavaScript of one source file. */
 function transpileOnce(source: string): string {
   const target = javaScriptOf(CACHE, source);
   const { mtime } = statSync(source);
-  if (statSync(target, { throwIfNoEntry: false })?.mtime.getTime() === mtime.getTime())
-    return readFileSync(target, "utf8");
+  if (isUpToDate(target, mtime)) return readFileSync(target, "utf8");
 
   const code = javaScriptFrom(source, readFileSync(source, "utf8"));
   writeAtomically(target, code, mtime);
   return code;
+}
+
+/** A cached file is up to date if it has its source's modification time. */
+function isUpToDate(file: string, sourceModifiedAt: Date): boolean {
+  return statSync(file, { throwIfNoEntry: false })?.mtime.getTime() === sourceModifiedAt.getTime();
 }
 
 /** Test files run in parallel, so another process may read or write the same file right now. */
