@@ -1,0 +1,16 @@
+import Sequencer from "@jest/test-sequencer";
+
+/** The test files that take longest, mostly because they wait for other processes and real timers. */
+const SLOWEST = ["docs/examples", "scenarios/ways-back", "cli/cluster", "testing/simulation", "scenarios/isolated"];
+
+/**
+ * Starts the slowest files first, so that none of them runs alone at the end. With an empty cache, Jest knows no
+ * durations and starts the largest files first.
+ */
+export default class SlowestFirst extends Sequencer {
+  sort(tests) {
+    const isSlow = ({ path }) => SLOWEST.some((name) => path.replaceAll("\\", "/").endsWith(`/spec/${name}.spec.ts`));
+    const sorted = super.sort(tests);
+    return [...sorted.filter(isSlow), ...sorted.filter((test) => !isSlow(test))];
+  }
+}
