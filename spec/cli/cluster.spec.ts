@@ -149,11 +149,21 @@ describe("rxraft cluster", () => {
   });
 });
 
-/** Finds six free ports in a row. Returns the first of three Raft ports and the first of three HTTP ports. */
+/**
+ * Finds six free ports in a row. Returns the first of three Raft ports and the first of three HTTP ports. They lie below
+ * the range of `findFree`, so that no other test takes a port while the cluster is stopped.
+ */
 async function freeRows(): Promise<{ raft: number; http: number }> {
   for (;;) {
-    const ports = await findFree(6);
-    const [raft = 0] = ports;
-    if (ports.every((port, i) => port === raft + i)) return { raft, http: raft + 3 };
+    const raft = 4000 + Math.floor(Math.random() * 3000);
+    const areFree = await Promise.all([0, 1, 2, 3, 4, 5].map((i) => isFree(raft + i)));
+    if (areFree.every(Boolean)) return { raft, http: raft + 3 };
   }
+}
+
+function isFree(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer().once("error", () => resolve(false));
+    server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
+  });
 }
