@@ -4,6 +4,7 @@ import { CorruptLogError, type RaftMetrics } from "../../lib/index.js";
 import { recoverAddresses, recoverLostMajority, restoreBackup, saveBackup } from "../../lib/recovery/index.js";
 import { FileCluster } from "../support/file-cluster.js";
 import { flipBit } from "../support/flip-bit.js";
+import "../support/without-disk-threads.js";
 
 const ALL = ["a", "b", "c"];
 const SOURCES = ["the log", "a snapshot"];
