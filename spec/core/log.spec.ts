@@ -1,3 +1,4 @@
+import assert from "node:assert/strict"; // for the inner loops, because each `expect` takes 0.1 ms
 import fc from "fast-check";
 import { entriesBytes, type Entry, entryBytes } from "../../lib/core/entry.js";
 import { InvariantError } from "../../lib/core/invariant.js";
@@ -92,15 +93,15 @@ function expectSame(
   query: { from: number; length: number; bytes: number; term: number },
 ): void {
   const { compacted, last } = naive;
-  expect({ index: log.last.index, term: log.last.term }).toEqual(last);
-  expect(log.compacted).toEqual(compacted);
+  assert.deepEqual({ index: log.last.index, term: log.last.term }, last);
+  assert.deepEqual(log.compacted, compacted);
   for (let index = compacted.index - 1; index <= last.index + 1; index += 1)
-    expect(log.termAt(index)).toBe(naive.termAt(index));
+    assert.equal(log.termAt(index), naive.termAt(index));
   const from = compacted.index + 1 + query.from;
   const to = Math.min(from + query.length, last.index);
   for (const maxBytes of [query.bytes, Infinity, query.bytes]) {
     const found = from > to ? [] : log.slice(from, to, maxBytes);
-    if (found !== null) expect(found).toEqual(naive.slice(from, to, maxBytes));
+    if (found !== null) assert.deepEqual(found, naive.slice(from, to, maxBytes));
     else expect(from).toBeLessThan(naive.kept);
   }
   expect(log.findConflictByTerm(from, query.term)).toMatchObject(naive.findConflictByTerm(from, query.term));
@@ -267,16 +268,19 @@ describe("EntryList", () => {
               handedOut.push({ slice, was: [...slice] });
             }
           }
-          expect([...list]).toEqual(model);
-          expect({ first: list.first, next: list.next, length: list.length, bytes: list.bytes }).toEqual({
-            first: next - model.length,
-            next,
-            length: model.length,
-            bytes: entriesBytes(model),
-          });
-          for (let at = list.first - 1; at <= next; at += 1) expect(list.at(at)).toBe(model[at - list.first]);
+          assert.deepEqual([...list], model);
+          assert.deepEqual(
+            { first: list.first, next: list.next, length: list.length, bytes: list.bytes },
+            {
+              first: next - model.length,
+              next,
+              length: model.length,
+              bytes: entriesBytes(model),
+            },
+          );
+          for (let at = list.first - 1; at <= next; at += 1) assert.equal(list.at(at), model[at - list.first]);
         }
-        for (const { slice, was } of handedOut) expect(slice).toEqual(was);
+        for (const { slice, was } of handedOut) assert.deepEqual(slice, was);
       }),
       { numRuns: 500 },
     );

@@ -103,14 +103,12 @@ describe("every kind of event", () => {
   });
 
   test("every published event is of a known kind and has its node, its run and its time", () => {
-    for (const events of published.values()) {
-      for (const { type, seq, runId, nodeId, at, wallTime, term } of events) {
-        expect(EVENT_TYPES).toContain(type);
-        expect(runId.startsWith(`${nodeId}-`)).toBe(true);
-        expect(seq).toBeGreaterThan(0);
-        expect(wallTime - at).toBe(1_700_000_000_000);
-        expect(term).toBeGreaterThanOrEqual(0);
-      }
-    }
+    const isValid = ({ type, seq, runId, nodeId, at, wallTime, term }: RaftEvent): boolean =>
+      EVENT_TYPES.includes(type) &&
+      runId.startsWith(`${nodeId}-`) &&
+      seq > 0 &&
+      wallTime - at === 1_700_000_000_000 &&
+      term >= 0;
+    for (const events of published.values()) expect(events.filter((event) => !isValid(event))).toEqual([]);
   });
 });

@@ -1,3 +1,4 @@
+import assert from "node:assert/strict"; // for the inner loops, because each `expect` takes 0.1 ms
 import { copyFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { EntryKind } from "../../lib/core/entry.js";
@@ -146,9 +147,9 @@ async function expectAcknowledged(path: string, term: number, acknowledged: numb
   let lastKind: EntryKind | null = null;
   for (let index = state.compacted.index + 1; index <= state.lastLog.index;) {
     for (const entry of await storage.read(index, state.lastLog.index, 1_000_000)) {
-      expect(entry.index).toBe(index);
+      assert.equal(entry.index, index);
       lastKind = entry.kind;
-      expect(new TextDecoder().decode(entry.payload)).toBe(`entry ${index} `.repeat(1 + (index % 30)));
+      assert.equal(new TextDecoder().decode(entry.payload), `entry ${index} `.repeat(1 + (index % 30)));
       index++;
     }
   }

@@ -1,3 +1,4 @@
+import assert from "node:assert/strict"; // for the inner loops, because each `expect` takes 0.1 ms
 import fc from "fast-check";
 import { wirePacker } from "../../../lib/codec.js";
 import type { PeerMessage } from "../../../lib/ports.js";
@@ -95,10 +96,9 @@ function read(chunks: readonly Uint8Array[]): Outcome {
     } catch (failure) {
       return { found, frames, failure };
     }
-    expect(reader.heldBytes).toBeLessThanOrEqual(
-      Math.min(MAX_FRAME_BYTES, Math.max(64 << 10, 2 * (arrived - consumed))),
-    );
-    expect(reader.isMidFrame).toBe(arrived > consumed);
+    const maxBytes = Math.min(MAX_FRAME_BYTES, Math.max(64 << 10, 2 * (arrived - consumed)));
+    assert.ok(reader.heldBytes <= maxBytes, `the reader holds ${reader.heldBytes} bytes; at most ${maxBytes}`);
+    assert.equal(reader.isMidFrame, arrived > consumed);
   }
   return { found, frames, failure: null };
 }
@@ -120,9 +120,9 @@ function headsOf(stream: readonly Piece[]): number[] {
 
 function expectRefusal(failure: unknown): void {
   if (failure === null) return;
-  expect(failure).toBeInstanceOf(Error);
+  assert.ok(failure instanceof Error, "the failure is not an Error");
   // A RangeError or TypeError would be a bug. A configuration is JSON, so it can cause a SyntaxError.
-  expect(["Error", "EncodingError", "SyntaxError", "OtherVersionError"]).toContain((failure as Error).name);
+  assert.match(failure.name, /^(Error|EncodingError|SyntaxError|OtherVersionError)$/);
 }
 
 function inflict(damages: readonly (readonly [Damage, number])[], bytes: Uint8Array, heads: readonly number[]): Buffer {
