@@ -1,11 +1,20 @@
 import { MemoryDisk, MemoryNetwork, MemoryStorage, openReplicated, replicatedMachine } from "../../lib/index.js";
+import { ManualClock } from "../support/manual-clock.js";
 
 it("S103 a state of more than a million values gets a snapshot, and actions go on meanwhile", async () => {
   type Rows = readonly (readonly number[])[];
   const disk = new MemoryDisk();
+  // With real time, a slow machine would repeat the large dispatch after a second, which adds an entry to the log.
+  const clock = new ManualClock();
   const open = () =>
     openReplicated({
-      node: { id: "a", peers: { a: "" }, storage: new MemoryStorage(disk), transport: new MemoryNetwork().transport() },
+      node: {
+        id: "a",
+        peers: { a: "" },
+        storage: new MemoryStorage(disk),
+        transport: new MemoryNetwork().transport(),
+        clock,
+      },
       reducer: (rows: Rows, length: number): Rows => [...rows, new Array<number>(length).fill(0.5)],
       initial: [],
     });
