@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from "node:util";
 import type { CoreStatus } from "../../lib/core/state.js";
 import type { RaftMetrics } from "../../lib/node/metrics.js";
 
@@ -39,10 +38,17 @@ export function statusFromMetrics(metrics: RaftMetrics): CoreStatus {
 /** S69: expects that the fold of a node's events equals its state. */
 export function expectFoldEqualsStatus(metrics: RaftMetrics, status: CoreStatus): void {
   const folded = statusFromMetrics(metrics);
-  if (!isDeepStrictEqual(plain(folded), plain(status))) expect(folded).toEqual(status);
+  if (!isSameData(folded, status)) expect(folded).toEqual(status);
 }
 
-/** Copies `peers` to a plain object, because `isDeepStrictEqual` also compares prototypes. */
-function plain(status: CoreStatus): unknown {
-  return { ...status, peers: Object.fromEntries(Object.entries(status.peers).sort(([a], [b]) => (a < b ? -1 : 1))) };
+/** Compares plain data. This runs after every turn, where `isDeepStrictEqual` took half of a test's time. */
+function isSameData(a: unknown, b: unknown): boolean {
+  if (Object.is(a, b)) return true;
+  if (!isObject(a) || !isObject(b) || Array.isArray(a) !== Array.isArray(b)) return false;
+  const keys = Object.keys(a);
+  return keys.length === Object.keys(b).length && keys.every((key) => key in b && isSameData(a[key], b[key]));
+}
+
+function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === "object" && value !== null;
 }
