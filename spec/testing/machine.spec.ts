@@ -1,44 +1,7 @@
-import type { Committed, StateMachine } from "../../lib/ports.js";
+import type { Committed } from "../../lib/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedMachine } from "../../lib/testing/simulation/machines.js";
-import type { Dice } from "../../lib/testing/simulation/plan.js";
-
-/** Adds numbers. Each result is the sum so far. */
-class Adder implements StateMachine<number, number, "sum", number> {
-  protected sum = 0;
-
-  apply(batch: readonly Committed<number>[]): number[] {
-    return batch.map(({ command }) => (this.sum += command));
-  }
-
-  query(): number {
-    return this.sum;
-  }
-
-  snapshot(): AsyncIterable<Uint8Array> {
-    // Read the sum before the generator, whose body runs only when somebody reads the snapshot.
-    const bytes = new TextEncoder().encode(String(this.sum));
-    return (async function* () {
-      yield bytes;
-    })();
-  }
-
-  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    let text = "";
-    for await (const chunk of chunks) text += new TextDecoder().decode(chunk);
-    this.sum = Number(text);
-  }
-
-  reset(): void {
-    this.sum = 0;
-  }
-}
-
-const adding: SimulatedMachine<number, number, "sum", number> = {
-  create: () => new Adder(),
-  nextCommand: (dice: Dice) => dice.whole(1, 1000),
-  nextQuery: () => "sum",
-};
+import { Adder, adding, addingWithoutQueries } from "./adder.js";
 
 describe("a simulation of a machine with sessions", () => {
   test("gives the same result when the same seed runs again", async () => {
@@ -57,16 +20,9 @@ describe("a simulation of a machine with sessions", () => {
   });
 
   test("accepts a state machine of the user, with or without queries", async () => {
-    for (let seed = 1; seed <= 4; seed += 1) {
-      await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
-      await expect(
-        simulate({
-          seed,
-          turns: 300,
-          machine: { create: () => new Adder(), nextCommand: (dice: Dice) => dice.whole(1, 9) },
-        }),
-      ).resolves.toMatchObject({ seed });
-    }
+    const seed = 1;
+    await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
+    await expect(simulate({ seed, turns: 300, machine: addingWithoutQueries })).resolves.toMatchObject({ seed });
   });
 });
 

@@ -3,6 +3,7 @@ import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
 import { MEMBERSHIP_OPERATION_NAMES, OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
 import { addCounts, emptyCounts, type SimulationCounts } from "../../lib/testing/simulation/transcript.js";
+import { adding, addingWithoutQueries } from "./adder.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 
 /** How long each kind of simulation runs with random seeds. */
@@ -106,6 +107,21 @@ describe("many fixed seeds", () => {
     expect(counts.faults["bit rot"]).toBeGreaterThan(5);
     expect(counts.events["CorruptionDetected"]).toBeGreaterThan(5);
     expect(replaced).toBeGreaterThan(5);
+  });
+});
+
+describe("more seeds than in `npm test`", () => {
+  test.each([12, 13])("seed %i gives the same result when it runs again", async (seed) => {
+    expect(await simulate({ seed, turns: 500 })).toEqual(await simulate({ seed, turns: 500 }));
+  });
+
+  test.each([1, 2, 3, 4, 7])("work with %i nodes", async (nodes) => {
+    for (const seed of [2, 3]) expect((await simulate({ seed, nodes, turns: 300 })).committed).toBeGreaterThan(1);
+  });
+
+  test.each([2, 3, 4])("seed %i accepts a state machine of the user, with or without queries", async (seed) => {
+    await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
+    await expect(simulate({ seed, turns: 300, machine: addingWithoutQueries })).resolves.toMatchObject({ seed });
   });
 });
 

@@ -12,10 +12,7 @@ test.each(Object.entries(RANDOM_SIMULATIONS))(
 
 describe("a simulation", () => {
   test("gives the same result when the same seed runs again", async () => {
-    for (const seed of [11, 12, 13]) {
-      const [once, again] = [await simulate({ seed, turns: 500 }), await simulate({ seed, turns: 500 })];
-      expect(again).toEqual(once);
-    }
+    expect(await simulate({ seed: 11, turns: 500 })).toEqual(await simulate({ seed: 11, turns: 500 }));
   });
 
   test("differs for each seed", async () => {
@@ -24,7 +21,7 @@ describe("a simulation", () => {
   });
 
   test.each([1, 2, 3, 4, 7])("works with %i nodes", async (nodes) => {
-    for (const seed of [1, 2, 3]) expect((await simulate({ seed, nodes, turns: 300 })).committed).toBeGreaterThan(1);
+    expect((await simulate({ seed: 1, nodes, turns: 300 })).committed).toBeGreaterThan(1);
   });
 
   test("loses no call when there are no faults", async () => {
