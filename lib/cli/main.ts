@@ -38,7 +38,8 @@ const actions: Actions = {
         showsAll: flags.all,
       },
       {
-        script: fileURLToPath(import.meta.url),
+        // In the package, this code is in `chunks/`, so `import.meta.url` is not the script that users run.
+        script: fileURLToPath(new URL("../cli/main.js", import.meta.url)),
         terminal: createTerminal(process.stdout, process.env),
         interrupt: interruptSignal(),
       },
