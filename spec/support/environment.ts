@@ -40,7 +40,8 @@ AsyncLocalStorage.prototype.run = new Proxy(Reflect.get(AsyncLocalStorage.protot
 export default class Environment extends TestEnvironment {
   /**
    * Gives the sandbox an ordinary global object. Jest's global object is a proxy, which makes each use of a global a
-   * slow lookup. This saves about 20 % in tests that compute.
+   * slow lookup. This saves about 20 % in tests that compute. Without the proxy, Jest does not clear the globals
+   * that a test file has added, but it still discards the whole sandbox.
    */
   constructor(...args: ConstructorParameters<typeof TestEnvironment>) {
     vm.createContext = () => createContext(vm.constants.DONT_CONTEXTIFY);
