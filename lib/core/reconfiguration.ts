@@ -124,20 +124,26 @@ function withIncarnations(raft: RaftState, leadership: LeaderState, configuratio
  * configuration is committed, appends the final configuration, even if an earlier leader began the change. The leader
  * also changes the membership by itself: it demotes a voter that has lost its data, and promotes a learner that has
  * caught up.
+ *
+ * Once the target of a transfer was told to campaign, the leader appends nothing (thesis §3.10). The target would lack
+ * the new entry and lose its election, and the cluster would have no leader for an election timeout. The exception is
+ * a change that takes the target's vote away, because such a change aborts the transfer.
  */
 export function advanceMembership(raft: RaftState, leadership: LeaderState): void {
   const { effective } = raft.membership;
   const isCommitted = raft.commitIndex >= leadership.noopIndex && effective.index <= raft.commitIndex;
+  const mayAppend = raft.transfer?.isSent !== true;
   if (isCommitted && isJoint(effective.configuration)) {
-    appendConfiguration(raft, leadership, afterJoint(effective.configuration));
+    if (mayAppend) appendConfiguration(raft, leadership, afterJoint(effective.configuration));
   } else if (isCommitted && isBeforeMove(effective.configuration, raft.move)) {
     // An operator has set new addresses that are not in the log yet (see `move.ts`).
-    appendConfiguration(raft, leadership, effective.configuration);
+    if (mayAppend) appendConfiguration(raft, leadership, effective.configuration);
   } else if (isCommitted) {
     if (leadership.change !== null) answerChange(raft, leadership.change, null);
     leadership.change = null;
     if (!isVoter(effective.configuration, raft.id)) return; // `stepDownWhenRemoved` follows in this turn
-    if (!demoteEmptied(raft, leadership) && !beginNextChange(raft, leadership)) promoteCaughtUp(raft, leadership);
+    const hasDemoted = mayAppend && demoteEmptied(raft, leadership);
+    if (!hasDemoted && !beginNextChange(raft, leadership)) promoteCaughtUp(raft, leadership);
   }
   if (raft.now >= changeDeadline(leadership)) expireChanges(raft, leadership);
 }
@@ -181,6 +187,9 @@ function beginNextChange(raft: RaftState, leadership: LeaderState): boolean {
     const { target } = plan;
     const { learners, nodes } = raft.configuration;
     const newcomers = target.voters.filter((id) => !Object.hasOwn(nodes, id));
+    // See `advanceMembership`. Adding newcomers as learners would not yet abort the transfer, so that step waits too.
+    if (raft.transfer?.isSent === true && (target.voters.includes(raft.transfer.to) || newcomers.length > 0))
+      return false;
     if (newcomers.length > 0) {
       next.target = target;
       const added = { learners: [...learners, ...newcomers].sort(), nodes: { ...nodes } };

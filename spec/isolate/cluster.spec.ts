@@ -63,17 +63,8 @@ describe("three nodes in threads of their own", () => {
     await waitFor(joining.node, ({ applied }) => applied.index >= index);
     expect(joining.machine.words).toEqual(["one"]);
 
-    const leads = ({ node }: { readonly node: typeof leader.node }): boolean =>
-      node.metrics.value.leadership?.established === true;
-    while (!leads(follower)) {
-      // On a busy machine, an election during the transfer can have another winner. Then the transfer is repeated.
-      const transfer = [leader, other].find(leads)?.node.transferLeadership(follower.node.id);
-      await transfer?.then(
-        (id) => expect(id).toBe(follower.node.id),
-        (error: unknown) => expect([TransferError, NotLeaderError]).toContain((error as Error).constructor),
-      );
-      await new Promise((resolve) => setTimeout(resolve, 10));
-    }
+    expect(await leader.node.transferLeadership(follower.node.id)).toBe(follower.node.id);
+    await waitFor(follower.node, ({ leadership }) => leadership?.established === true);
     await waitFor(other.node, ({ leaderId }) => leaderId === follower.node.id);
     expect((await other.node.propose("two")).value).toBe(2);
   });

@@ -190,7 +190,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "never takes an emptied voter back",
     file: "lib/core/reconfiguration.ts",
-    edits: [["!demoteEmptied(raft, leadership) && ", ""]],
+    edits: [["mayAppend && demoteEmptied(raft, leadership)", "false"]],
     circumstances: MISTAKES,
     expectedFailure: /every server applies the same log/,
   },

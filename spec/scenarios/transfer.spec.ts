@@ -367,3 +367,47 @@ describe("S57 TimeoutNow while appends are in flight is deferred or ignored", ()
     expect([..."abcd"].map((id) => cluster.status(id).role)).toEqual(["leader", "follower", "follower", "learner"]);
   });
 });
+
+describe("once the target was told to campaign, the leader appends no configuration, which the target would lack", () => {
+  /** Transfers to `b`, whose order to campaign is slow. `meanwhile` runs while no append reaches `b`. */
+  function transferSlowly(cluster: CoreCluster, meanwhile: () => void): void {
+    transfer(cluster, "b");
+    const order = cluster.take({ type: "timeoutNow" });
+    expect(order).toHaveLength(1);
+    cluster.isCut = (_from, to, type) => to === "b" && type === "append";
+    meanwhile();
+    cluster.settle();
+    cluster.wire.push(...order);
+    cluster.settle();
+  }
+
+  it("the target wins, and finishes a joint configuration that was committed meanwhile", () => {
+    const cluster = ledByA("abc", "", { configuration: members("abc", "d") });
+    forceChange(cluster, "a", { promote: ["d"] });
+    const late = [...cluster.take({ to: "c" }), ...cluster.take({ to: "d" })];
+    cluster.settle();
+    transferSlowly(cluster, () => cluster.wire.push(...late));
+    expect([cluster.leader, membership(cluster, "b")]).toEqual(["b", "abcd"]);
+  });
+
+  it("the target wins, and a change that was requested meanwhile is refused", () => {
+    const cluster = ledByA("abc", "", { configuration: members("abc", "d") });
+    let request = 0;
+    transferSlowly(cluster, () => (request = forceChange(cluster, "a", { remove: ["d"] })));
+    expect([cluster.leader, membership(cluster, "b")]).toEqual(["b", "abc+d"]);
+    expect(answers(cluster, "a", request)).toMatchObject([{ hasBegun: false }]);
+  });
+
+  it("the leader finishes the change after the transfer has timed out", () => {
+    const cluster = ledByA("abc", "", { configuration: members("abc", "d") });
+    const request = forceChange(cluster, "a", { promote: ["d"] });
+    const late = [...cluster.take({ to: "c" }), ...cluster.take({ to: "d" })];
+    cluster.settle();
+    cluster.isCut = (_from, _to, type) => type === "timeoutNow";
+    transfer(cluster, "b");
+    cluster.wire.push(...late);
+    cluster.runFor(MAX_TIMEOUT_MS);
+    expect(answers(cluster, "a", request)).toMatchObject([{ refusal: null }]);
+    expect([cluster.leader, membership(cluster, "a")]).toEqual(["a", "abcd"]);
+  });
+});
