@@ -127,7 +127,7 @@ function withIncarnations(raft: RaftState, leadership: LeaderState, configuratio
  *
  * Once the target of a transfer was told to campaign, the leader appends nothing (thesis §3.10). The target would lack
  * the new entry and lose its election, and the cluster would have no leader for an election timeout. The exception is
- * a change that takes the target's vote away, because such a change aborts the transfer.
+ * a requested change that removes or demotes the target, because such a change aborts the transfer.
  */
 export function advanceMembership(raft: RaftState, leadership: LeaderState): void {
   const { effective } = raft.membership;
