@@ -29,7 +29,8 @@ describe("a log record that was not written completely before a crash", () => {
       await storage.open(IDENTITY);
       let content: Content = EMPTY;
       let cuts = 0;
-      for (let id = 1; id <= OPERATIONS; id++) {
+      // With some seeds, few records are torn. The run then goes on until there are enough.
+      for (let id = 1; id <= OPERATIONS || (cuts <= OPERATIONS / 4 && id <= 10 * OPERATIONS); id++) {
         const operation = nextOperation(content, random);
         const before = filesOf(path);
         await perform(storage, content, operation, id);
