@@ -10,8 +10,8 @@ const MAX_PAUSE_MS = 200;
  */
 const MIN_REQUEST_MS = 250;
 /**
- * A node gives up on most requests after 10 s, and answers with the cause. The default of --timeout-s is also 10 s. For a
- * write, and for a request to one named node, the client waits this much longer, so that it can show the cause.
+ * A node gives up on most requests after 10 s, and answers with the cause. The default of --timeout-s is also 10 s. For
+ * a write, and for a request to one named node, the client waits this much longer, so that it can show the cause.
  */
 export const REPLY_MARGIN_MS = 1_000;
 /**

@@ -187,9 +187,10 @@ function beginNextChange(raft: RaftState, leadership: LeaderState): boolean {
     const { target } = plan;
     const { learners, nodes } = raft.configuration;
     const newcomers = target.voters.filter((id) => !Object.hasOwn(nodes, id));
-    // See `advanceMembership`. Adding newcomers as learners would not yet abort the transfer, so that step waits too.
-    if (raft.transfer?.isSent === true && (target.voters.includes(raft.transfer.to) || newcomers.length > 0))
-      return false;
+    // While a successor campaigns, a new entry would make it lose. So the change waits, unless its next entry takes the
+    // successor's vote away and thereby aborts the transfer. An entry that only adds newcomers does not.
+    const successor = raft.transfer?.isSent === true ? raft.transfer.to : null;
+    if (successor !== null && (target.voters.includes(successor) || newcomers.length > 0)) return next.target !== null;
     if (newcomers.length > 0) {
       next.target = target;
       const added = { learners: [...learners, ...newcomers].sort(), nodes: { ...nodes } };

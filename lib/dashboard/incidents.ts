@@ -153,7 +153,7 @@ function succession(frames: readonly Frame[], reign: Required<Reign>, next: Reig
   else if (timeout !== undefined) cause = `fell silent: ${named(timeout.nodeId)} heard no more heartbeats`;
   else if (loss === "higherTerm") cause = "stepped down, because another node had begun a newer election";
 
-  // Find the frame that shows what became of the old leader. Search well past `end`, because the peers may need several
+  // Find the frame that shows the old leader's final status. Search well past `end`, because the peers may need several
   // seconds to report a silent leader as unreachable.
   const later = frames.slice(at - 1, at + MAX_EVIDENCE).filter(({ timeMs }) => timeMs <= end.timeMs + 5 * NEAR_MS);
   const fate = later.find(
