@@ -219,7 +219,7 @@ export async function findFree(count: number): Promise<number[]> {
 }
 
 /** Resolves with the reason why the port can't be used, or with null when it is free. */
-function tryListen(port: number): Promise<string | null> {
+export function tryListen(port: number): Promise<string | null> {
   return new Promise((resolve) => {
     const server = createServer();
     server.once("error", (error) => resolve(messageOf(error)));

@@ -4,7 +4,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
-import { findFree } from "../../lib/cli/cluster.js";
+import { findFree, tryListen } from "../../lib/cli/cluster.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
 
 describe("rxraft cluster", () => {
@@ -156,14 +156,7 @@ describe("rxraft cluster", () => {
 async function freeRows(): Promise<{ raft: number; http: number }> {
   for (;;) {
     const raft = 4000 + Math.floor(Math.random() * 3000);
-    const areFree = await Promise.all([0, 1, 2, 3, 4, 5].map((i) => isFree(raft + i)));
-    if (areFree.every(Boolean)) return { raft, http: raft + 3 };
+    const errors = await Promise.all([0, 1, 2, 3, 4, 5].map((i) => tryListen(raft + i)));
+    if (errors.every((error) => error === null)) return { raft, http: raft + 3 };
   }
-}
-
-function isFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer().once("error", () => resolve(false));
-    server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
-  });
 }
