@@ -9,13 +9,11 @@ import tseslint from "typescript-eslint";
  */
 const LAYERS = [
   ["core"],
-  ["errors", "ports"],
-  ["codec", "subjects"],
-  ["node", "storage", "transport"],
-  ["sessions"],
-  ["replicated-store", "telemetry"],
-  ["jobs"],
-  ["isolate", "recovery"],
+  ["base"],
+  ["codec", "events"],
+  ["engine", "storage", "transport"],
+  ["node"],
+  ["store", "isolate", "recovery", "telemetry"],
   ["open", "not-in-browsers"],
   ["index"],
   ["testing"],
@@ -28,13 +26,12 @@ const LAYERS = [
 /** Packages that a part may import. Parts that are not listed may import every dependency and Node.js itself. */
 const PACKAGES = {
   core: [],
-  errors: [],
+  base: ["rxjs"],
   codec: [],
-  subjects: ["rxjs"],
-  ports: ["rxjs"],
+  events: ["rxjs"],
+  engine: ["rxjs"],
   node: ["rxjs"],
-  sessions: ["rxjs"],
-  "replicated-store": ["rxjs"],
+  store: ["rxjs", "croner"],
   index: ["rxjs"],
 };
 

@@ -8,7 +8,7 @@
  *
  * @module rxraft
  */
-export { msgpackCodec } from "./codec.js";
+export { msgpackCodec } from "./codec/index.js";
 export { type Configuration, configurationOf, type NodeInfo } from "./core/configuration.js";
 export { type EntryKind, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./core/entry.js";
 export {
@@ -44,20 +44,18 @@ export {
   TimeoutError,
   TransferError,
   TransportError,
-} from "./errors.js";
-export { onSchedule, type ScheduleNode, type ScheduleOptions, type SlotContext } from "./jobs/on-schedule.js";
-export { type Job, type JobContext, type JobOptions, whileLeader } from "./jobs/while-leader.js";
+} from "./base/errors.js";
+export { onSchedule, type ScheduleNode, type ScheduleOptions, type SlotContext } from "./store/jobs/on-schedule.js";
+export { type Job, type JobContext, type JobOptions, whileLeader } from "./store/jobs/while-leader.js";
 export {
   bufferEvents,
   type BufferEventsOptions,
   type CurrentState,
   type EventsMissed,
-  recent,
-  type RecentEvents,
-  type RecentOptions,
   type StreamItem,
-} from "./node/event-buffers.js";
-export { describeEvent, EVENT_TYPES, isEventType, type Severity, severityOf } from "./node/event-text.js";
+} from "./events/buffer.js";
+export { recent, type RecentEvents, type RecentOptions } from "./events/recent.js";
+export { describeEvent, EVENT_TYPES, isEventType, type Severity, severityOf } from "./events/text.js";
 export {
   initialMetrics,
   type LatencySummary,
@@ -67,9 +65,8 @@ export {
   type RaftCounters,
   type RaftLatencies,
   type RaftMetrics,
-  reduceMetrics,
-  toMetrics,
-} from "./node/metrics.js";
+} from "./events/metrics.js";
+export { reduceMetrics, toMetrics } from "./events/metrics-fold.js";
 export {
   type ActiveLeadership,
   type KnownLeader,
@@ -81,23 +78,13 @@ export {
   roleChanges,
   waitFor,
   type WaitOptions,
-} from "./node/operators.js";
-export type { NodeOptions } from "./node/options.js";
-export { type Proposed, type Proposer, proposeTo, type ProposeToOptions } from "./node/propose-to.js";
-export type {
-  Applied,
-  CallOptions,
-  CommittedOptions,
-  DataMetrics,
-  ExportedSnapshot,
-  MembershipOptions,
-  ObservableValue,
-  RaftNode,
-  ReadOptions,
-  ReplicationMetrics,
-  ServerMetrics,
-} from "./node/raft-node.js";
-export type { ObservedTurn, TurnObserver } from "./node/turn-loop.js";
+} from "./events/operators.js";
+export type { NodeOptions } from "./engine/options.js";
+export { type Proposed, type Proposer, proposeTo, type ProposeToOptions } from "./store/propose-to.js";
+export type { Applied, CallOptions, MembershipOptions, ReadOptions } from "./base/call.js";
+export type { CommittedOptions, ExportedSnapshot, RaftNode } from "./node/raft-node.js";
+export type { DataMetrics, ObservableValue, ReplicationMetrics, ServerMetrics } from "./events/metrics.js";
+export type { ObservedTurn, TurnObserver } from "./engine/turn-loop.js";
 export {
   createRaftNode,
   type OpenNodeOptions,
@@ -125,7 +112,7 @@ export {
   systemClock,
   type Transport,
   type TransportIdentity,
-} from "./ports.js";
+} from "./base/ports.js";
 export {
   type ActionsOptions,
   type CommittedAction,
@@ -135,10 +122,10 @@ export {
   type ReplicatedMachine,
   type ReplicatedNode,
   ReplicatedStore,
-} from "./replicated-store.js";
-export { ClientSession, openSession, type OpenSessionOptions } from "./sessions/client-session.js";
-export type { SessionNode } from "./sessions/retrying-proposer.js";
-export type { ScheduleCommand, ScheduleProgress } from "./sessions/schedule-table.js";
+} from "./store/store.js";
+export { ClientSession, openSession, type OpenSessionOptions } from "./store/sessions/client-session.js";
+export type { SessionNode } from "./store/sessions/retry.js";
+export type { ScheduleCommand, ScheduleProgress } from "./store/sessions/schedule-table.js";
 export {
   DEFAULT_SESSION_LIMITS,
   sessionCodec,
@@ -149,8 +136,8 @@ export {
   type SessionRefusal,
   type SessionResult,
   withSessions,
-} from "./sessions/session-machine.js";
-export type { SessionLimits } from "./sessions/session-table.js";
+} from "./store/sessions/session-machine.js";
+export type { SessionLimits } from "./store/sessions/session-table.js";
 export { MemoryDisk } from "./storage/memory-disk.js";
 export { MemoryStorage } from "./storage/memory.js";
 export { MemoryNetwork, MemoryTransport } from "./transport/memory.js";

@@ -1,4 +1,4 @@
-import { ConfigError } from "./errors.js";
+import { ConfigError } from "./base/errors.js";
 
 // A bundler for browsers uses this file in place of the files that need Node.js. See "browser" in package.json.
 

@@ -1,20 +1,14 @@
-import { msgpackCodec } from "./codec.js";
+import type { Codec } from "./base/ports.js";
+import { msgpackCodec } from "./codec/index.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
-import { createNode } from "./node/create-node.js";
-import { memoryShares, type NodeOptions } from "./node/options.js";
+import { memoryShares, type NodeOptions } from "./engine/options.js";
+import { createNode } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
-import type { Codec } from "./ports.js";
-import {
-  type Reduced,
-  type Reducer,
-  replicatedMachine,
-  type ReplicatedNode,
-  ReplicatedStore,
-} from "./replicated-store.js";
-import { sessionCodec, withSessions } from "./sessions/session-machine.js";
-import type { SessionLimits } from "./sessions/session-table.js";
+import { sessionCodec, withSessions } from "./store/sessions/session-machine.js";
+import type { SessionLimits } from "./store/sessions/session-table.js";
+import { type Reduced, type Reducer, replicatedMachine, type ReplicatedNode, ReplicatedStore } from "./store/store.js";
 import type { TlsSource } from "./transport/tcp.js";
 
 /** The options of a node. The default codec is MessagePack. */

@@ -1,5 +1,5 @@
 import { relative } from "node:path";
-import { ESSENTIAL_EVENTS } from "../node/event-text.js";
+import { ESSENTIAL_EVENTS } from "../events/text.js";
 import {
   leaderOf,
   LocalCluster,

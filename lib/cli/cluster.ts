@@ -1,11 +1,11 @@
-import type { RaftMetrics } from "../node/metrics.js";
-import { addressText } from "./addresses.js";
-import type { HttpClient } from "./http-client.js";
-import { CliError, EXIT, messageOf } from "./terminal.js";
 import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, renameSync, statSync } from "node:fs";
 import { createServer } from "node:net";
 import { dirname, join } from "node:path";
+import type { RaftMetrics } from "../events/metrics.js";
+import { addressText } from "./addresses.js";
+import type { HttpClient } from "./http-client.js";
+import { CliError, EXIT, messageOf } from "./terminal.js";
 
 const LOOPBACK = "127.0.0.1";
 

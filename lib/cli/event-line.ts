@@ -1,6 +1,6 @@
 import type { RaftEvent } from "../core/events.js";
-import type { EventsMissed } from "../node/event-buffers.js";
-import { describeEvent, type Severity, severityOf } from "../node/event-text.js";
+import type { EventsMissed } from "../events/buffer.js";
+import { describeEvent, type Severity, severityOf } from "../events/text.js";
 import type { SseMessage } from "./events-command.js";
 import type { Style, Terminal, Tone } from "./terminal.js";
 

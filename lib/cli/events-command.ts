@@ -1,15 +1,15 @@
+import type { ClientRequest, IncomingMessage } from "node:http";
+import { createParser } from "eventsource-parser";
 import { ofNode } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
-import { ESSENTIAL_EVENTS } from "../node/event-text.js";
+import { ESSENTIAL_EVENTS } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
 import type { ClientCommand, ClientContext } from "./client-command.js";
-import { EventPrinter } from "./event-line.js";
 import { AccessError, refusalError } from "./cluster-client.js";
+import { EventPrinter } from "./event-line.js";
 import { type ClientCredentials, openRequest, readReply } from "./http-client.js";
 import { type Survey, survey } from "./status-command.js";
 import { CliError, EXIT, interruptedExit, messageOf, unlessInterrupted } from "./terminal.js";
-import { createParser } from "eventsource-parser";
-import type { ClientRequest, IncomingMessage } from "node:http";
 
 /** How often the command looks for nodes that have joined, left or moved. */
 const SURVEY_EVERY_MS = 1000;

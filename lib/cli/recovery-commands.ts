@@ -1,5 +1,5 @@
 import { existsSync } from "node:fs";
-import { ConfigError } from "../errors.js";
+import { ConfigError } from "../base/errors.js";
 import { writeBackup } from "../recovery/backup.js";
 import { recoverAddresses, recoverLostMajority, type RecoveryOptions, restoreBackup } from "../recovery/offline.js";
 import type { Peer } from "./addresses.js";

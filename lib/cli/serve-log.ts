@@ -1,6 +1,6 @@
 import type { Writable } from "node:stream";
 import type { RaftEvent } from "../core/events.js";
-import { describeEvent, type Severity, severityOf } from "../node/event-text.js";
+import { describeEvent, type Severity, severityOf } from "../events/text.js";
 import { clockTime, eventLine } from "./event-line.js";
 import { plainStyle } from "./terminal.js";
 

@@ -1,8 +1,8 @@
 import { existsSync, readFileSync } from "node:fs";
 import { exhaustMap, merge, NEVER, type Observable, Subscription, timer } from "rxjs";
+import { ConfigError } from "../base/errors.js";
 import type { NodeInfo } from "../core/configuration.js";
-import { ConfigError } from "../errors.js";
-import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../node/options.js";
+import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../engine/options.js";
 import { HTTP_LABEL } from "../ops/member-report.js";
 import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions, isLoopback } from "../server/http.js";
 import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";

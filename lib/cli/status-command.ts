@@ -1,6 +1,6 @@
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
-import type { RaftMetrics } from "../node/metrics.js";
+import type { RaftMetrics } from "../events/metrics.js";
 import { httpOf } from "../ops/member-report.js";
 import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";

@@ -1,4 +1,5 @@
-import { EncodingError } from "../errors.js";
+import { concatBytes } from "../base/chunks.js";
+import { EncodingError } from "../base/errors.js";
 import { EXTENSION } from "./encoder.js";
 
 /** The limits that a decoder enforces. */
@@ -259,14 +260,4 @@ function readTimestampMs(view: DataView, at: number, size: number): number {
   if (size === 4) return ms(view.getUint32(at), 0);
   if (size === 8) return ms((view.getUint32(at) & 3) * 2 ** 32 + view.getUint32(at + 4), view.getUint32(at) >>> 2);
   return size === 12 ? ms(Number(view.getBigInt64(at + 4)), view.getUint32(at)) : NaN;
-}
-
-export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
-  const whole = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
-  let at = 0;
-  for (const part of parts) {
-    whole.set(part, at);
-    at += part.length;
-  }
-  return whole;
 }

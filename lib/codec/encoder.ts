@@ -1,4 +1,4 @@
-import { EncodingError } from "../errors.js";
+import { EncodingError } from "../base/errors.js";
 import { HOLE, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP } from "./plain-data.js";
 
 /** The MessagePack extension types that rxraft uses. Only `timestamp` is part of the MessagePack standard. */

@@ -1,4 +1,4 @@
-import { EncodingError } from "../errors.js";
+import { EncodingError } from "../base/errors.js";
 
 /** Defines plain data: values that survive encoding and decoding unchanged. */
 

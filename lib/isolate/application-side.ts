@@ -1,18 +1,26 @@
 import { map, type Observable, Subscription } from "rxjs";
+import { Deadlines, PendingCall } from "../base/call.js";
+import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
+import { OverloadedError, StorageError, TimeoutError } from "../base/errors.js";
+import {
+  type CallSignal,
+  type Codec,
+  type Committed,
+  isPromise,
+  type StateMachine,
+  systemClock,
+} from "../base/ports.js";
+import { SlotMap } from "../base/slot-map.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
-import { OverloadedError, StorageError, TimeoutError } from "../errors.js";
-import { Deadlines, PendingCall } from "../node/call.js";
+import { limitError } from "../engine/calls/proposals.js";
+import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
+import type { NodeLimits } from "../engine/options.js";
+import { EventPublisher, type EventPublisherOptions, MetricsStream } from "../events/stream.js";
 import type { AppliedLog } from "../node/committed-entries.js";
-import { EventPublisher, type EventPublisherOptions } from "../node/event-publisher.js";
-import { MetricsStream } from "../node/metrics.js";
-import type { NodeLimits } from "../node/options.js";
-import { limitError } from "../node/proposals.js";
-import { missingQueryError, NO_QUERY } from "../node/reads.js";
-import { SlotMap } from "../node/slot-map.js";
-import { MACHINE_PACE_BYTES, paced } from "../node/snapshot-bytes.js";
-import { type CallSignal, type Codec, type Committed, isPromise, type StateMachine, systemClock } from "../ports.js";
-import type { ApplyRun, ByteStreams, EncodedError, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
+import type { ByteStreams } from "./byte-streams.js";
+import type { EncodedError, ErrorCodec } from "./error-codec.js";
+import type { ApplyRun, ToApplication, ToWorker } from "./messages.js";
 
 /**
  * The kind of a call. If the node's thread ends without an answer, the kind determines which error the call rejects

@@ -1,13 +1,16 @@
 import { resolve as resolvePath } from "node:path";
 import { Worker } from "node:worker_threads";
 import { defer, type Observable } from "rxjs";
-import type { Configuration } from "../core/configuration.js";
-import type { LogIndex, NodeId } from "../core/entry.js";
-import type { RaftEvent, RaftEventBody } from "../core/events.js";
-import type { MembershipChange } from "../core/membership.js";
-import type { SnapshotMeta } from "../core/messages.js";
 import {
-  collectProblems,
+  type Applied,
+  CALL_OPTIONS,
+  type CallOptions,
+  type MembershipOptions,
+  type ReadOptions,
+  timeoutOf,
+} from "../base/call.js";
+import { collectProblems } from "../base/check.js";
+import {
   ConfigError,
   type ConfigProblem,
   EncodingError,
@@ -19,29 +22,27 @@ import {
   StorageError,
   textOf,
   TransferError,
-} from "../errors.js";
-import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../node/admin-calls.js";
-import { CALL_OPTIONS, timeoutOf } from "../node/call.js";
-import { committedEntries } from "../node/committed-entries.js";
-import { reportUnhandled } from "../node/event-publisher.js";
-import type { RaftMetrics } from "../node/metrics.js";
-import { type NodeLimits, type NodeOptions, type ResolvedOptions, resolveOptions } from "../node/options.js";
+} from "../base/errors.js";
+import { type Committed, prepareCommand, type Storage, systemClock, type Transport } from "../base/ports.js";
+import type { Configuration } from "../core/configuration.js";
+import type { LogIndex, NodeId } from "../core/entry.js";
+import type { RaftEvent, RaftEventBody } from "../core/events.js";
+import type { MembershipChange } from "../core/membership.js";
+import type { SnapshotMeta } from "../core/messages.js";
+import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/admin-calls.js";
+import { readTimeoutOf } from "../engine/calls/reads.js";
+import { type NodeLimits, type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
 import type {
-  Applied,
-  CallOptions,
-  CommittedOptions,
   DataMetrics,
-  ExportedSnapshot,
-  MembershipOptions,
   ObservableValue,
-  RaftNode,
-  ReadOptions,
+  RaftMetrics,
   ReplicationMetrics,
   ServerMetrics,
-} from "../node/raft-node.js";
-import { readTimeoutOf } from "../node/reads.js";
-import { takeFreshSnapshot } from "../node/snapshot-keeper.js";
-import { type Committed, prepareCommand, type Storage, systemClock, type Transport } from "../ports.js";
+} from "../events/metrics.js";
+import { reportUnhandled } from "../events/stream.js";
+import { committedEntries } from "../node/committed-entries.js";
+import { takeFreshSnapshot } from "../node/node.js";
+import type { CommittedOptions, ExportedSnapshot, RaftNode } from "../node/raft-node.js";
 import { SnapshotReaders } from "../storage/file/snapshots.js";
 import { type Pem, TcpTransport, type TlsOptions, type TlsSource } from "../transport/tcp.js";
 import { readTls } from "../transport/tcp/tls.js";
@@ -49,22 +50,15 @@ import {
   Answers,
   type CallKind,
   EventRelay,
-  RemoteLog,
   MachineHost,
+  RemoteLog,
   WorkerCall,
   WorkerCalls,
 } from "./application-side.js";
+import { ByteStreams } from "./byte-streams.js";
 import { Channel } from "./channel.js";
-import {
-  type AdminMethod,
-  type BacklogBounds,
-  ByteStreams,
-  type CommandMethod,
-  ErrorCodec,
-  type ToApplication,
-  type ToWorker,
-  type WorkerSetup,
-} from "./messages.js";
+import { ErrorCodec } from "./error-codec.js";
+import type { AdminMethod, BacklogBounds, CommandMethod, ToApplication, ToWorker, WorkerSetup } from "./messages.js";
 import { workerCode } from "./worker-code.js";
 
 type State = "initial" | "starting" | "running" | "stopped" | "failed";

@@ -1,6 +1,4 @@
 import { type Observable, Subject, Subscription } from "rxjs";
-import type { NodeId } from "../core/entry.js";
-import { BLOCKED_MS, type RemoteMachine } from "../node/applier.js";
 import type {
   Committed,
   ConnectionChange,
@@ -12,8 +10,12 @@ import type {
   StateMachine,
   Transport,
   TransportIdentity,
-} from "../ports.js";
-import type { ByteStreams, ErrorCodec, ToApplication, ToWorker } from "./messages.js";
+} from "../base/ports.js";
+import type { NodeId } from "../core/entry.js";
+import { BLOCKED_MS, type RemoteMachine } from "../engine/applier.js";
+import type { ByteStreams } from "./byte-streams.js";
+import type { ErrorCodec } from "./error-codec.js";
+import type { ToApplication, ToWorker } from "./messages.js";
 
 interface MachineProxyOptions {
   readonly post: (message: ToApplication) => void;

@@ -1,28 +1,22 @@
+import { type CallOptions, Interruption } from "../base/call.js";
+import { OverloadedError, ProposalIndeterminateError, RaftError } from "../base/errors.js";
+import { bytesCodec, type Clock, type Committed, systemClock } from "../base/ports.js";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import { Queue } from "../core/queue.js";
-import { OverloadedError, ProposalIndeterminateError, RaftError } from "../errors.js";
-import { BLOCKED_MS } from "../node/applier.js";
-import { Interruption } from "../node/call.js";
-import { createNode } from "../node/create-node.js";
-import type { EventSink } from "../node/event-publisher.js";
-import { RANGES } from "../node/options.js";
-import { Proposal } from "../node/proposals.js";
-import type { CallOptions, LocalNode } from "../node/raft-node.js";
-import { bytesCodec, type Clock, type Committed, systemClock } from "../ports.js";
+import { BLOCKED_MS } from "../engine/applier.js";
+import { Proposal } from "../engine/calls/proposals.js";
+import { RANGES } from "../engine/options.js";
+import type { EventSink } from "../events/stream.js";
+import { createNode } from "../node/node.js";
+import type { LocalNode } from "../node/raft-node.js";
 import { FileStorage } from "../storage/file.js";
 import { TcpTransport, type TlsOptions } from "../transport/tcp.js";
+import { ByteStreams } from "./byte-streams.js";
 import { Channel, type FramePort, pacedPort } from "./channel.js";
-import {
-  ABORTED,
-  type ApplyRun,
-  ByteStreams,
-  ErrorCodec,
-  type ToApplication,
-  type ToWorker,
-  type WorkerSetup,
-} from "./messages.js";
+import { ABORTED, ErrorCodec } from "./error-codec.js";
+import type { ApplyRun, ToApplication, ToWorker, WorkerSetup } from "./messages.js";
 import { BackpressureTransport, MachineProxy } from "./worker-adapters.js";
 
 type Node = LocalNode<Uint8Array, unknown, number, void>;

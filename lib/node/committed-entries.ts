@@ -1,8 +1,9 @@
 import { Observable } from "rxjs";
+import { checkSignal } from "../base/call.js";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError } from "../base/errors.js";
+import type { Codec, Committed } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
-import { ConfigError, refuseUnknownOptions } from "../errors.js";
-import type { Codec, Committed } from "../ports.js";
-import { checkSignal } from "./call.js";
 import type { CommittedOptions } from "./raft-node.js";
 
 /** The applied part of a node's log. */

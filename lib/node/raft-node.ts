@@ -1,74 +1,19 @@
 import type { Observable } from "rxjs";
-import type { Entry, LogIndex, NodeId, Term } from "../core/entry.js";
+import type { Applied, CallOptions, MembershipOptions, ReadOptions } from "../base/call.js";
+import type { CallSignal, Committed } from "../base/ports.js";
+import type { Entry, LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
-import type { CallSignal, Committed } from "../ports.js";
-import type { CommittedMembership } from "./admin-calls.js";
-import type { RaftMetrics } from "./metrics.js";
-import type { Proposal } from "./proposals.js";
-
-/** An Observable whose current value can be read at any time. */
-export interface ObservableValue<T> extends Observable<T> {
-  /** The value that a new subscriber would receive first. It can also be read after the stream has ended. */
-  readonly value: T;
-}
-
-/** The abort signal and the time limit of one call. The call ends when the signal aborts or the time is over. */
-export interface CallOptions {
-  /**
-   * Aborts the call, which then rejects with the signal's reason. If a command may already be in the log, `propose`
-   * rejects with ProposalIndeterminateError instead.
-   */
-  readonly signal?: CallSignal;
-  /** The time limit in ms; must be positive. Default: the node's `requestTimeoutMs`. */
-  readonly timeoutMs?: number;
-  /**
-   * The proposal's W3C trace context, set by `traceProposals`. Null keeps the proposal out of every trace.
-   * @internal
-   */
-  readonly traceparent?: string | null;
-}
-
-export interface ReadOptions extends CallOptions {
-  /**
-   * - `linearizable` (default): the answer contains every write that was acknowledged before the read began (ReadIndex,
-   *   thesis §6.4).
-   * - `lease`: gives the same guarantee without a round trip, if clocks drift no more than `leaseDriftMargin` (thesis
-   *   §6.4.1). If the leader has no valid lease, or this node is a follower, the read falls back to `linearizable`.
-   * - `stale`: the answer comes from the state that this node has applied, which may be old. The node's `stalenessMs`
-   *   is an upper bound on the age of that state.
-   */
-  readonly consistency?: "linearizable" | "lease" | "stale";
-  /**
-   * The maximum age of a `stale` answer, ms. If the node's state might be older, the read falls back to `linearizable`.
-   * Default: no limit.
-   */
-  readonly maxStalenessMs?: number;
-}
-
-/** A command that is committed and applied. */
-export interface Applied<R> {
-  /** The command's position in the log. It never changes. */
-  readonly index: LogIndex;
-  /** The term in which the leader appended the command to its log. */
-  readonly term: Term;
-  /** The state machine's result. */
-  readonly value: R;
-}
-
-export interface MembershipOptions extends CallOptions {
-  /**
-   * The value of `metrics.membership.effectiveIndex` that the caller expects. If the configuration in force has a
-   * different index, the change is refused.
-   */
-  readonly expected?: LogIndex;
-  /**
-   * Begins a change of the voters even if a majority of the new voters is down or lacks committed entries. The cluster
-   * then commits nothing until these voters have returned and caught up. Default false.
-   */
-  readonly force?: boolean;
-}
+import type { CommittedMembership } from "../engine/calls/admin-calls.js";
+import type { Proposal } from "../engine/calls/proposals.js";
+import type {
+  DataMetrics,
+  ObservableValue,
+  RaftMetrics,
+  ReplicationMetrics,
+  ServerMetrics,
+} from "../events/metrics.js";
 
 /** An open snapshot. To close it, iterate over `chunks` to the end or break out of the loop. */
 export interface ExportedSnapshot {
@@ -263,19 +208,6 @@ export interface RaftNode<C, R, Q = never, A = never> {
    */
   committed(options?: CommittedOptions): Observable<Committed<C>>;
 }
-
-/** The node's role, term and vote, the leader and the members. */
-export type ServerMetrics = Pick<
-  RaftMetrics,
-  "nodeId" | "runningState" | "role" | "term" | "votedFor" | "leaderId" | "leadership" | "membership"
->;
-/** The commit index and the other positions in the log, and the number of pending proposals. */
-export type DataMetrics = Pick<
-  RaftMetrics,
-  "lastLog" | "persisted" | "committed" | "applied" | "snapshot" | "compacted" | "pendingProposals"
->;
-/** The unreachable peers and, while this node leads, the replication progress of every peer. */
-export type ReplicationMetrics = Pick<RaftMetrics, "replication" | "unreachable" | "lastQuorumAckAt">;
 
 /**
  * The node that `createNode` returns. It runs in the thread that created it. The two extra methods are for

@@ -2,11 +2,12 @@
  * Checks the options of the functions in open.ts, before anything is opened. Types are checked too, because the caller
  * may be plain JavaScript. Each exported function throws a ConfigError that lists the problems.
  */
+import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
+import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { isRecord } from "../core/membership.js";
-import { collectProblems, ConfigError, type ConfigProblem, nearestName, unknownOptions } from "../errors.js";
-import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../node/options.js";
+import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../engine/options.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
-import { DEFAULT_SESSION_LIMITS } from "../sessions/session-machine.js";
+import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-machine.js";
 import type { TcpTransportOptions } from "../transport/tcp/options.js";
 
 type Unchecked = Readonly<Record<string, unknown>>;

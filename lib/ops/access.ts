@@ -1,7 +1,8 @@
 import { createHash } from "node:crypto";
 import { isIP } from "node:net";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { isOwnMachine, isSameServer } from "../dashboard/origins.js";
-import { ConfigError, type ConfigProblem, refuseUnknownOptions } from "../errors.js";
 import { type Exchange, HttpProblem, type OpsRequest } from "./exchange.js";
 import type { OpsNode } from "./handler.js";
 import { httpOf, httpUrlOf } from "./member-report.js";

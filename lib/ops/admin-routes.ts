@@ -1,8 +1,8 @@
 import { pipeline } from "node:stream/promises";
+import { MembershipChangeError, messageOf, NotLeaderError, TransferError } from "../base/errors.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
-import { MembershipChangeError, messageOf, NotLeaderError, TransferError } from "../errors.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, OpsNode, OpsService, Routes } from "./handler.js";

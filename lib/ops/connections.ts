@@ -1,8 +1,8 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { Subject } from "rxjs";
-import { Interruption } from "../node/call.js";
-import type { CallSignal } from "../ports.js";
+import { Interruption } from "../base/call.js";
+import type { CallSignal } from "../base/ports.js";
 import { discardRest } from "./exchange.js";
 
 /** The estimated memory overhead of a request and its response, excluding headers and body. */

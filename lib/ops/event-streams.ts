@@ -1,8 +1,3 @@
-import type { EventType } from "../core/events.js";
-import { recent, type RecentEvents, type StreamItem } from "../node/event-buffers.js";
-import { isEventType } from "../node/event-text.js";
-import { badParameter, choiceParam, type Exchange, paramsOf, HttpProblem } from "./exchange.js";
-import type { OpsService } from "./handler.js";
 import type { ServerResponse } from "node:http";
 import type { Server, Socket } from "node:net";
 import { setImmediate } from "node:timers/promises";
@@ -23,6 +18,12 @@ import {
   takeWhile,
   tap,
 } from "rxjs";
+import type { EventType } from "../core/events.js";
+import type { StreamItem } from "../events/buffer.js";
+import { recent, type RecentEvents } from "../events/recent.js";
+import { isEventType } from "../events/text.js";
+import { badParameter, choiceParam, type Exchange, HttpProblem, paramsOf } from "./exchange.js";
+import type { OpsService } from "./handler.js";
 
 /** How long a client should wait before it connects again after a lost connection. */
 const RETRY_MS = 500;

@@ -1,3 +1,5 @@
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { ReadOptions } from "../base/call.js";
 import {
   CommandTooLargeError,
   NotLeaderError,
@@ -5,12 +7,10 @@ import {
   ProposalIndeterminateError,
   ProposalRejectedError,
   StoppedError,
-  TimeoutError,
   StorageFullError,
-} from "../errors.js";
-import type { ReadOptions } from "../node/raft-node.js";
-import type { CallSignal } from "../ports.js";
-import type { IncomingMessage, ServerResponse } from "node:http";
+  TimeoutError,
+} from "../base/errors.js";
+import type { CallSignal } from "../base/ports.js";
 
 /**
  * If the response is sent before the whole request has arrived, the server reads and drops the rest of the request for

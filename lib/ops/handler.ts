@@ -1,4 +1,5 @@
-import { collectProblems, ConfigError, refuseNonNode, textOf, unknownOptions } from "../errors.js";
+import { collectProblems, refuseNonNode, unknownOptions } from "../base/check.js";
+import { ConfigError, textOf } from "../base/errors.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";

@@ -1,4 +1,5 @@
-import { ConfigError, refuseUnknownOptions } from "../errors.js";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError } from "../base/errors.js";
 import { HttpProblem } from "./exchange.js";
 
 /** Limits the memory and the time that clients can take up. */

@@ -1,7 +1,7 @@
 import { type Configuration, isJoint, membersOf, type NodeInfo } from "../core/configuration.js";
 import { type LogId, type NodeId, ofNode } from "../core/entry.js";
 import type { Role } from "../core/events.js";
-import type { PeerMetrics, RaftMetrics } from "../node/metrics.js";
+import type { PeerMetrics, RaftMetrics } from "../events/metrics.js";
 
 /** The metadata key under which a node's HTTP address is stored. The value is `host:port` or a URL. */
 export const HTTP_LABEL = "http";

@@ -1,6 +1,6 @@
+import { RaftError, TimeoutError } from "../base/errors.js";
 import { isMember } from "../core/configuration.js";
-import { RaftError, TimeoutError } from "../errors.js";
-import { NO_QUERY } from "../node/reads.js";
+import { NO_QUERY } from "../engine/calls/reads.js";
 import type { OpsNode, Routes } from "./handler.js";
 
 /**

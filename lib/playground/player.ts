@@ -1,6 +1,6 @@
 import { Subject } from "rxjs";
+import { messageOf } from "../base/errors.js";
 import type { Action, Source } from "../dashboard/source.js";
-import { messageOf } from "../errors.js";
 import { Cluster, MAX_NODES, MIN_NODES } from "./cluster.js";
 import { type Step, STORIES, type Story } from "./stories.js";
 

@@ -1,6 +1,6 @@
 import { firstValueFrom, map, merge, type Observer, Subject, takeUntil } from "rxjs";
+import { textOf } from "../base/errors.js";
 import type { Update } from "../dashboard/source.js";
-import { textOf } from "../errors.js";
 import {
   type Clock,
   createRaftNode,

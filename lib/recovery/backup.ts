@@ -3,9 +3,11 @@ import { createReadStream } from "node:fs";
 import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
+import type { ReadOptions } from "../base/call.js";
+import { refuseNonNode } from "../base/check.js";
+import { messageOf, StorageError } from "../base/errors.js";
 import type { LogId } from "../core/entry.js";
-import { messageOf, refuseNonNode, StorageError } from "../errors.js";
-import type { ExportedSnapshot, RaftNode, ReadOptions } from "../node/raft-node.js";
+import type { ExportedSnapshot, RaftNode } from "../node/raft-node.js";
 import { syncDirectory } from "../storage/file/directory.js";
 
 /*

@@ -1,5 +1,8 @@
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError, StorageError } from "../base/errors.js";
+import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
 import {
   type Configuration,
   decodeConfiguration,
@@ -12,8 +15,6 @@ import {
 import { type Incarnation, isValidId, type NodeId, type Term } from "../core/entry.js";
 import { type NewNode, planChange } from "../core/membership.js";
 import { withMove } from "../core/move.js";
-import { ConfigError, refuseUnknownOptions, StorageError } from "../errors.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { FileStorage } from "../storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../storage/file/directory.js";
 import { oldDataFolder, prepareReplacement } from "../storage/file/replacement.js";

@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import { setImmediate as yieldToEventLoop } from "node:timers/promises";
-import type { Committed, StateMachine } from "../ports.js";
+import type { Committed, StateMachine } from "../base/ports.js";
 import { encodeStore, type Stored, StoreDecoder } from "./kv-snapshot.js";
 import { SortedMap } from "./sorted-map.js";
 

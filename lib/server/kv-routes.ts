@@ -1,12 +1,12 @@
-import { messageOf } from "../errors.js";
-import type { Applied, ReadOptions } from "../node/raft-node.js";
+import type { Applied, ReadOptions } from "../base/call.js";
+import { messageOf } from "../base/errors.js";
 import {
   choiceParam,
   countParam,
   decodePercent,
   type Exchange,
-  paramsOf,
   HttpProblem,
+  paramsOf,
   READ_PARAMS,
   readOptionsOf,
 } from "../ops/exchange.js";

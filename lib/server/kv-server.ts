@@ -1,9 +1,9 @@
+import type { StateMachine } from "../base/ports.js";
 import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
-import type { SnapshotPolicy } from "../node/options.js";
+import type { SnapshotPolicy } from "../engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { type OpenNodeOptions, openRaftNode } from "../open.js";
-import type { StateMachine } from "../ports.js";
 import { HttpService, type HttpServiceOptions } from "./http.js";
 import { type KvAnswer, type KvCommand, KvMachine, type KvQuery, type KvResult } from "./kv-machine.js";
 

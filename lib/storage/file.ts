@@ -1,10 +1,11 @@
 import { resolve } from "node:path";
 import type { Observable } from "rxjs";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../base/errors.js";
+import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
-import { ConfigError, messageOf, RaftError, refuseUnknownOptions, StorageError, StorageFullError } from "../errors.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { DirectoryLock, doAll, makeDirectory } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
 import type { AroundWrite } from "./file/log-writer.js";

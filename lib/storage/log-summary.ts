@@ -1,5 +1,5 @@
+import type { TermStart } from "../base/ports.js";
 import type { Entry, Term } from "../core/entry.js";
-import type { TermStart } from "../ports.js";
 
 /** Collects `terms` and `configurations` for `RecoveredState`. A storage calls `add` for each entry, oldest first. */
 export class LogSummary {

@@ -1,9 +1,10 @@
+import { refuseUnknownOptions } from "../base/check.js";
+import { CorruptLogError, StorageError } from "../base/errors.js";
+import type { Clock, RecoveredState, StorageIdentity } from "../base/ports.js";
 import { entriesBytes, type Entry, type Incarnation, type LogId, type LogIndex, ORIGIN } from "../core/entry.js";
 import { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
-import { CorruptLogError, refuseUnknownOptions, StorageError } from "../errors.js";
-import type { Clock, RecoveredState, StorageIdentity } from "../ports.js";
 import { LogSummary } from "./log-summary.js";
 
 /** `RESOLVED.then(f)` calls `f` in the next microtask, like `queueMicrotask`, at a third of the cost. */

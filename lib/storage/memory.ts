@@ -1,9 +1,10 @@
-import { concatBytes } from "../codec/decoder.js";
+import { refuseWithout } from "../base/check.js";
+import { concatBytes } from "../base/chunks.js";
+import { CorruptLogError, StorageError } from "../base/errors.js";
+import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
 import { type Entry, entryBytes, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
-import { CorruptLogError, refuseWithout, StorageError } from "../errors.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 import { MemoryDisk, type MemoryOperation, type MemorySnapshot } from "./memory-disk.js";
 
 export { MemoryDisk, type MemoryDiskOptions } from "./memory-disk.js";

@@ -1,7 +1,7 @@
 import type { Subscription } from "rxjs";
 import { membersOf } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
-import type { PeerMetrics, RaftCounters, RaftMetrics } from "../node/metrics.js";
+import type { PeerMetrics, RaftCounters, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */

@@ -20,10 +20,11 @@ import {
   ValueType,
 } from "@opentelemetry/api";
 import { Subscription } from "rxjs";
+import { refuseNonNode, refuseUnknownOptions, refuseWithout } from "../base/check.js";
+import { ConfigError, RaftError, textOf } from "../base/errors.js";
 import type { EventOf, RaftEvent } from "../core/events.js";
 import { Queue } from "../core/queue.js";
-import { ConfigError, RaftError, refuseNonNode, refuseUnknownOptions, refuseWithout, textOf } from "../errors.js";
-import type { RaftMetrics } from "../node/metrics.js";
+import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { BUCKET_SECONDS, type MeasuredNode, type Reading, READINGS, recordDurations } from "./instruments.js";
 

@@ -5,7 +5,8 @@
  */
 import { Counter, Gauge, Histogram, register, type Registry, type RegistryContentType } from "prom-client";
 import { Subscription } from "rxjs";
-import { ConfigError, refuseNonNode, refuseUnknownOptions, refuseWithout } from "../errors.js";
+import { refuseNonNode, refuseUnknownOptions, refuseWithout } from "../base/check.js";
+import { ConfigError } from "../base/errors.js";
 import {
   BUCKET_SECONDS,
   HISTOGRAMS,

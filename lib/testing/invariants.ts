@@ -1,3 +1,4 @@
+import { RaftError } from "../base/errors.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
 import {
   type Entry,
@@ -14,10 +15,9 @@ import type { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { CoreStatus } from "../core/state.js";
 import type { HardState } from "../core/turn.js";
-import { RaftError } from "../errors.js";
-import { MetricsFold } from "../node/metrics-fold.js";
-import { initialMetrics, type RaftMetrics } from "../node/metrics.js";
-import type { ObservedTurn } from "../node/turn-loop.js";
+import type { ObservedTurn } from "../engine/turn-loop.js";
+import { MetricsFold } from "../events/metrics-fold.js";
+import { initialMetrics, type RaftMetrics } from "../events/metrics.js";
 import { AgreedLog, isSame, nameOf } from "./invariants/agreed-log.js";
 import {
   eventsAreGapless,
@@ -28,7 +28,6 @@ import {
   ReportedState,
 } from "./invariants/events.js";
 import {
-  turnsLeaveNothingDue,
   configurationsFollowOneAnother,
   durableBeforeSent,
   electionSafety,
@@ -43,6 +42,7 @@ import {
   shadowEqualsLog,
   snapshotsAreOfWhatIsCommitted,
   termAndCommitAreMonotonic,
+  turnsLeaveNothingDue,
 } from "./invariants/protocol.js";
 
 export interface ObservedRun {

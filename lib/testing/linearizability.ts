@@ -1,4 +1,5 @@
-import { ConfigError, RaftError, refuseUnknownOptions } from "../errors.js";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError, RaftError } from "../base/errors.js";
 import { failureText, HistoryShrinker } from "./linearizability-failure.js";
 import { Search, type SearchLimits } from "./linearizability-search.js";
 

@@ -1,4 +1,5 @@
-import { refuseUnknownOptions, textOf } from "../errors.js";
+import { refuseUnknownOptions } from "../base/check.js";
+import { textOf } from "../base/errors.js";
 import { InvariantViolation } from "./invariants.js";
 import { simulate, SimulationError, type SimulationOptions } from "./simulate.js";
 import { compactSkip, type Decision, tokenOf } from "./simulation/plan.js";

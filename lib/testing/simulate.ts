@@ -1,5 +1,6 @@
+import { unknownOptions } from "../base/check.js";
+import { ConfigError, type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
 import { isJoint, majorityOf } from "../core/configuration.js";
-import { ConfigError, type ConfigProblem, messageOf, RaftError, unknownOptions } from "../errors.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
 import { electWithSlowDisks, expectRunningJob } from "./simulation/leadership.js";

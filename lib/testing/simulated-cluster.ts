@@ -1,10 +1,11 @@
-import { msgpackCodec } from "../codec.js";
+import { refuseUnknownOptions } from "../base/check.js";
+import { textOf } from "../base/errors.js";
+import type { PeerMessage } from "../base/ports.js";
+import { msgpackCodec } from "../codec/index.js";
 import { type Configuration, configurationOf, isMember, membersOf } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
-import { refuseUnknownOptions, textOf } from "../errors.js";
-import type { ObservedTurn } from "../node/turn-loop.js";
-import type { PeerMessage } from "../ports.js";
+import type { ObservedTurn } from "../engine/turn-loop.js";
 import { MemoryNetwork } from "../transport/memory.js";
 import { Invariants, must } from "./invariants.js";
 import { ClientHistory } from "./invariants/clients.js";

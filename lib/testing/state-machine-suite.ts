@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import type { Committed, StateMachine } from "../ports.js";
+import type { Committed, StateMachine } from "../base/ports.js";
 import type { ComplianceCase } from "./storage-fixture.js";
 
 /** The state machine under test, with commands and queries for it. */

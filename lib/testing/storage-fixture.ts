@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
+import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
 import { configurationOf, encodeConfiguration } from "../core/configuration.js";
 import { EMPTY_PAYLOAD, type Entry, type LogIndex, type Term } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { HardState } from "../core/turn.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../ports.js";
 
 /** A place for the data of one test case, such as a directory. It is empty at first. */
 export interface StorageFixture {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
+import { StorageError } from "../base/errors.js";
+import type { Storage } from "../base/ports.js";
 import { entriesBytes, type Entry } from "../core/entry.js";
-import { StorageError } from "../errors.js";
-import type { Storage } from "../ports.js";
 import {
   assertEntries,
   bytesOf,

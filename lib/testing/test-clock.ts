@@ -1,6 +1,6 @@
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
-import type { Clock } from "../ports.js";
+import type { Clock } from "../base/ports.js";
 import { VirtualClock } from "./virtual-clock.js";
 
 // Capture the real timer functions at import time, before a test can install fake timers.

@@ -1,13 +1,14 @@
+import { unknownOptions } from "../base/check.js";
+import { ConfigError, NotLeaderError, StoppedError, TimeoutError } from "../base/errors.js";
+import type { Clock, StateMachine } from "../base/ports.js";
 import { isMember, voteResult } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
-import { ConfigError, NotLeaderError, StoppedError, TimeoutError, unknownOptions } from "../errors.js";
-import type { RaftMetrics } from "../node/metrics.js";
+import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { createRaftNode, openReplicated, type OpenReplicatedOptions, type RaftNodeOptions } from "../open.js";
-import type { Clock, StateMachine } from "../ports.js";
-import type { ReplicatedStore } from "../replicated-store.js";
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
+import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
 import { TestClock } from "./test-clock.js";
 

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { filter, firstValueFrom, type Observable } from "rxjs";
+import type { ConnectionChange, Inbound, PeerMessage, Transport } from "../base/ports.js";
 import { configurationOf } from "../core/configuration.js";
 import { EMPTY_PAYLOAD, type Entry, type NodeId } from "../core/entry.js";
 import type { Append } from "../core/messages.js";
-import type { ConnectionChange, Inbound, PeerMessage, Transport } from "../ports.js";
 import type { ComplianceCase } from "./storage-fixture.js";
 
 /** The network of one test case. It creates the transports. */

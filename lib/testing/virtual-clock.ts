@@ -1,5 +1,6 @@
-import { ConfigError, refuseUnknownOptions } from "../errors.js";
-import type { Clock } from "../ports.js";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError } from "../base/errors.js";
+import type { Clock } from "../base/ports.js";
 
 export interface VirtualClockOptions {
   /** The wall time when the clock is at 0, in milliseconds since 1970. Default: 1 January 2026, UTC. */

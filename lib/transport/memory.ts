@@ -1,7 +1,6 @@
 import { type Observable, Subject } from "rxjs";
-import type { NodeId } from "../core/entry.js";
-import { Random } from "../core/random.js";
-import { ConfigError, refuseUnknownOptions, TransportError } from "../errors.js";
+import { refuseUnknownOptions } from "../base/check.js";
+import { ConfigError, TransportError } from "../base/errors.js";
 import {
   type Clock,
   type ConnectionChange,
@@ -11,8 +10,10 @@ import {
   systemClock,
   type Transport,
   type TransportIdentity,
-} from "../ports.js";
-import { Broadcast } from "../subjects.js";
+} from "../base/ports.js";
+import { Broadcast } from "../base/subjects.js";
+import type { NodeId } from "../core/entry.js";
+import { Random } from "../core/random.js";
 
 export interface MemoryNetworkOptions {
   /** Seeds every random choice: the same seed and the same calls give the same run. Default 1. */

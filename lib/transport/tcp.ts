@@ -1,8 +1,8 @@
 import { type Observable, Subject } from "rxjs";
-import { wirePacker } from "../codec.js";
+import { TransportError } from "../base/errors.js";
+import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../base/ports.js";
+import { wirePacker } from "../codec/index.js";
 import { isValidId, type NodeId } from "../core/entry.js";
-import { TransportError } from "../errors.js";
-import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../ports.js";
 import { Dialer, Listener, plainSockets, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
 import type { Link } from "./tcp/link.js";

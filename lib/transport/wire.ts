@@ -1,4 +1,11 @@
-import type { MsgpackRules, WirePacker } from "../codec.js";
+import {
+  type ForwardErrorCode,
+  type ForwardReply,
+  type ForwardRequest,
+  isTraceparent,
+  type PeerMessage,
+} from "../base/ports.js";
+import type { MsgpackRules, WirePacker } from "../codec/index.js";
 import { decodeConfiguration, encodeConfiguration } from "../core/configuration.js";
 import {
   EMPTY_PAYLOAD,
@@ -10,13 +17,6 @@ import {
   type NodeId,
 } from "../core/entry.js";
 import type { InstallSnapshot, MessageHeader } from "../core/messages.js";
-import {
-  type ForwardErrorCode,
-  type ForwardReply,
-  type ForwardRequest,
-  isTraceparent,
-  type PeerMessage,
-} from "../ports.js";
 
 /**
  * The format of messages between nodes, for every transport that sends bytes. A message is one MessagePack array, which

@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from "node:util";
 import { messageOf } from "../../lib/cli/terminal.js";
 import type { NewNode } from "../../lib/core/membership.js";
-import { initialMetrics, type RaftMetrics, reduceMetrics } from "../../lib/node/metrics.js";
+import { reduceMetrics } from "../../lib/events/metrics-fold.js";
+import { initialMetrics, type RaftMetrics } from "../../lib/events/metrics.js";
 import { type KvNode, type KvStateMachine, openKvServer } from "../../lib/server/kv-server.js";
 import { type SessionAnswer, SessionedStore, SessionHost, type SessionWrite } from "./sessions.js";
 

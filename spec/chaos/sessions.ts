@@ -1,8 +1,8 @@
+import { ProposalIndeterminateError, SessionExpiredError } from "../../lib/base/errors.js";
+import type { Committed, StateMachine } from "../../lib/base/ports.js";
 import { messageOf } from "../../lib/cli/terminal.js";
-import { msgpackCodec } from "../../lib/codec.js";
-import { ProposalIndeterminateError, SessionExpiredError } from "../../lib/errors.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import { type ClientSession, openSession, type SessionNode, withSessions } from "../../lib/index.js";
-import type { Committed, StateMachine } from "../../lib/ports.js";
 import {
   type Expectation,
   type KvAnswer,
@@ -12,7 +12,7 @@ import {
   type KvResult,
 } from "../../lib/server/kv-machine.js";
 import type { KvNode } from "../../lib/server/kv-server.js";
-import { isSessionCommand, type SessionCommand, type SessionResult } from "../../lib/sessions/session-machine.js";
+import { isSessionCommand, type SessionCommand, type SessionResult } from "../../lib/store/sessions/session-machine.js";
 import type { Answer } from "./clients.js";
 
 /** A write that the parent process requests over IPC. */

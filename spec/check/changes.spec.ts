@@ -1,8 +1,8 @@
-import { HttpClient } from "../../lib/cli/http-client.js";
+import { MembershipChangeError, TransferError } from "../../lib/base/errors.js";
 import type { NodePlan } from "../../lib/cli/cluster.js";
+import { HttpClient } from "../../lib/cli/http-client.js";
 import { configurationOf } from "../../lib/core/configuration.js";
 import type { MembershipChange } from "../../lib/core/membership.js";
-import { MembershipChangeError, TransferError } from "../../lib/errors.js";
 import { HttpFixture } from "../support/http-fixture.js";
 import { Changes, type ChangesParts } from "./changes.js";
 

@@ -1,5 +1,5 @@
+import { MembershipChangeError, NotLeaderError } from "../../lib/base/errors.js";
 import { type Configuration, configurationOf } from "../../lib/core/configuration.js";
-import { MembershipChangeError, NotLeaderError } from "../../lib/errors.js";
 import { ClientFixture, type CommandResult } from "../support/client-fixture.js";
 import { eventually, HttpFixture } from "../support/http-fixture.js";
 import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";

@@ -1,7 +1,7 @@
 import { runInThisContext } from "node:vm";
 import fc from "fast-check";
 import { Packr } from "msgpackr";
-import { decodeFrozen, encodeInSlices, msgpackCodec, wirePacker } from "../../lib/codec.js";
+import { decodeFrozen, encodeInSlices, msgpackCodec, wirePacker } from "../../lib/codec/index.js";
 
 const codec = msgpackCodec<unknown>();
 const wire = wirePacker();

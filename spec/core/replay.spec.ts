@@ -1,10 +1,10 @@
 import { deserialize, serialize } from "node:v8";
-import { msgpackCodec } from "../../lib/codec.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import { RaftCore } from "../../lib/core/raft.js";
 import type { Restored } from "../../lib/core/state.js";
 import type { Input } from "../../lib/core/turn.js";
-import { resolveOptions } from "../../lib/node/options.js";
-import type { ObservedTurn } from "../../lib/node/turn-loop.js";
+import { resolveOptions } from "../../lib/engine/options.js";
+import type { ObservedTurn } from "../../lib/engine/turn-loop.js";
 import { MemoryStorage } from "../../lib/storage/memory.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster } from "../support/memory-cluster.js";

@@ -1,5 +1,5 @@
+import type { BodyOf } from "../../lib/events/metrics-rules.js";
 import type { EventType, RaftEvent } from "../../lib/index.js";
-import type { BodyOf } from "../../lib/node/metrics-rules.js";
 import { body } from "../support/events.js";
 
 export const START_MS = 1_700_000_000_000;

@@ -1,6 +1,6 @@
+import { MetricsStream } from "../../lib/events/stream.js";
 import { RemoteLog } from "../../lib/isolate/application-side.js";
-import { ErrorCodec } from "../../lib/isolate/messages.js";
-import { MetricsStream } from "../../lib/node/metrics.js";
+import { ErrorCodec } from "../../lib/isolate/error-codec.js";
 import { defined } from "../support/defined.js";
 
 function remoteLog(): { log: RemoteLog; asked: number[] } {

@@ -1,7 +1,7 @@
 import { Subject } from "rxjs";
+import type { Inbound, PeerMessage, Transport } from "../../lib/base/ports.js";
 import type { ToApplication } from "../../lib/isolate/messages.js";
 import { BackpressureTransport } from "../../lib/isolate/worker-adapters.js";
-import type { Inbound, PeerMessage, Transport } from "../../lib/ports.js";
 
 class FakeTransport implements Transport {
   readonly messages = new Subject<Inbound>();

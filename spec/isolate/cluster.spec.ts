@@ -1,6 +1,6 @@
-import { MembershipChangeError, NotLeaderError, TransferError } from "../../lib/errors.js";
+import { MembershipChangeError, NotLeaderError, TransferError } from "../../lib/base/errors.js";
+import type { Codec } from "../../lib/base/ports.js";
 import { waitFor } from "../../lib/index.js";
-import type { Codec } from "../../lib/ports.js";
 import { Authority } from "../support/certificates.js";
 import { freeAddresses, IsolatedNodes } from "./fixture.js";
 

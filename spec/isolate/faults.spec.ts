@@ -3,7 +3,7 @@ import { renameSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import type { Worker } from "node:worker_threads";
 import { lastValueFrom } from "rxjs";
-import { FatalError, ProposalIndeterminateError, StoppedError, StorageError } from "../../lib/errors.js";
+import { FatalError, ProposalIndeterminateError, StoppedError, StorageError } from "../../lib/base/errors.js";
 import { defined } from "../support/defined.js";
 import { ListMachine } from "../support/list-machine.js";
 import { freeAddresses, type IsolatedListNode, IsolatedNodes } from "./fixture.js";

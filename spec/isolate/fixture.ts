@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { rmSync } from "node:fs";
 import { createServer } from "node:net";
-import { msgpackCodec } from "../../lib/codec.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { waitFor } from "../../lib/index.js";
 import { IsolatedNode, type IsolatedNodeOptions } from "../../lib/isolate/isolated-node.js";

@@ -1,5 +1,4 @@
 import { firstValueFrom, from, Subject, take, takeLast, toArray } from "rxjs";
-import type { RaftEvent } from "../../lib/core/events.js";
 import {
   CommandTooLargeError,
   ConfigError,
@@ -7,9 +6,10 @@ import {
   StoppedError,
   StorageError,
   TimeoutError,
-} from "../../lib/errors.js";
+} from "../../lib/base/errors.js";
+import type { Committed } from "../../lib/base/ports.js";
+import type { RaftEvent } from "../../lib/core/events.js";
 import { initialMetrics, toMetrics, waitFor } from "../../lib/index.js";
-import type { Committed } from "../../lib/ports.js";
 import { ListMachine } from "../support/list-machine.js";
 import { IsolatedNodes } from "./fixture.js";
 

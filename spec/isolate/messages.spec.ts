@@ -1,4 +1,3 @@
-import { configurationOf } from "../../lib/core/configuration.js";
 import {
   ConfigError,
   CorruptLogError,
@@ -13,8 +12,10 @@ import {
   StorageError,
   TimeoutError,
   TransferError,
-} from "../../lib/errors.js";
-import { ABORTED, ByteStreams, ErrorCodec, type StreamMessage } from "../../lib/isolate/messages.js";
+} from "../../lib/base/errors.js";
+import { configurationOf } from "../../lib/core/configuration.js";
+import { ByteStreams, type StreamMessage } from "../../lib/isolate/byte-streams.js";
+import { ABORTED, ErrorCodec } from "../../lib/isolate/error-codec.js";
 
 describe("errors that are sent to the other thread", () => {
   const there = new ErrorCodec(false);

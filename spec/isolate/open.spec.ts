@@ -1,8 +1,8 @@
 import { execFile } from "node:child_process";
 import { rmSync } from "node:fs";
 import { promisify } from "node:util";
-import { msgpackCodec } from "../../lib/codec.js";
-import { ConfigError, OutdatedError } from "../../lib/errors.js";
+import { ConfigError, OutdatedError } from "../../lib/base/errors.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import {
   openSession,
   type RaftNode,

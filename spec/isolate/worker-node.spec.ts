@@ -1,8 +1,8 @@
 import { rmSync } from "node:fs";
+import type { Committed } from "../../lib/base/ports.js";
 import { BatchReader, Channel, type FramePort, unpack } from "../../lib/isolate/channel.js";
 import type { Message, ToApplication, ToWorker } from "../../lib/isolate/messages.js";
-import { OwnProposals, OwnProposal, WorkerNode } from "../../lib/isolate/worker-node.js";
-import type { Committed } from "../../lib/ports.js";
+import { OwnProposal, OwnProposals, WorkerNode } from "../../lib/isolate/worker-node.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 
 /** One of two connected ports in the same thread. While a port is stalled, the messages to it stay in `waiting`. */

@@ -371,7 +371,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "applies the commands of a batch in reverse order",
-    file: "lib/node/applier.ts",
+    file: "lib/engine/applier.ts",
     edits: [["stateMachine.apply(batch)", "stateMachine.apply([...batch].reverse())"]],
     expectedFailure: /State Machine Safety/,
   },
@@ -394,14 +394,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "applies a session's repeated command twice",
-    file: "lib/sessions/session-table.ts",
+    file: "lib/store/sessions/session-table.ts",
     edits: [['if (known !== undefined) return { kind: "again", result: known };', ""]],
     circumstances: SESSIONS,
     expectedFailure: /takes effect once/,
   },
   {
     name: "loses its sessions in a snapshot",
-    file: "lib/sessions/session-machine.ts",
+    file: "lib/store/sessions/session-machine.ts",
     edits: [
       ["const view = await decodeTable(reader);", "const view = { ...(await decodeTable(reader)), sessions: [] };"],
     ],
@@ -421,14 +421,14 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "drops some events",
-    file: "lib/node/event-publisher.ts",
+    file: "lib/events/stream.ts",
     edits: [["this.deliver(stamped(", "if (this.seq % 97 !== 0) this.deliver(stamped("]],
     circumstances: GAPS,
     expectedFailure: /gapless|folding/,
   },
   {
     name: "publishes some events twice",
-    file: "lib/node/event-publisher.ts",
+    file: "lib/events/stream.ts",
     edits: [
       [
         "this.deliver(stamped(",
@@ -445,7 +445,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "shows metrics that are older than the current event",
-    file: "lib/node/event-publisher.ts",
+    file: "lib/events/stream.ts",
     edits: [
       [
         "    this.metrics.apply(events, atMs, this.publisher.nextSeq);\n    this.metrics.emitTurn();\n",
@@ -460,7 +460,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "updates the metrics in the middle of a turn",
-    file: "lib/node/event-publisher.ts",
+    file: "lib/events/stream.ts",
     edits: [
       [
         "    this.metrics.apply(events, atMs, this.publisher.nextSeq);\n",

@@ -1,10 +1,10 @@
 import { firstValueFrom, Subject, take, toArray } from "rxjs";
+import { StorageError } from "../../lib/base/errors.js";
+import { bytesCodec, type Clock, type Committed } from "../../lib/base/ports.js";
 import type { Entry } from "../../lib/core/entry.js";
-import { StorageError } from "../../lib/errors.js";
+import { waitFor } from "../../lib/events/operators.js";
 import { type AppliedLog, committedEntries } from "../../lib/node/committed-entries.js";
-import { waitFor } from "../../lib/node/operators.js";
 import { createRaftNode } from "../../lib/open.js";
-import { bytesCodec, type Clock, type Committed } from "../../lib/ports.js";
 import { MemoryStorage } from "../../lib/storage/memory.js";
 import { MemoryNetwork } from "../../lib/transport/memory.js";
 import { ListMachine } from "../support/list-machine.js";

@@ -1,9 +1,10 @@
 import { from, lastValueFrom } from "rxjs";
 import type { RaftEvent } from "../../lib/core/events.js";
-import { recent, type StreamItem } from "../../lib/node/event-buffers.js";
-import { MetricsFold } from "../../lib/node/metrics-fold.js";
-import { initialMetrics, type RaftMetrics, reduceMetrics, toMetrics } from "../../lib/node/metrics.js";
-import { waitFor } from "../../lib/node/operators.js";
+import type { StreamItem } from "../../lib/events/buffer.js";
+import { MetricsFold, reduceMetrics, toMetrics } from "../../lib/events/metrics-fold.js";
+import { initialMetrics, type RaftMetrics } from "../../lib/events/metrics.js";
+import { waitFor } from "../../lib/events/operators.js";
+import { recent } from "../../lib/events/recent.js";
 import { expectFoldEqualsStatus } from "../support/core-fold.js";
 import { defined } from "../support/defined.js";
 import { type ListNode, MemoryCluster } from "../support/memory-cluster.js";

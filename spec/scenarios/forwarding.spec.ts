@@ -5,9 +5,9 @@ import {
   ProposalRejectedError,
   StoppedError,
   TimeoutError,
-} from "../../lib/errors.js";
-import { refusalOf } from "../../lib/node/forwarding.js";
-import type { ForwardRequest } from "../../lib/ports.js";
+} from "../../lib/base/errors.js";
+import type { ForwardRequest } from "../../lib/base/ports.js";
+import { refusalOf } from "../../lib/engine/calls/forwarding.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 import { SessionCluster } from "../support/session-cluster.js";

@@ -1,8 +1,6 @@
 import { once } from "node:events";
-import type net from "node:net";
-import fc from "fast-check";
-import { wirePacker } from "../../lib/codec.js";
-import type { PeerMessage, Rejection } from "../../lib/ports.js";
+import type { PeerMessage, Rejection } from "../../lib/base/ports.js";
+import { wirePacker } from "../../lib/codec/index.js";
 import { appendOf, sampleEntries, sampleMessages } from "../../lib/testing/transport-suite.js";
 import { TcpTransport } from "../../lib/transport/tcp.js";
 import { FRAME_HEADER_BYTES, LENGTH_AT, TYPE_AT } from "../../lib/transport/tcp/frames.js";
@@ -19,6 +17,8 @@ import {
   nextAccepted,
   resealed,
 } from "../transport/tcp/raw-peer.js";
+import type net from "node:net";
+import fc from "fast-check";
 
 /**
  * Node `a` is connected to its peer `b`. In most tests, another client sends invalid data to `a`. Then `a` closes the

@@ -1,4 +1,4 @@
-import type { CallSignal } from "../../lib/ports.js";
+import type { CallSignal } from "../../lib/base/ports.js";
 import { eventually, HttpFixture } from "../support/http-fixture.js";
 
 const MIB = 1024 * 1024;

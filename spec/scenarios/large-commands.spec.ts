@@ -1,8 +1,8 @@
 import dns from "node:dns";
 import net, { isIP, type LookupFunction } from "node:net";
 import { firstValueFrom, map, take, toArray } from "rxjs";
-import { wirePacker } from "../../lib/codec.js";
-import type { PeerMessage } from "../../lib/ports.js";
+import type { PeerMessage } from "../../lib/base/ports.js";
+import { wirePacker } from "../../lib/codec/index.js";
 import { appendOf, sampleMessages } from "../../lib/testing/transport-suite.js";
 import { TcpTransport } from "../../lib/transport/tcp.js";
 import { WireEncoder } from "../../lib/transport/wire.js";

@@ -1,4 +1,4 @@
-import type { PeerMessage } from "../../lib/ports.js";
+import type { PeerMessage } from "../../lib/base/ports.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 

@@ -1,8 +1,8 @@
 import { Observable } from "rxjs";
 import type { NodeId } from "../../lib/core/entry.js";
 import type { LeadershipLossReason } from "../../lib/core/events.js";
+import type { ActiveLeadership } from "../../lib/events/operators.js";
 import { whileLeader } from "../../lib/index.js";
-import type { ActiveLeadership } from "../../lib/node/operators.js";
 import { type ListNode, MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 import { runWithFaults } from "../support/run-with-faults.js";
 

@@ -1,5 +1,5 @@
-import { ProposalIndeterminateError, SessionExpiredError } from "../../lib/errors.js";
-import type { Applied } from "../../lib/node/raft-node.js";
+import type { Applied } from "../../lib/base/call.js";
+import { ProposalIndeterminateError, SessionExpiredError } from "../../lib/base/errors.js";
 import { type Outcome, outcomeOf } from "../support/memory-cluster.js";
 import { SessionCluster, type SessionClusterOptions, type SessionRun } from "../support/session-cluster.js";
 

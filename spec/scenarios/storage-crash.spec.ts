@@ -1,15 +1,15 @@
 import assert from "node:assert/strict"; // for the inner loops, because each `expect` takes 0.1 ms
 import { copyFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { StorageError } from "../../lib/base/errors.js";
 import type { EntryKind } from "../../lib/core/entry.js";
-import { StorageError } from "../../lib/errors.js";
 import { FileStorage } from "../../lib/storage/file.js";
 import { bytesOf, commands, Store } from "../../lib/testing/storage-fixture.js";
 import { Child } from "../support/child.js";
 import { fileFixture, temporaryDirectory } from "../support/file-fixture.js";
-import "../support/without-disk-threads.js";
 import { flipBit } from "../support/flip-bit.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
+import "../support/without-disk-threads.js";
 
 const APPEND = "spec/storage/children/append-until-killed.ts";
 let scripts: Transpiled;

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { StorageError } from "../../lib/errors.js";
+import { StorageError } from "../../lib/base/errors.js";
 import { FileStorage } from "../../lib/storage/file.js";
 import { bytesOf, commands, IDENTITY, Store } from "../../lib/testing/storage-fixture.js";
 import { Child } from "../support/child.js";

@@ -1,5 +1,5 @@
 import { rmSync } from "node:fs";
-import { FatalError, RaftError } from "../../lib/errors.js";
+import { FatalError, RaftError } from "../../lib/base/errors.js";
 import { waitFor } from "../../lib/index.js";
 import { createRaftNode } from "../../lib/open.js";
 import { FileStorage } from "../../lib/storage/file.js";

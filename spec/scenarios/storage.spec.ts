@@ -1,7 +1,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { CorruptLogError, StorageError } from "../../lib/errors.js";
+import { CorruptLogError, StorageError } from "../../lib/base/errors.js";
 import { FileStorage } from "../../lib/storage/file.js";
 import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
 import { bytesOf, commands, IDENTITY, Store } from "../../lib/testing/storage-fixture.js";

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import type net from "node:net";
 import tls from "node:tls";
-import type { Rejection } from "../../lib/ports.js";
+import type { Rejection } from "../../lib/base/ports.js";
 import { TcpTransport, type TcpTransportOptions, type TlsOptions, type TlsSource } from "../../lib/transport/tcp.js";
 import { encodeGreeting, readGreeting } from "../../lib/transport/tcp/greeting.js";
 import { parseAddress } from "../../lib/transport/tcp/options.js";

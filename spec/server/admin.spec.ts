@@ -1,7 +1,13 @@
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import type { Socket } from "node:net";
+import {
+  MembershipChangeError,
+  NotLeaderError,
+  StoppedError,
+  TimeoutError,
+  TransferError,
+} from "../../lib/base/errors.js";
 import { type Configuration, configurationOf } from "../../lib/core/configuration.js";
-import { MembershipChangeError, NotLeaderError, StoppedError, TimeoutError, TransferError } from "../../lib/errors.js";
 import { eventually, HttpFixture, refusal } from "../support/http-fixture.js";
 
 const CONFIGURATION: Configuration = {

@@ -6,7 +6,7 @@ import {
   StoppedError,
   StorageFullError,
   TimeoutError,
-} from "../../lib/errors.js";
+} from "../../lib/base/errors.js";
 import { HttpService } from "../../lib/server/http.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually, HttpFixture, refusal } from "../support/http-fixture.js";

@@ -1,5 +1,5 @@
 import type { EventType } from "../../lib/core/events.js";
-import { EVENT_TYPES } from "../../lib/node/event-text.js";
+import { EVENT_TYPES } from "../../lib/events/text.js";
 import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
 import { OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
 import { type CountFamily, countsText, type SimulationCounts } from "../../lib/testing/simulation/transcript.js";

@@ -1,19 +1,20 @@
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
-import fc from "fast-check";
+import { ByteReader } from "../../lib/base/chunks.js";
+import { CorruptLogError, RaftError } from "../../lib/base/errors.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../lib/core/configuration.js";
-import { CorruptLogError, RaftError } from "../../lib/errors.js";
 import { encodeStore, StoreDecoder } from "../../lib/server/kv-snapshot.js";
 import { SortedMap } from "../../lib/server/sorted-map.js";
-import { ByteReader, decodeTable, encodeTable } from "../../lib/sessions/session-table.js";
 import { createIdentity, readIdentity } from "../../lib/storage/file/directory.js";
+import { POOL } from "../../lib/storage/file/disk.js";
 import { BlockReader, encodeBlock, splitIntoBlocks } from "../../lib/storage/file/log-block.js";
 import { decodeState, encodeState } from "../../lib/storage/file/log-record.js";
 import { openSnapshot, prepareSnapshot } from "../../lib/storage/file/snapshots.js";
-import { POOL } from "../../lib/storage/file/disk.js";
+import { decodeTable, encodeTable } from "../../lib/store/sessions/session-table.js";
 import { bytesOf, chunked, commands, metaOf } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
+import fc from "fast-check";
 
 /** A decoder may use this much memory, for example for a chunk or a table, plus 8 bytes for each byte of its input. */
 const SLACK_BYTES = 4 * 1024 * 1024;

@@ -1,6 +1,6 @@
+import { CorruptLogError, StorageError } from "../../lib/base/errors.js";
 import { NO_CONFIGURATION } from "../../lib/core/configuration.js";
 import { EMPTY_PAYLOAD, type Entry } from "../../lib/core/entry.js";
-import { CorruptLogError, StorageError } from "../../lib/errors.js";
 import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
 
 const identity = { clusterId: "c", nodeId: "a" };

@@ -1,5 +1,5 @@
 import type { CoreStatus } from "../../lib/core/state.js";
-import type { RaftMetrics } from "../../lib/node/metrics.js";
+import type { RaftMetrics } from "../../lib/events/metrics.js";
 
 /** Converts metrics, which are the fold of a node's events, to the form of the core's status. */
 export function statusFromMetrics(metrics: RaftMetrics): CoreStatus {

@@ -16,9 +16,9 @@ import type {
   TransferOutcome,
   TurnOutput,
 } from "../../lib/core/turn.js";
-import { MetricsFold } from "../../lib/node/metrics-fold.js";
-import type { BodyOf } from "../../lib/node/metrics-rules.js";
-import { initialMetrics } from "../../lib/node/metrics.js";
+import { MetricsFold } from "../../lib/events/metrics-fold.js";
+import type { BodyOf } from "../../lib/events/metrics-rules.js";
+import { initialMetrics } from "../../lib/events/metrics.js";
 import type { CoreDisk } from "./core-disk.js";
 import { expectFoldEqualsStatus } from "./core-fold.js";
 import { EventPairs } from "./event-pairs.js";

@@ -1,7 +1,7 @@
+import { OutdatedError } from "../../lib/base/errors.js";
 import { configurationOf, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import type { RaftMessage } from "../../lib/core/messages.js";
-import { OutdatedError } from "../../lib/errors.js";
 import { MemoryDisk } from "../../lib/storage/memory.js";
 import type { MemoryTransport } from "../../lib/transport/memory.js";
 import { defined } from "./defined.js";

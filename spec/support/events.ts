@@ -1,7 +1,7 @@
 import { type Configuration, configurationOf } from "../../lib/core/configuration.js";
 import { type LogId, ORIGIN, type Term } from "../../lib/core/entry.js";
 import type { EventOf, EventType, RaftEvent, RaftEventBody } from "../../lib/core/events.js";
-import type { BodyOf } from "../../lib/node/metrics-rules.js";
+import type { BodyOf } from "../../lib/events/metrics-rules.js";
 
 /** Three voters: a, b and c. */
 export const THREE_VOTERS: Configuration = configurationOf({ a: "a:1", b: "b:1", c: "c:1" });

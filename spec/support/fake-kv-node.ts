@@ -1,20 +1,18 @@
 import { Readable } from "node:stream";
 import { BehaviorSubject, EMPTY, type Observable, Subject } from "rxjs";
+import type { Applied, CallOptions, MembershipOptions, ReadOptions } from "../../lib/base/call.js";
 import type { EventBodies, EventType, RaftEvent } from "../../lib/core/events.js";
 import type { MembershipChange } from "../../lib/core/membership.js";
 import type { SnapshotMeta } from "../../lib/core/messages.js";
-import type { CommittedMembership } from "../../lib/node/admin-calls.js";
-import { initialMetrics, type RaftMetrics } from "../../lib/node/metrics.js";
-import type {
-  Applied,
-  CallOptions,
-  ExportedSnapshot,
-  DataMetrics,
-  MembershipOptions,
-  ReadOptions,
-  ReplicationMetrics,
-  ServerMetrics,
-} from "../../lib/node/raft-node.js";
+import type { CommittedMembership } from "../../lib/engine/calls/admin-calls.js";
+import {
+  type DataMetrics,
+  initialMetrics,
+  type RaftMetrics,
+  type ReplicationMetrics,
+  type ServerMetrics,
+} from "../../lib/events/metrics.js";
+import type { ExportedSnapshot } from "../../lib/node/raft-node.js";
 import { type KvAnswer, type KvCommand, KvMachine, type KvQuery, type KvResult } from "../../lib/server/kv-machine.js";
 import type { KvNode } from "../../lib/server/kv-server.js";
 

@@ -1,8 +1,7 @@
 import type { Observable } from "rxjs";
 import type { RaftEvent, RaftEventBody } from "../../lib/core/events.js";
-import { EventPublisher } from "../../lib/node/event-publisher.js";
-import { MetricsStream } from "../../lib/node/metrics.js";
-import type { ObservedNode } from "../../lib/node/operators.js";
+import type { ObservedNode } from "../../lib/events/operators.js";
+import { EventPublisher, MetricsStream } from "../../lib/events/stream.js";
 import { body } from "./events.js";
 
 /**

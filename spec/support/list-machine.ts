@@ -1,4 +1,4 @@
-import type { Committed, StateMachine } from "../../lib/ports.js";
+import type { Committed, StateMachine } from "../../lib/base/ports.js";
 
 /** A list of words. Each command adds a word and returns the new length. Every query returns the whole list. */
 export class ListMachine implements StateMachine<string, number, string, string[]> {

@@ -1,4 +1,4 @@
-import type { Clock } from "../../lib/ports.js";
+import type { Clock } from "../../lib/base/ports.js";
 
 interface Timer {
   readonly at: number;

@@ -1,5 +1,5 @@
 import { BehaviorSubject, type Subscription } from "rxjs";
-import { msgpackCodec } from "../../lib/codec.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../lib/core/configuration.js";
 import type { Entry, LogIndex, NodeId } from "../../lib/core/entry.js";
 import type { EventOf, EventType, RaftEvent } from "../../lib/core/events.js";

@@ -1,11 +1,11 @@
-import { msgpackCodec } from "../../lib/codec.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import type { NodeId } from "../../lib/core/entry.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
 import { createRaftNode, type RaftNodeOptions } from "../../lib/open.js";
-import { type ClientSession, openSession, type OpenSessionOptions } from "../../lib/sessions/client-session.js";
-import { type SessionMachineOptions, withSessions } from "../../lib/sessions/session-machine.js";
 import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
+import { type ClientSession, openSession, type OpenSessionOptions } from "../../lib/store/sessions/client-session.js";
+import { type SessionMachineOptions, withSessions } from "../../lib/store/sessions/session-machine.js";
 import { MemoryNetwork } from "../../lib/transport/memory.js";
 import { defined } from "./defined.js";
 import { ListMachine } from "./list-machine.js";

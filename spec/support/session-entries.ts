@@ -1,12 +1,12 @@
-import { msgpackCodec } from "../../lib/codec.js";
-import type { Committed, MachineNotice } from "../../lib/ports.js";
+import type { Committed, MachineNotice } from "../../lib/base/ports.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import {
   type SessionCommand,
   type SessionMachine,
   type SessionMachineOptions,
   type SessionResult,
   withSessions,
-} from "../../lib/sessions/session-machine.js";
+} from "../../lib/store/sessions/session-machine.js";
 import { ListMachine } from "./list-machine.js";
 
 export type WordCommand = SessionCommand<string>;

@@ -1,4 +1,4 @@
-import type { StreamItem } from "../../lib/node/event-buffers.js";
+import type { StreamItem } from "../../lib/events/buffer.js";
 
 /** Returns items as short text: event 1 as `1`, the state after event 4 as `=4`, the missed events 2 to 3 as `!2-3`. */
 export function written(items: readonly StreamItem[]): string {

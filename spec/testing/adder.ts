@@ -1,4 +1,4 @@
-import type { Committed, StateMachine } from "../../lib/ports.js";
+import type { Committed, StateMachine } from "../../lib/base/ports.js";
 import type { SimulatedMachine } from "../../lib/testing/simulation/machines.js";
 import type { Dice } from "../../lib/testing/simulation/plan.js";
 

@@ -1,5 +1,5 @@
-import { MembershipChangeError } from "../../lib/errors.js";
-import type { PeerMessage } from "../../lib/ports.js";
+import { MembershipChangeError } from "../../lib/base/errors.js";
+import type { PeerMessage } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { MEMBERSHIP_OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";

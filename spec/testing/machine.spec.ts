@@ -1,4 +1,4 @@
-import type { Committed } from "../../lib/ports.js";
+import type { Committed } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedMachine } from "../../lib/testing/simulation/machines.js";
 import { Adder, adding, addingWithoutQueries } from "./adder.js";

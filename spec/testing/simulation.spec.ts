@@ -1,4 +1,4 @@
-import type { PeerMessage } from "../../lib/ports.js";
+import type { PeerMessage } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";

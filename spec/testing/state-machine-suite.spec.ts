@@ -1,4 +1,4 @@
-import type { Committed, StateMachine } from "../../lib/ports.js";
+import type { Committed, StateMachine } from "../../lib/base/ports.js";
 import { stateMachineSuite } from "../../lib/testing/state-machine-suite.js";
 
 /** Adds numbers. Each result is the sum so far. The specs below derive faulty machines from this class. */

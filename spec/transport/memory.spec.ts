@@ -1,4 +1,4 @@
-import type { Clock, ConnectionChange, Inbound, PeerMessage } from "../../lib/ports.js";
+import type { Clock, ConnectionChange, Inbound, PeerMessage } from "../../lib/base/ports.js";
 import { MemoryNetwork, type MemoryTransport } from "../../lib/transport/memory.js";
 
 /** A clock that moves only when `advance` is called. */

@@ -1,7 +1,7 @@
 import fc from "fast-check";
-import { wirePacker } from "../../lib/codec.js";
+import type { PeerMessage } from "../../lib/base/ports.js";
+import { wirePacker } from "../../lib/codec/index.js";
 import type { Entry } from "../../lib/core/entry.js";
-import type { PeerMessage } from "../../lib/ports.js";
 import { sampleEntries, sampleMessages } from "../../lib/testing/transport-suite.js";
 import { decodeMessage, MAX_PAYLOAD_OVERHEAD_BYTES, WIRE_KIND, WireEncoder } from "../../lib/transport/wire.js";
 

@@ -1,10 +1,12 @@
 import { expectTypeOf } from "expect-type";
 import { type Observable, of } from "rxjs";
 import type { EventOf, RaftEvent, RaftEventBody } from "../../lib/core/events.js";
-import { bufferEvents, type EventsMissed, type RecentEvents, type StreamItem } from "../../lib/node/event-buffers.js";
-import { type RaftMetrics, type reduceMetrics, toMetrics } from "../../lib/node/metrics.js";
+import { bufferEvents, type EventsMissed, type StreamItem } from "../../lib/events/buffer.js";
+import { type reduceMetrics, toMetrics } from "../../lib/events/metrics-fold.js";
+import type { RaftMetrics } from "../../lib/events/metrics.js";
+import { type ActiveLeadership, type ObservedNode, ofType, waitFor } from "../../lib/events/operators.js";
+import type { RecentEvents } from "../../lib/events/recent.js";
 import { type Job, whileLeader } from "../../lib/index.js";
-import { type ActiveLeadership, type ObservedNode, ofType, waitFor } from "../../lib/node/operators.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
 
 // The compiler is the test: it checks these functions, and nothing calls them.

@@ -1,5 +1,5 @@
+import { CorruptLogError } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
-import { CorruptLogError } from "../../errors.js";
 
 /**
  * The advice for the operator of a server with damaged data. The reasons behind it:

@@ -1,6 +1,6 @@
 import { crc32 } from "node:zlib";
+import { CorruptLogError } from "../../base/errors.js";
 import type { Entry, EntryKind, LogIndex, Term } from "../../core/entry.js";
-import { CorruptLogError } from "../../errors.js";
 import { damage } from "./damage.js";
 
 /**

@@ -1,5 +1,5 @@
+import type { CorruptLogError } from "../../base/errors.js";
 import { type Entry, entryBytes, type LogIndex, type Term } from "../../core/entry.js";
-import type { CorruptLogError } from "../../errors.js";
 import { LogSummary } from "../log-summary.js";
 import { damage } from "./damage.js";
 import type { Files } from "./disk.js";

@@ -1,7 +1,7 @@
 import { crc32 } from "node:zlib";
+import { CorruptLogError } from "../../base/errors.js";
 import type { Entry, LogId, LogIndex } from "../../core/entry.js";
 import type { HardState } from "../../core/turn.js";
-import { CorruptLogError } from "../../errors.js";
 import { damage } from "./damage.js";
 import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-block.js";
 

@@ -1,6 +1,6 @@
+import { messageOf, RaftError, StorageError } from "../../base/errors.js";
 import { entriesBytes, type Entry, type LogId, type LogIndex } from "../../core/entry.js";
 import type { DurableWrite } from "../../core/turn.js";
-import { messageOf, RaftError, StorageError } from "../../errors.js";
 import type { LogReader } from "./log-reader.js";
 import type { LogRecord, LogState } from "./log-record.js";
 import type { Segments } from "./segments.js";

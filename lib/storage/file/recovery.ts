@@ -1,8 +1,8 @@
 import { dirname, join } from "node:path";
+import { type CorruptLogError, StorageError } from "../../base/errors.js";
+import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
 import { type LogId, ORIGIN } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
-import { type CorruptLogError, StorageError } from "../../errors.js";
-import type { RecoveredState, StorageIdentity } from "../../ports.js";
 import { damage, START_EMPTY } from "./damage.js";
 import {
   checkIdentity,

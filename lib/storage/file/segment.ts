@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import { constants } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
-import { CorruptLogError } from "../../errors.js";
+import { CorruptLogError } from "../../base/errors.js";
 import { damage } from "./damage.js";
 import { syncDirectory } from "./directory.js";
 import { FILE_MODE, type Files, type OpenFile } from "./disk.js";

@@ -1,6 +1,6 @@
 import { join } from "node:path";
+import { StorageError } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
-import { StorageError } from "../../errors.js";
 import { doAll, syncDirectory } from "./directory.js";
 import type { Disk, Files } from "./disk.js";
 import {

@@ -1,9 +1,9 @@
 import { randomUUID } from "node:crypto";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
+import { type CorruptLogError, messageOf, RaftError, StorageError, StorageFullError } from "../../base/errors.js";
+import type { Storage } from "../../base/ports.js";
 import type { SnapshotMeta } from "../../core/messages.js";
-import { type CorruptLogError, messageOf, RaftError, StorageError, StorageFullError } from "../../errors.js";
-import type { Storage } from "../../ports.js";
 import { damage } from "./damage.js";
 import { doAll, syncDirectory } from "./directory.js";
 import { FILE_MODE, type Files, type OpenFile, POOL } from "./disk.js";

@@ -9,7 +9,7 @@ import {
 } from "../../core/configuration.js";
 import type { Entry, LogId, LogIndex, NodeId, Term } from "../../core/entry.js";
 import { type MembershipChange, planChange } from "../../core/membership.js";
-import type { CommittedMembership } from "../../node/admin-calls.js";
+import type { CommittedMembership } from "../../engine/calls/admin-calls.js";
 import { must } from "../invariants.js";
 
 interface Known {

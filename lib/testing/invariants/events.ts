@@ -1,7 +1,7 @@
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
 import type { RaftEvent, ReplicationState, Role } from "../../core/events.js";
 import type { CoreStatus } from "../../core/state.js";
-import type { RaftMetrics } from "../../node/metrics.js";
+import type { RaftMetrics } from "../../events/metrics.js";
 import { must, type RunRecord } from "../invariants.js";
 
 /**

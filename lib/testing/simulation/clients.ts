@@ -1,4 +1,3 @@
-import type { LogIndex } from "../../core/entry.js";
 import {
   NotLeaderError,
   OverloadedError,
@@ -7,10 +6,11 @@ import {
   SessionExpiredError,
   StoppedError,
   TimeoutError,
-} from "../../errors.js";
-import { type ClientSession, openSession } from "../../sessions/client-session.js";
-import type { SessionNode } from "../../sessions/retrying-proposer.js";
-import type { SessionCommand, SessionId, SessionResult } from "../../sessions/session-machine.js";
+} from "../../base/errors.js";
+import type { LogIndex } from "../../core/entry.js";
+import { type ClientSession, openSession } from "../../store/sessions/client-session.js";
+import type { SessionNode } from "../../store/sessions/retry.js";
+import type { SessionCommand, SessionId, SessionResult } from "../../store/sessions/session-machine.js";
 import { type CommandCall, textOf } from "../invariants/clients.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { TaggedCommand } from "./machines.js";

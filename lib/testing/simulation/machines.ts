@@ -1,9 +1,9 @@
 import type { Observable } from "rxjs";
-import { msgpackCodec } from "../../codec.js";
+import { type Codec, type Committed, isPromise, type MachineNotice, type StateMachine } from "../../base/ports.js";
+import { msgpackCodec } from "../../codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { NodeOptions } from "../../node/options.js";
-import { type Codec, type Committed, isPromise, type MachineNotice, type StateMachine } from "../../ports.js";
-import { sessionCodec, type SessionCommand, withSessions } from "../../sessions/session-machine.js";
+import type { NodeOptions } from "../../engine/options.js";
+import { sessionCodec, type SessionCommand, withSessions } from "../../store/sessions/session-machine.js";
 import type { Model } from "../linearizability.js";
 import type { Dice } from "./plan.js";
 import type { Process } from "./process.js";

@@ -1,7 +1,7 @@
+import { MembershipChangeError, NotLeaderError, OverloadedError, StoppedError } from "../../base/errors.js";
 import { type Configuration, membersOf, type NodeInfo } from "../../core/configuration.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
 import type { MembershipChange } from "../../core/membership.js";
-import { MembershipChangeError, NotLeaderError, OverloadedError, StoppedError } from "../../errors.js";
 import { ChangeHistory, type MembershipCall } from "../invariants/agreed-log.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { isIntact } from "./mistakes.js";

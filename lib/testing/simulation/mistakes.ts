@@ -2,13 +2,13 @@
  * Faults that operators and container platforms cause. `lostDisk` and `foreignCluster` each inject one fault. They
  * return false if the fault is not possible in the cluster's current state.
  */
-import { msgpackCodec } from "../../codec.js";
+import type { StateMachine } from "../../base/ports.js";
+import { msgpackCodec } from "../../codec/index.js";
 import { incarnationOf } from "../../core/configuration.js";
 import type { NodeId } from "../../core/entry.js";
-import { createNode } from "../../node/create-node.js";
-import type { StateMachine } from "../../ports.js";
-import { replicatedMachine } from "../../replicated-store.js";
+import { createNode } from "../../node/node.js";
 import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
+import { replicatedMachine } from "../../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../../transport/memory.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";

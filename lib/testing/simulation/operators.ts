@@ -1,4 +1,3 @@
-import type { NodeId } from "../../core/entry.js";
 import {
   NotLeaderError,
   OverloadedError,
@@ -6,7 +5,8 @@ import {
   StorageError,
   TimeoutError,
   TransferError,
-} from "../../errors.js";
+} from "../../base/errors.js";
+import type { NodeId } from "../../core/entry.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { MembershipOperator } from "./membership-operator.js";
 import { Dice } from "./plan.js";

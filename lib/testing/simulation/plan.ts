@@ -1,7 +1,7 @@
+import { ConfigError } from "../../base/errors.js";
 import { Random } from "../../core/random.js";
-import { ConfigError } from "../../errors.js";
-import type { NodeOptions, SnapshotPolicy } from "../../node/options.js";
-import type { SessionLimits } from "../../sessions/session-table.js";
+import type { NodeOptions, SnapshotPolicy } from "../../engine/options.js";
+import type { SessionLimits } from "../../store/sessions/session-table.js";
 import type { LinkFaults } from "../../transport/memory.js";
 import { FAULT_NAMES, type FaultName } from "./faults.js";
 import { OPERATION_NAMES, type OperationName } from "./operators.js";

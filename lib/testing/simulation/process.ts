@@ -1,7 +1,4 @@
 import { type Observable, Subject } from "rxjs";
-import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
-import type { SnapshotMeta } from "../../core/messages.js";
-import type { DurableWrite } from "../../core/turn.js";
 import type {
   Clock,
   ConnectionChange,
@@ -13,7 +10,10 @@ import type {
   StorageIdentity,
   Transport,
   TransportIdentity,
-} from "../../ports.js";
+} from "../../base/ports.js";
+import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
+import type { SnapshotMeta } from "../../core/messages.js";
+import type { DurableWrite } from "../../core/turn.js";
 
 /** Added to the delay of every timer, so that rounding never makes a timer fire early. */
 const TIMER_LATE_MS = 1e-6;

@@ -1,14 +1,14 @@
 import { finalize, NEVER } from "rxjs";
+import { ProposalIndeterminateError, textOf } from "../../base/errors.js";
+import type { PeerMessage } from "../../base/ports.js";
 import { type NodeId, ORIGIN, type Term } from "../../core/entry.js";
 import type { RaftEvent } from "../../core/events.js";
 import type { NewNode } from "../../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../../core/options.js";
-import { ProposalIndeterminateError, textOf } from "../../errors.js";
-import { createNode } from "../../node/create-node.js";
-import { whileLeader } from "../../jobs/while-leader.js";
+import { createNode } from "../../node/node.js";
 import type { RaftNode } from "../../node/raft-node.js";
-import type { PeerMessage } from "../../ports.js";
 import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
+import { whileLeader } from "../../store/jobs/while-leader.js";
 import type { MemoryTransport } from "../../transport/memory.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { machineOptions } from "./machines.js";

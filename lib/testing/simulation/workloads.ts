@@ -1,4 +1,4 @@
-import type { Codec, Committed, StateMachine } from "../../ports.js";
+import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import {
   type KeyValueExpectation,
   keyValueModel,

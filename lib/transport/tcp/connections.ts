@@ -1,11 +1,11 @@
 import dns from "node:dns";
 import net, { createServer, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Subject } from "rxjs";
-import type { WirePacker } from "../../codec.js";
+import { TransportError } from "../../base/errors.js";
+import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../base/ports.js";
+import type { WirePacker } from "../../codec/index.js";
 import type { NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
-import { TransportError } from "../../errors.js";
-import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../ports.js";
 import { awaitGreeting, CLOSED_EARLY, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
 import { Link } from "./link.js";
 import { formatAddress, parseAddress, type TcpSettings } from "./options.js";

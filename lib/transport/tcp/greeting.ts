@@ -1,9 +1,9 @@
 import type { Socket } from "node:net";
 import { crc32 } from "node:zlib";
+import { messageOf } from "../../base/errors.js";
+import type { TransportIdentity } from "../../base/ports.js";
 import { isValidId, type NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
-import { messageOf } from "../../errors.js";
-import type { TransportIdentity } from "../../ports.js";
 
 /**
  * The first message on a connection, in each direction. The dialing node sends its greeting first. The accepting node

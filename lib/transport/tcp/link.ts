@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
+import { messageOf } from "../../base/errors.js";
+import type { PeerMessage } from "../../base/ports.js";
 import type { NodeId } from "../../core/entry.js";
-import { messageOf } from "../../errors.js";
-import type { PeerMessage } from "../../ports.js";
 import { decodeMessage } from "../wire.js";
 import type { TransportContext } from "./connections.js";
 import { emptyFrame, FRAME_TYPE, FrameReader } from "./frames.js";

@@ -1,4 +1,5 @@
-import { ConfigError, type ConfigProblem, messageOf, refuseUnknownOptions, unknownOptions } from "../../errors.js";
+import { refuseUnknownOptions, unknownOptions } from "../../base/check.js";
+import { ConfigError, type ConfigProblem, messageOf } from "../../base/errors.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */

@@ -1,11 +1,11 @@
 import { constants, X509Certificate } from "node:crypto";
 import { Socket } from "node:net";
-import tls from "node:tls";
 import { createSecureContext, type SecureContextOptions } from "node:tls";
+import { messageOf, TransportError } from "../../base/errors.js";
+import type { TransportIdentity } from "../../base/ports.js";
 import type { NodeId } from "../../core/entry.js";
-import { messageOf, TransportError } from "../../errors.js";
-import type { TransportIdentity } from "../../ports.js";
 import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connections.js";
+import tls from "node:tls";
 
 const CLOSED_IN_HANDSHAKE = "closed during the TLS handshake";
 

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { RaftError } from "../../../lib/errors.js";
-import type { RecoveredState } from "../../../lib/ports.js";
+import { RaftError } from "../../../lib/base/errors.js";
+import type { RecoveredState } from "../../../lib/base/ports.js";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { assertEntries, bytesOf, commands, Store } from "../../../lib/testing/storage-fixture.js";
 import "../../support/without-disk-threads.js";

@@ -1,6 +1,6 @@
+import type { RecoveredState, Storage } from "../../../lib/base/ports.js";
 import type { Entry, LogId } from "../../../lib/core/entry.js";
 import type { HardState } from "../../../lib/core/turn.js";
-import type { RecoveredState, Storage } from "../../../lib/ports.js";
 import { bytesOf, chunked, commands, metaOf } from "../../../lib/testing/storage-fixture.js";
 
 /** One call of a store. All data that the call writes follows from these fields. */

@@ -1,7 +1,7 @@
 import { rmSync } from "node:fs";
 import type * as FileSystem from "node:fs/promises";
-import { RaftError } from "../../../lib/errors.js";
-import type { RecoveredState } from "../../../lib/ports.js";
+import { RaftError } from "../../../lib/base/errors.js";
+import type { RecoveredState } from "../../../lib/base/ports.js";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 import { rejectionsReported } from "../../support/unhandled.js";

@@ -1,8 +1,9 @@
 import { copyFileSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { CorruptLogError } from "../../../lib/base/errors.js";
 import type { Entry } from "../../../lib/core/entry.js";
-import { CorruptLogError } from "../../../lib/errors.js";
 import { FileStorage } from "../../../lib/storage/file.js";
+import { POOL } from "../../../lib/storage/file/disk.js";
 import {
   encodeEndOfSegment,
   placeRecord,
@@ -11,7 +12,6 @@ import {
   SECTOR_BYTES,
 } from "../../../lib/storage/file/log-record.js";
 import { readSegment, Segment } from "../../../lib/storage/file/segment.js";
-import { POOL } from "../../../lib/storage/file/disk.js";
 import { assertEntries, commands, IDENTITY, Store } from "../../../lib/testing/storage-fixture.js";
 import { defined } from "../../support/defined.js";
 import { fileFixture } from "../../support/file-fixture.js";

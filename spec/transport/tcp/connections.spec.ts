@@ -1,7 +1,7 @@
 import dns from "node:dns";
 import { type LookupFunction, Socket } from "node:net";
 import { Subject } from "rxjs";
-import { wirePacker } from "../../../lib/codec.js";
+import { wirePacker } from "../../../lib/codec/index.js";
 import { Dialer, type DialTarget, plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
 

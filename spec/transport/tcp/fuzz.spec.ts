@@ -1,7 +1,7 @@
 import assert from "node:assert/strict"; // for the inner loops, because each `expect` takes 0.1 ms
 import fc from "fast-check";
-import { wirePacker } from "../../../lib/codec.js";
-import type { PeerMessage } from "../../../lib/ports.js";
+import type { PeerMessage } from "../../../lib/base/ports.js";
+import { wirePacker } from "../../../lib/codec/index.js";
 import { sampleMessages } from "../../../lib/testing/transport-suite.js";
 import {
   emptyFrame,

@@ -1,11 +1,11 @@
 import type { Socket } from "node:net";
 import { Duplex, Writable } from "node:stream";
 import { Subject } from "rxjs";
-import { wirePacker } from "../../../lib/codec.js";
-import type { ConnectionChange, Inbound, Rejection } from "../../../lib/ports.js";
+import type { ConnectionChange, Inbound, Rejection } from "../../../lib/base/ports.js";
+import { wirePacker } from "../../../lib/codec/index.js";
+import { plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { FRAME_TYPE, PIECE_BYTES } from "../../../lib/transport/tcp/frames.js";
 import { Link } from "../../../lib/transport/tcp/link.js";
-import { plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
 import { SendQueue } from "../../../lib/transport/tcp/send-queue.js";
 import { frame } from "./raw-peer.js";

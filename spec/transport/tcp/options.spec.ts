@@ -1,4 +1,4 @@
-import { ConfigError } from "../../../lib/errors.js";
+import { ConfigError } from "../../../lib/base/errors.js";
 import { DEFAULT_TCP_OPTIONS, TcpTransport } from "../../../lib/transport/tcp.js";
 import { formatAddress, parseAddress } from "../../../lib/transport/tcp/options.js";
 

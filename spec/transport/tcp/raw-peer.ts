@@ -1,14 +1,14 @@
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
-import net from "node:net";
 import { crc32 } from "node:zlib";
 import { filter, firstValueFrom, type Observable } from "rxjs";
-import { wirePacker } from "../../../lib/codec.js";
-import type { PeerMessage } from "../../../lib/ports.js";
+import type { PeerMessage } from "../../../lib/base/ports.js";
+import { wirePacker } from "../../../lib/codec/index.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, FrameReader, sealFrame } from "../../../lib/transport/tcp/frames.js";
 import { encodeGreeting, type Greeting, readGreeting } from "../../../lib/transport/tcp/greeting.js";
 import { parseAddress } from "../../../lib/transport/tcp/options.js";
 import { decodeMessage, WireEncoder } from "../../../lib/transport/wire.js";
+import net from "node:net";
 
 /** Resolves with the first value for which the condition is true. */
 export const first = <T>(stream: Observable<T>, isMeant: (value: T) => boolean = () => true): Promise<T> =>

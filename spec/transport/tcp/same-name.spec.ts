@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import type { ConnectionChange } from "../../../lib/ports.js";
+import type { ConnectionChange } from "../../../lib/base/ports.js";
 import { TcpTransport, type TcpTransportOptions } from "../../../lib/transport/tcp.js";
 import { first, greetRaw, heartbeat, messageFrame } from "./raw-peer.js";
 

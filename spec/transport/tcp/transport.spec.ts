@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import net from "node:net";
-import type { ConnectionChange, Inbound, Rejection } from "../../../lib/ports.js";
+import type { ConnectionChange, Inbound, Rejection } from "../../../lib/base/ports.js";
 import { appendOf, sampleEntries } from "../../../lib/testing/transport-suite.js";
 import { TcpTransport, type TcpTransportOptions } from "../../../lib/transport/tcp.js";
 import { dialRaw, first, greetRaw, heartbeat, messageFrame, RawServer } from "./raw-peer.js";

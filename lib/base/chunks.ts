@@ -1,0 +1,196 @@
+import { EncodingError } from "./errors.js";
+import type { Clock } from "./ports.js";
+
+/** By default, `paced` pauses a stream after this many bytes. This suits a reader that only copies the bytes. */
+export const PACE_BYTES = 256 << 10;
+
+/**
+ * Used instead of `PACE_BYTES` when a state machine encodes or decodes the bytes. That is slower than copying: 64 KiB
+ * of small objects can take 2 ms.
+ */
+export const MACHINE_PACE_BYTES = 64 << 10;
+
+/** `paced` counts each piece as at least this many bytes, because many tiny pieces also block the thread. */
+const MIN_PIECE_COST_BYTES = 1 << 10;
+
+/**
+ * Splits the chunks of a stream into pieces of at most `paceBytes`, and lets timers and I/O run after that many bytes.
+ * Without these pauses, a stream from memory would block the thread until the whole stream was consumed.
+ */
+export async function* paced(
+  chunks: AsyncIterable<Uint8Array>,
+  clock: Pick<Clock, "yield">,
+  paceBytes = PACE_BYTES,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  let spent = 0;
+  for await (const chunk of chunks) {
+    for (let from = 0; from < chunk.length; from += paceBytes) {
+      const piece = chunk.subarray(from, from + paceBytes);
+      const cost = Math.max(piece.length, MIN_PIECE_COST_BYTES);
+      if (spent > 0 && spent + cost > paceBytes) {
+        await new Promise<void>((resolve) => clock.yield(resolve));
+        spent = 0;
+      }
+      spent += cost;
+      yield piece;
+    }
+  }
+}
+
+/**
+ * Closes a stream, even if nobody has read from it. Calls `next()` first, because a generator that has not started
+ * skips its `finally` blocks on `return()`.
+ */
+export async function closeChunks(chunks: AsyncGenerator<Uint8Array, void>): Promise<void> {
+  await chunks.next();
+  await chunks.return();
+}
+
+/**
+ * A queue of bytes between one writer and one reader. The reader iterates over the queue. The queue has no limit of its
+ * own, so the writer must check `length`.
+ */
+export class ByteQueue implements AsyncIterable<Uint8Array> {
+  private pieces: Uint8Array[] = [];
+  private error: Error | null = null;
+  private isEnded = false;
+  private wake: () => void = () => undefined;
+  private size = 0;
+
+  /** @param onDrained called when the reader takes all bytes in the queue. */
+  constructor(private readonly onDrained: () => void) {}
+
+  /** The number of bytes in the queue. */
+  get length(): number {
+    return this.size;
+  }
+
+  /** True once `end` or `fail` was called. */
+  get hasEnded(): boolean {
+    return this.isEnded || this.error !== null;
+  }
+
+  push(piece: Uint8Array): void {
+    this.pieces.push(piece);
+    this.size += piece.length;
+    this.wake();
+  }
+
+  end(): void {
+    this.isEnded = true;
+    this.wake();
+  }
+
+  /** Makes the reader throw `error`. The bytes in the queue are dropped. */
+  fail(error: Error): void {
+    this.error ??= error;
+    this.wake();
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<Uint8Array> {
+    for (;;) {
+      if (this.error !== null) throw this.error;
+      const { pieces, isEnded } = this;
+      this.pieces = [];
+      this.size = 0;
+      if (pieces.length > 0) {
+        this.onDrained();
+        yield* pieces;
+      } else if (isEnded) {
+        return;
+      } else {
+        await new Promise<void>((resolve) => (this.wake = resolve));
+      }
+    }
+  }
+}
+
+const POLYNOMIAL = 0xedb88320;
+
+const TABLE: Uint32Array = Uint32Array.from({ length: 256 }, (_, byte) => {
+  let value = byte;
+  for (let bit = 0; bit < 8; bit += 1) value = value & 1 ? (value >>> 1) ^ POLYNOMIAL : value >>> 1;
+  return value;
+});
+
+/** CRC-32 (IEEE 802.3). Implemented here because `lib/node` must not import modules of Node.js. */
+export function crc32(bytes: Uint8Array): number {
+  let value = 0xffffffff;
+  for (let i = 0; i < bytes.length; i += 1) value = (TABLE[(value ^ (bytes[i] ?? 0)) & 0xff] ?? 0) ^ (value >>> 8);
+  return (value ^ 0xffffffff) >>> 0;
+}
+
+/** Reads fields from a stream of chunks, then passes on the rest of the stream. */
+export class ByteReader {
+  private readonly source: AsyncIterator<Uint8Array>;
+  private buffer: Uint8Array = new Uint8Array(0);
+  private view = new DataView(this.buffer.buffer);
+  private at = 0;
+
+  constructor(chunks: AsyncIterable<Uint8Array>) {
+    this.source = chunks[Symbol.asyncIterator]();
+  }
+
+  /**
+   * Waits until `length` bytes can be read.
+   * @throws {Error} if the stream ends before `length` bytes are available.
+   */
+  async need(length: number): Promise<void> {
+    const parts = [this.buffer.subarray(this.at)];
+    let available = this.buffer.length - this.at;
+    if (available >= length) return;
+    while (available < length) {
+      const next = await this.source.next();
+      if (next.done === true) throw new EncodingError("the snapshot is truncated");
+      parts.push(next.value);
+      available += next.value.length;
+    }
+    this.buffer = concatBytes(parts);
+    this.view = new DataView(this.buffer.buffer);
+    this.at = 0;
+  }
+
+  u32(): number {
+    this.at += 4;
+    return this.view.getUint32(this.at - 4);
+  }
+
+  /** @throws {Error} if the next number is not a whole number from 0 to 2^53 − 1. */
+  count(): number {
+    const value = this.f64();
+    if (!Number.isSafeInteger(value) || value < 0) throw new EncodingError("a number in the snapshot is out of range");
+    return value;
+  }
+
+  f64(): number {
+    this.at += 8;
+    return this.view.getFloat64(this.at - 8);
+  }
+
+  /** A copy of the next bytes. */
+  bytes(length: number): Uint8Array {
+    this.at += length;
+    return this.buffer.slice(this.at - length, this.at);
+  }
+
+  /** The rest of the stream. */
+  async *rest(): AsyncGenerator<Uint8Array> {
+    if (this.at < this.buffer.length) yield this.buffer.subarray(this.at);
+    for (let next = await this.source.next(); next.done !== true; next = await this.source.next()) yield next.value;
+  }
+
+  /** Closes the stream. */
+  async close(): Promise<void> {
+    await this.source.return?.();
+  }
+}
+
+export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
+  const whole = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
+  let at = 0;
+  for (const part of parts) {
+    whole.set(part, at);
+    at += part.length;
+  }
+  return whole;
+}

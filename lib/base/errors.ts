@@ -1,0 +1,394 @@
+import type { Configuration } from "../core/configuration.js";
+import type { LogIndex, NodeId } from "../core/entry.js";
+
+/** The base class of all error classes that `rxraft` exports. */
+export abstract class RaftError extends Error {
+  /** Each class sets its name as a string literal, because a minifier renames classes. */
+  abstract override readonly name: string;
+  /** Identifies the class, for example `RAFT_TIMEOUT`. Unlike the message, the code is the same in every release. */
+  abstract readonly code: string;
+}
+
+/**
+ * This node is not the leader, or could not get an answer from the leader. The call had no effect. Retry on the node
+ * `leaderId`. If `leaderId` is null, retry shortly.
+ */
+export class NotLeaderError extends RaftError {
+  override readonly name = "NotLeaderError";
+  readonly code = "RAFT_NOT_LEADER";
+
+  constructor(
+    readonly leaderId: NodeId | null,
+    readonly leaderAddress: string | null,
+    message = leaderId === null
+      ? "no leader is known at the moment; retry shortly"
+      : `this node is not the leader; ask ${leaderId}${leaderAddress ? ` at ${leaderAddress}` : ""}`,
+  ) {
+    super(message);
+  }
+}
+
+/**
+ * The outcome of the command is unknown. The command may or may not take effect, so retry it only if it is idempotent.
+ */
+export class ProposalIndeterminateError extends RaftError {
+  override readonly name = "ProposalIndeterminateError";
+  readonly code = "RAFT_PROPOSAL_INDETERMINATE";
+  /** After a timeout: why the call made no progress, and what to do. */
+  readonly diagnosis: string | null;
+
+  constructor(
+    readonly reason:
+      | "timeout"
+      | "aborted"
+      | "stopped"
+      | "fatalError"
+      | "connectionLost"
+      | "leadershipLost"
+      | "sessionExpired"
+      | "resultLost",
+    { diagnosis, ...options }: ErrorOptions & { readonly diagnosis?: string | undefined } = {},
+  ) {
+    super(
+      `the proposal may or may not take effect (${reason}); look at the state before you retry, or use a session${diagnosis === undefined ? "" : `. Cause: ${diagnosis}`}`,
+      options,
+    );
+    this.diagnosis = diagnosis ?? null;
+  }
+}
+
+/** The command did not take effect and never will. A retry is safe. */
+export class ProposalRejectedError extends RaftError {
+  override readonly name = "ProposalRejectedError";
+  readonly code = "RAFT_PROPOSAL_REJECTED";
+
+  constructor(readonly reason: string) {
+    super(`the proposal did not take effect (${reason}); it is safe to retry`);
+  }
+}
+
+/** The command's session has expired, was closed or never existed. The command did not take effect. */
+export class SessionExpiredError extends RaftError {
+  override readonly name = "SessionExpiredError";
+  readonly code = "RAFT_SESSION_EXPIRED";
+
+  constructor(
+    readonly session: LogIndex,
+    readonly reason: "expired" | "closed" = "expired",
+  ) {
+    super(
+      `session ${session} ${reason === "closed" ? "is closed" : "has expired"}, so the command did not take effect; open a new session and propose it there`,
+    );
+  }
+}
+
+/**
+ * The reducer of a replicated store refused an action: it threw an exception or returned no state. The action is in the
+ * log, but did not change the state.
+ */
+export class ActionRefusedError extends RaftError {
+  override readonly name = "ActionRefusedError";
+  readonly code = "RAFT_ACTION_REFUSED";
+
+  constructor(readonly reason: string) {
+    super(`the reducer refused the action: ${reason}`);
+  }
+}
+
+/**
+ * A job could not run as planned. The job's `onError` receives this error. A slot is one scheduled run of a job.
+ * - `stuck`: the previous run keeps running although its signal has aborted, so the next run can't start.
+ * - `skipped`: slots were skipped because they were overdue by more than `catchUpMs`.
+ * - `gaveUp`: a slot has used up its `maxAttempts`.
+ * - `unrecorded`: the node could not record in the log that a slot has finished, so the slot may run again.
+ * - `clock`: a clock is or was wrong. The log records a slot as finished, but by this node's clock that slot is still
+ *   more than a minute in the future. The schedule waits until the clock reaches the following slot.
+ */
+export class JobError extends RaftError {
+  override readonly name = "JobError";
+  readonly code = "RAFT_JOB";
+
+  constructor(
+    readonly reason: "stuck" | "skipped" | "gaveUp" | "unrecorded" | "clock",
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+/**
+ * The log or a snapshot needs a newer version of the reducer or state machine than this node has. The node applies
+ * nothing more, but still votes and stores entries. A call that fails with this error had no effect.
+ */
+export class OutdatedError extends RaftError {
+  override readonly name = "OutdatedError";
+  readonly code = "RAFT_OUTDATED";
+
+  /** @param index the first entry that needs the newer version; null if a snapshot needs it. */
+  constructor(
+    readonly version: number,
+    readonly neededVersion: number,
+    readonly index: LogIndex | null,
+  ) {
+    super(
+      `${index === null ? "the snapshot" : `entry ${index}`} needs version ${neededVersion} of the application, but this node has version ${version}, so it applies no more entries; restart it with the newer version, and use another node until then`,
+    );
+  }
+}
+
+/**
+ * A limit was reached, for example `maxPendingProposals` or the `capacity` of `bufferEvents`. A call that fails with
+ * this error had no effect.
+ */
+export class OverloadedError extends RaftError {
+  override readonly name = "OverloadedError";
+  readonly code = "RAFT_OVERLOADED";
+
+  /** @param limit the limit that was reached; Infinity if only the leader knows the limit. */
+  constructor(
+    readonly resource: string,
+    readonly limit: number,
+  ) {
+    super(
+      limit === Infinity
+        ? `${resource} is overloaded; retry later`
+        : `the limit of ${limit} is reached (${resource}); retry later or raise the limit`,
+    );
+  }
+}
+
+/**
+ * The encoded command is longer than `maxCommandBytes`. The command has no effect. A retry of the same command fails
+ * too.
+ */
+export class CommandTooLargeError extends RaftError {
+  override readonly name = "CommandTooLargeError";
+  readonly code = "RAFT_COMMAND_TOO_LARGE";
+
+  /** @param bytes the length of the encoded command. */
+  constructor(
+    readonly bytes: number,
+    readonly maxCommandBytes: number,
+  ) {
+    super(
+      `the command has ${bytes} bytes, and maxCommandBytes allows ${maxCommandBytes}; split it, or raise maxCommandBytes on every node`,
+    );
+  }
+}
+
+/**
+ * The call did not finish within its time limit. If `propose` fails with this error, the command will never take
+ * effect.
+ */
+export class TimeoutError extends RaftError {
+  override readonly name = "TimeoutError";
+  readonly code = "RAFT_TIMEOUT";
+  /** Why the call made no progress, and what to do; null if the reason is unknown. */
+  readonly diagnosis: string | null;
+
+  constructor(
+    readonly operation: string,
+    readonly timeoutMs: number,
+    { diagnosis, ...options }: ErrorOptions & { readonly diagnosis?: string | undefined } = {},
+  ) {
+    const reason = diagnosis === undefined ? "" : `: ${diagnosis}`;
+    super(`${operation} did not finish within ${Math.ceil(timeoutMs)} ms${reason}`, options);
+    this.diagnosis = diagnosis ?? null;
+  }
+}
+
+/**
+ * The node is not running: it has not started, is stopping, has stopped or has failed. A running follower also rejects
+ * a call with this error if it forwarded the call to a leader that is stopping. `start()` rejects with this error if
+ * `start()` or `stop()` has been called before.
+ */
+export class StoppedError extends RaftError {
+  override readonly name = "StoppedError";
+  readonly code = "RAFT_STOPPED";
+
+  constructor(
+    readonly state: string,
+    message = `the node is ${state}; only a running node takes commands and reads, so ${state === "not started" || state === "starting" ? "await its start first" : "use another node or open a new one"}`,
+  ) {
+    super(message);
+  }
+}
+
+/**
+ * An operation of the storage failed, or the log no longer has the requested entries. After a failed write to the log,
+ * the storage accepts no more writes, and the node stops. Remove the cause of the failure, then start a new node with
+ * the same data.
+ */
+export class StorageError extends RaftError {
+  override readonly name = "StorageError";
+  readonly code = "RAFT_STORAGE";
+
+  constructor(
+    readonly operation: string,
+    message: string,
+    options?: ErrorOptions,
+  ) {
+    super(`${operation}: ${message}`, options);
+  }
+}
+
+/**
+ * A disk is full, or its quota is used up. The call had no effect. A running node keeps running, and takes commands
+ * again as soon as there is space.
+ */
+export class StorageFullError extends RaftError {
+  override readonly name = "StorageFullError";
+  readonly code = "RAFT_STORAGE_FULL";
+
+  constructor(
+    readonly reason: string,
+    options?: ErrorOptions,
+  ) {
+    super(`out of disk space: ${reason}; free space or enlarge the volume, then retry`, options);
+  }
+}
+
+/**
+ * The storage can't read data that it had reported as durable: the data is damaged, or a newer version of rxraft wrote
+ * it. The storage neither skips nor repairs such data. If the error comes from `FileStorage`, its message says what to
+ * do.
+ */
+export class CorruptLogError extends RaftError {
+  override readonly name = "CorruptLogError";
+  readonly code = "RAFT_CORRUPT_LOG";
+
+  constructor(
+    readonly where: string,
+    readonly index: LogIndex | null,
+    message: string,
+  ) {
+    super(`${where}${index === null ? "" : ` at index ${index}`}: ${message}`);
+  }
+}
+
+/**
+ * A transport can't start, for example because its port is in use. `cause` holds the operating system's error, if there
+ * is one.
+ */
+export class TransportError extends RaftError {
+  override readonly name = "TransportError";
+  readonly code = "RAFT_TRANSPORT";
+}
+
+/** Either a value can't be encoded because it is not plain data, or decoding failed. The call had no effect. */
+export class EncodingError extends RaftError {
+  override readonly name = "EncodingError";
+  readonly code = "RAFT_ENCODING";
+}
+
+/** One wrong option. */
+export interface ConfigProblem {
+  readonly option: string;
+  readonly value: unknown;
+  readonly allowed: string;
+  /**
+   * True if no option has this name. `allowed` then holds advice, such as a similar name. `value` is left undefined,
+   * because a misspelled option may hold a secret, such as a token.
+   */
+  readonly isUnknown?: boolean;
+}
+
+/** One or more options are wrong. `problems` describes each of them. */
+export class ConfigError extends RaftError {
+  override readonly name = "ConfigError";
+  readonly code = "RAFT_CONFIG";
+
+  constructor(readonly problems: readonly ConfigProblem[]) {
+    super(`invalid options:\n${problems.map((problem) => `  ${describeProblem(problem)}`).join("\n")}`);
+  }
+}
+
+/**
+ * A membership change was refused, or its outcome is unknown. `current` is the configuration in force.
+ *
+ * - `refused`: nothing was appended to the log. Correct the problem that `reason` describes, then try again.
+ * - `indeterminate`: the call ended before the outcome was known, because its time limit passed, the leader lost its
+ *   leadership, or the node stopped. The change may still take effect. Check the membership before you retry.
+ *   Or retry with the option `expected`: the leader then refuses the retry if the configuration has already changed.
+ */
+export class MembershipChangeError extends RaftError {
+  override readonly name = "MembershipChangeError";
+  readonly code = "RAFT_MEMBERSHIP_CHANGE";
+
+  constructor(
+    readonly reason: string,
+    readonly current: Configuration,
+    readonly outcome: "refused" | "indeterminate" = "refused",
+  ) {
+    super(
+      outcome === "refused"
+        ? `membership change refused: ${reason}`
+        : `the membership change may or may not take effect: ${reason}`,
+    );
+  }
+}
+
+/**
+ * Leadership was not transferred as asked.
+ *
+ * - `refused`: the transfer did not begin.
+ * - `aborted`, `timedOut`: the transfer ended before the target became the leader. The target may still win an election
+ * if the leader has already told it to campaign.
+ */
+export class TransferError extends RaftError {
+  override readonly name = "TransferError";
+  readonly code = "RAFT_TRANSFER";
+
+  constructor(
+    readonly outcome: "refused" | "aborted" | "timedOut",
+    readonly reason: string,
+  ) {
+    const fallback =
+      outcome === "timedOut" ? "the target did not take over in time; check that it is up and has caught up" : outcome;
+    super(`leadership was not transferred (${reason === "" ? fallback : reason})`);
+  }
+}
+
+/** The node failed and has stopped. `cause` is the reason, which the `FatalErrorRaised` event reports too. */
+export class FatalError extends RaftError {
+  override readonly name = "FatalError";
+  readonly code = "RAFT_FATAL";
+
+  constructor(
+    readonly operation: string,
+    options: ErrorOptions,
+  ) {
+    const { cause } = options;
+    super(`${operation} failed: ${messageOf(cause)}. The node has stopped and acknowledges nothing more`, options);
+  }
+}
+
+/** Returns one line of the message of a ConfigError. */
+export function describeProblem({ option, value, allowed, isUnknown = false }: ConfigProblem): string {
+  if (isUnknown) return `${option} is not an option; ${allowed}`;
+  const isNumberAsText = typeof value === "string" && /^\d+(\.\d+)?$/.test(value) && allowed.includes("number");
+  return `${option} is ${show(value)}; allowed: ${allowed}${isNumberAsText ? "; convert the text with Number()" : ""}`;
+}
+
+function show(value: unknown): string {
+  if (typeof value === "string") return JSON.stringify(value);
+  if (Array.isArray(value) && value.length <= 4 && value.every((item) => typeof item === "number"))
+    return `[${value.join(", ")}]`;
+  if (typeof value === "object" && value !== null)
+    return Array.isArray(value) ? `an array of ${value.length}` : "an object";
+  return typeof value === "function" ? "a function" : String(value);
+}
+
+/** Returns the message of an error, or the text of any other thrown value. */
+export function messageOf(thrown: unknown): string {
+  return thrown instanceof Error ? thrown.message : textOf(thrown);
+}
+
+/** Like `String`, but also accepts a value for which `String` throws, such as an object without a prototype. */
+export function textOf(value: unknown): string {
+  try {
+    return String(value);
+  } catch {
+    return "an object that can't be converted to text";
+  }
+}

@@ -1,0 +1,406 @@
+import type { Observable } from "rxjs";
+import type { Entry, Incarnation, LogId, LogIndex, NodeId, Term } from "../core/entry.js";
+import type { EventBodies, RaftEvent } from "../core/events.js";
+import type { MessageHeader, RaftMessage, SnapshotMeta } from "../core/messages.js";
+import type { Move } from "../core/move.js";
+import type { DurableWrite, HardState } from "../core/turn.js";
+
+/** The node's source of time. A simulation supplies its own clock. */
+export interface Clock {
+  /** Monotonic milliseconds, with fractions. */
+  now(): number;
+  /**
+   * Milliseconds since 1970. If `wallTime()` advances further than `now()` does, the machine may have been suspended. A
+   * leader then shortens its lease by the time that `now()` has missed.
+   */
+  wallTime(): number;
+  /** Calls `callback` once, after `delayMs` or later. Returns a function that cancels the call. */
+  schedule(delayMs: number, callback: () => void): () => void;
+  /**
+   * Calls `callback` after pending I/O and timers have run. A busy node calls `yield` so that other work on the thread
+   * can run.
+   */
+  yield(callback: () => void): void;
+}
+
+/** The machine's clock. Its `schedule` caps delays at 24.8 days, the maximum of `setTimeout`. */
+export const systemClock: Clock = Object.freeze({
+  now: () => performance.now(),
+  wallTime: () => Date.now(),
+  schedule(delayMs: number, callback: () => void) {
+    const timer = setTimeout(callback, Math.min(Math.max(0, Math.ceil(delayMs)), 0x7fffffff));
+    return () => clearTimeout(timer);
+  },
+  // Browsers have no `setImmediate`.
+  yield: (callback: () => void) => void (typeof setImmediate === "function" ? setImmediate : setTimeout)(callback),
+});
+
+/**
+ * True if an adapter or a state machine has returned a promise. `instanceof Promise` is unreliable: under Jest, the
+ * global `Promise` is not the class that Node.js's built-in modules use.
+ */
+export function isPromise(value: unknown): value is Promise<unknown> {
+  return (value as Partial<Promise<unknown>> | null | undefined)?.[Symbol.toStringTag] === "Promise";
+}
+
+/** Turns values into bytes and back. `decode(encode(x))` must be equivalent to `x`. */
+export interface Codec<T> {
+  /**
+   * The bytes belong to the caller: the codec neither keeps nor reuses them.
+   * @throws if the value can't be encoded.
+   */
+  encode(value: T): Uint8Array;
+  /**
+   * The returned value should not share memory with `bytes`. If it does, the application must not modify the value,
+   * because the log still uses the bytes.
+   * @throws {Error} if the bytes are not a valid encoded value.
+   */
+  decode(bytes: Uint8Array): T;
+}
+
+/**
+ * A codec for commands that are bytes already. It copies nothing, so neither the caller nor the state machine may
+ * change the bytes.
+ */
+export const bytesCodec: Codec<Uint8Array> = Object.freeze({
+  encode: (value: Uint8Array) => value,
+  decode: (bytes: Uint8Array) => bytes,
+});
+
+/** A committed command and its position in the log. */
+export interface Committed<C> {
+  readonly index: LogIndex;
+  readonly term: Term;
+  readonly command: C;
+}
+
+type NoticeKind = "SessionOpened" | "SessionExpired" | "SessionClosed";
+
+/** An event that the state machine causes and the node publishes. */
+export type MachineNotice = { [K in NoticeKind]: { readonly type: K } & EventBodies[K] }[NoticeKind];
+
+/**
+ * The application's part of a node: it applies the log's commands to a state. It must be deterministic: the same
+ * commands in the same order must give the same results and the same state on every node. So it must not depend on
+ * time, randomness or the host that it runs on.
+ *
+ * `C` is the type of a command, `R` of its result, `Q` of a query, `A` of its answer.
+ */
+export interface StateMachine<C, R, Q = never, A = never> {
+  /**
+   * Applies commands in log order and returns one result for each, in the same order. The node does not call `apply`
+   * again until this call has finished. An exception stops the node. To refuse a command, return the refusal as its
+   * result.
+   *
+   * An `OutdatedError` is special: the node stops applying entries, but goes on voting. After this error, the node
+   * calls `apply` once more, with the commands of the batch that precede `error.index`. So throw the error before you
+   * apply any command of the batch; otherwise those commands are applied twice.
+   */
+  apply(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]>;
+  /**
+   * Adds data to a command before it is encoded. Runs only on the node that proposes the command. If the effect of a
+   * command depends on a setting of this node, add the setting to the command here. All nodes then apply the command
+   * with the same setting. If `prepare` returns undefined, the node uses the original command.
+   */
+  prepare?(command: C): C;
+  /** Answers a query from the current state without changing it. */
+  query?(query: Q): A | Promise<A>;
+  /**
+   * Returns the whole state at the moment of the call, as bytes. Commands that are applied later must not change these
+   * bytes.
+   */
+  snapshot(): AsyncIterable<Uint8Array>;
+  /** Replaces the whole state with the bytes of a `snapshot`. */
+  restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
+  /**
+   * Resets the state machine to its initial state. Called before every `restore` and before the first `apply` after a
+   * start.
+   */
+  reset(): void | Promise<void>;
+  /**
+   * Events that the node publishes together with its own. Must emit only during `apply`, and must not error or
+   * complete.
+   */
+  readonly notices?: Observable<MachineNotice>;
+}
+
+/** Returns the command that the node should encode. See {@link StateMachine.prepare}. */
+export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare">, command: C): C {
+  const prepared = machine.prepare?.(command);
+  // Null is a valid command, so `??` would be wrong here.
+  if (prepared === undefined) return command;
+  return prepared;
+}
+
+/** The node that owns the data in a `Storage`. Every `open` compares this identity with the identity on disk. */
+export interface StorageIdentity {
+  readonly clusterId: string;
+  readonly nodeId: NodeId;
+}
+
+/** The first entry of a term in the log. */
+export interface TermStart {
+  readonly term: Term;
+  readonly first: LogIndex;
+}
+
+/** The durable contents that a `Storage` (a "store") finds when it is opened. */
+export interface RecoveredState {
+  /**
+   * Identifies the data of this store: a random whole number from 1 to 2^53 − 1. The store chooses it once, when it
+   * creates the data. If a server restarts with a different incarnation, the cluster knows that the server lost its
+   * data.
+   */
+  readonly incarnation: Incarnation;
+  /** The hard state that was written last, with all its fields. In a new store: term 0 and no vote. */
+  readonly hardState: HardState;
+  readonly snapshot: SnapshotMeta | null;
+  /** The last entry that was compacted away, or `ORIGIN`. The log begins at `compacted.index + 1`. */
+  readonly compacted: LogId;
+  /** The last entry, or `compacted` if the log is empty. */
+  readonly lastLog: LogId;
+  /** One item for each term that has entries in the log, in order. */
+  readonly terms: readonly TermStart[];
+  /** Every configuration entry in the log, in order. */
+  readonly configurations: readonly Entry[];
+  /** The members' new addresses, if an operator has run `recoverAddresses`. Only `FileStorage` sets this field. */
+  readonly move?: Move;
+}
+
+/**
+ * A store for the durable state of one node: its log, its hard state and its snapshots.
+ *
+ * - A write resolves once it is durable. The node does not wait for one write before it issues the next. Writes become
+ *   durable and resolve in the order of the calls; the store may group them.
+ * - A write is atomic: after a crash, the store has either the whole write or nothing of it. A write survives only if
+ *   all earlier writes survive.
+ * - After an `append` has failed, every later call except `close` rejects with `StorageError`, too.
+ * - The store verifies a checksum for every record that it reads. If the checksum does not match, the call rejects with
+ *   `CorruptLogError`. The store never skips a damaged record.
+ * - No call blocks the thread for longer than a few milliseconds.
+ */
+export interface Storage {
+  /**
+   * Emits the system's error message when the store runs out of space, and null when it has space again. While the
+   * store is full, the node refuses commands. An append that does not fit must wait for space rather than fail. A new
+   * subscriber gets the current value. Never errors. If a store does not implement `full`, a full disk makes the write
+   * fail, which stops the node.
+   */
+  readonly full?: Observable<string | null>;
+
+  /**
+   * Opens or creates the store and recovers its state.
+   * @throws {StorageError} if another process uses the store, if it belongs to another node or cluster, or if its
+   * format has another version.
+   * @throws {CorruptLogError} if an acknowledged record can't be read back.
+   */
+  open(identity: StorageIdentity): Promise<RecoveredState>;
+
+  /**
+   * Makes one write durable: stores the hard state, truncates the log, then appends the entries. The entries continue
+   * the log without a gap.
+   */
+  append(write: DurableWrite): Promise<void>;
+
+  /**
+   * Reads consecutive entries from `from` through `to`. The first entry is always returned. Further entries are
+   * returned only while the total size (measured by `entryBytes`) stays within `maxBytes`. A store may stop earlier, to
+   * avoid blocking the thread. The result includes the effect of every write that was issued before this call.
+   * @throws {StorageError} if `from` is compacted away or past the end.
+   */
+  read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]>;
+
+  /**
+   * Deletes the entries up to and including `through`. May delete them in steps: after a crash, some of these entries
+   * may still exist.
+   * @throws {StorageError} if no durable snapshot covers these entries.
+   */
+  compact(through: LogIndex): Promise<void>;
+
+  /**
+   * Saves a snapshot. When the promise resolves, the snapshot is durable and `readSnapshot` returns it. If `chunks`
+   * throws an error, the call rejects with the same error, and the previous snapshot remains the latest. After a crash
+   * during the call, the latest snapshot is the previous one or the new one, and it is complete.
+   * @param options with `replaceLog`, the store removes the whole log in the same atomic step, and the next entry
+   * follows `meta.last`. The node uses this option for snapshots from the leader.
+   * @returns the description of the latest snapshot. If the store already has a snapshot that is newer than `meta`, the
+   * result describes that snapshot.
+   */
+  saveSnapshot(
+    meta: Omit<SnapshotMeta, "bytes">,
+    chunks: AsyncIterable<Uint8Array>,
+    options: { readonly replaceLog: boolean },
+  ): Promise<SnapshotMeta>;
+
+  /**
+   * Opens the latest snapshot; null if there is none. `chunks` yields the snapshot's bytes from `offset` on, in chunks
+   * of at most 256 KiB, with their checksums verified. The chunks can be read to the end even if a newer snapshot is
+   * saved meanwhile.
+   */
+  readSnapshot(
+    offset?: number,
+  ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null>;
+
+  /** Waits for issued writes, closes the files and releases the lock. A second call does nothing. */
+  close(): Promise<void>;
+}
+
+/**
+ * A follower's request to the leader. `propose` proposes a command. `readIndex` asks for the read index of a
+ * linearizable read. `admin` changes the membership or transfers leadership.
+ */
+export interface ForwardRequest extends MessageHeader {
+  readonly type: "forwardRequest";
+  /** Chosen by the follower. The reply has the same id. */
+  readonly id: number;
+  readonly operation: "propose" | "readIndex" | "admin";
+  /** The encoded command or administrative request; empty for `readIndex`. */
+  readonly payload: Uint8Array;
+  /** How long the follower waits for the reply. */
+  readonly timeoutMs: number;
+  /** Identifies the proposal's tracing span, in the format of W3C Trace Context. */
+  readonly traceparent?: string;
+}
+
+/** True for a `traceparent` of W3C Trace Context, version 00. It always has 55 characters. */
+export function isTraceparent(value: unknown): value is string {
+  return typeof value === "string" && /^00-[\da-f]{32}-[\da-f]{16}-[\da-f]{2}$/.test(value);
+}
+
+/** The leader's answer to a `ForwardRequest`. */
+export interface ForwardReply extends MessageHeader {
+  readonly type: "forwardReply";
+  readonly id: number;
+  readonly outcome: ForwardOutcome;
+}
+
+/**
+ * On success, the fields depend on the request's `operation`:
+ * - `propose`: `index` and `term` are the command's place in the leader's log. The command is not committed yet.
+ * - `readIndex`: `index` is the read index.
+ * - `admin`: `value` is the encoded outcome. For the other operations, `value` is empty.
+ *
+ * On failure, `code` tells the follower which error to create.
+ */
+export type ForwardOutcome =
+  | { readonly ok: true; readonly index: LogIndex; readonly term: Term; readonly value: Uint8Array }
+  | { readonly ok: false; readonly code: ForwardErrorCode; readonly message: string; readonly leaderId: NodeId | null };
+
+export type ForwardErrorCode =
+  "notLeader" | "indeterminate" | "rejected" | "overloaded" | "timeout" | "stopped" | "tooLarge" | "storageFull";
+
+/** Every message between two nodes. */
+export type PeerMessage = RaftMessage | ForwardRequest | ForwardReply;
+
+/** A message that arrived. `from` comes from the transport, because the message itself does not name its sender. */
+export interface Inbound {
+  readonly from: NodeId;
+  readonly message: PeerMessage;
+}
+
+/** A change of the outgoing connection to a peer. */
+export interface ConnectionChange {
+  readonly peer: NodeId;
+  readonly up: boolean;
+  /** Why the connection is down; empty if it is up. */
+  readonly error: string;
+}
+
+/** Input from the network that the transport refused. `from` is the claimed sender; null if it is unknown. */
+export interface Rejection {
+  readonly from: NodeId | null;
+  readonly reason: string;
+}
+
+/** The node that uses a transport. */
+export interface TransportIdentity {
+  readonly clusterId: string;
+  readonly nodeId: NodeId;
+  /**
+   * Returns the history id, or 0 if the node does not know it yet. The history id is a random number that a cluster
+   * gets when it is founded, so it differs even between clusters with the same `clusterId`. A transport may refuse a
+   * connection between nodes with different history ids. The node also checks the history id of every message.
+   */
+  readonly history?: () => number;
+}
+
+/**
+ * Carries messages between nodes. The transport may lose, duplicate and reorder messages. It must refuse damaged
+ * messages, because a wrong payload would make the nodes' states differ. It must also refuse messages from other
+ * clusters.
+ *
+ * The four streams are hot, never error, and complete on `stop()`.
+ */
+export interface Transport {
+  /**
+   * The size of the largest payload that fits into one message. The payload is a command, or all entries of an append.
+   * Undefined if there is no limit.
+   */
+  readonly maxPayloadBytes?: number;
+  /**
+   * Begins to listen and to deliver messages.
+   * @throws {Error} if the transport can't listen on its address.
+   */
+  start(identity: TransportIdentity): Promise<void>;
+  /**
+   * Sets the peers and their addresses after a change of the configuration; ignores the node's own id. Closes
+   * connections to former peers. The transport still accepts connections from servers that are not in `addresses`,
+   * because they may be new members that this node has not heard of yet. Replies to these servers go over the incoming
+   * connection.
+   */
+  setPeers(addresses: ReadonlyMap<NodeId, string>): void;
+  /**
+   * Sends a message. Never throws and never blocks. Drops the message if the peer is unknown or unreachable, or if the
+   * queue for this peer is full.
+   */
+  send(to: NodeId, message: PeerMessage): void;
+  /**
+   * Sends at once any messages that `send` has buffered. Without this call, the transport sends them once the current
+   * synchronous code has ended.
+   */
+  flush(): void;
+  readonly messages: Observable<Inbound>;
+  readonly connections: Observable<ConnectionChange>;
+  readonly rejections: Observable<Rejection>;
+  /**
+   * Emits how many outbound messages were dropped because a queue was full. Each number counts only the messages since
+   * the previous emission.
+   */
+  readonly drops: Observable<number>;
+  /** Closes every connection. A second call does nothing. */
+  stop(): Promise<void>;
+}
+
+/**
+ * Receives every event of a node, in order and without a gap. The node reports the events of a turn after it has
+ * started the turn's write and sent its messages. An exception in `report` does not affect the node. The node counts
+ * these exceptions, passes the first one to the node's option `onUnhandledError`, and continues to call the reporter.
+ */
+export interface RaftReporter {
+  report(event: RaftEvent): void;
+}
+
+/** A reporter that ignores every event. Metrics and `events` work as usual. */
+export const nullReporter: RaftReporter = Object.freeze({ report: () => undefined });
+
+/**
+ * The part of an `AbortSignal` that is needed to cancel a call. Every `AbortSignal` is a `CallSignal`. Adding a
+ * listener to an `AbortSignal` costs more than all the other work of a call. An application that makes thousands of
+ * calls a second may therefore want to implement a cheaper `CallSignal`.
+ *
+ * An implementation must behave like an `AbortSignal`. Once `aborted` is true it stays true, and `reason` does not
+ * change; both are set before the first listener runs. Each listener runs at most once, never after its removal, and
+ * never during the call of `addEventListener`.
+ *
+ * @example
+ * await node.propose(command, { signal: AbortSignal.timeout(100) });
+ */
+export interface CallSignal {
+  readonly aborted: boolean;
+  /** Why the signal was aborted. */
+  readonly reason: unknown;
+  /** @throws `reason` if the signal is aborted. */
+  throwIfAborted(): void;
+  addEventListener(type: "abort", listener: () => void, options?: { readonly once?: boolean }): void;
+  removeEventListener(type: "abort", listener: () => void): void;
+}

@@ -1,0 +1,88 @@
+import type { Codec } from "../base/ports.js";
+import { Decoder, type MsgpackRules } from "./decoder.js";
+import { Encoder } from "./encoder.js";
+import { MAX_DEPTH } from "./plain-data.js";
+
+export type { MsgpackRules };
+
+const COMMAND_RULES: MsgpackRules = { maxDepth: MAX_DEPTH, maxValues: 1_000_000, allowRich: true };
+const STATE_RULES: MsgpackRules = { maxDepth: MAX_DEPTH, maxValues: Infinity, allowRich: true };
+
+/** `encodeInSlices` starts a new slice once the current one reaches this size. */
+const SLICE_BYTES = 32 << 10;
+
+/**
+ * The default codec of commands and results: MessagePack. The same bytes give the same value on every node.
+ *
+ * It preserves null, `undefined`, booleans, all numbers, all strings, 64-bit `bigint`, `Date`, `Uint8Array`, arrays and
+ * plain objects. Only the enumerable string keys of an object are encoded, as in JSON. A `Buffer` arrives as a
+ * `Uint8Array`, and an object without a prototype arrives as a plain object.
+ *
+ * `encode` throws an `EncodingError` for any other value, such as a `Map`, a function or an instance of your own class.
+ * It also throws for a `__proto__` key, more than 64 levels of nesting, or more than a million values and keys.
+ *
+ * Decoding untrusted bytes is safe. `decode` returns a value or throws an `Error`, and uses memory in proportion to the
+ * number of bytes. The value shares no memory with the bytes.
+ *
+ * Small results of `encode` share an 8 KiB `ArrayBuffer`, which stays in memory as long as any of them is in use. If
+ * you encode many values but keep only a few results, copy those results.
+ *
+ * @example
+ * const codec = msgpackCodec<{ add: number }>();
+ * codec.decode(codec.encode({ add: 1 })); // { add: 1 }
+ */
+export function msgpackCodec<T>(): Codec<T> {
+  let idle: Encoder | null = null;
+  return {
+    encode(value: T): Uint8Array {
+      // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
+      const encoder = idle ?? new Encoder(COMMAND_RULES.maxValues);
+      idle = null;
+      const bytes = encoder.encode(value);
+      idle = encoder;
+      return bytes;
+    },
+    decode: (bytes: Uint8Array) => new Decoder(COMMAND_RULES, "copies").decode(bytes) as T,
+  };
+}
+
+/**
+ * Like `msgpackCodec().encode`, but yields the bytes in slices and does not limit the size of `value`. Slices are
+ * encoded on demand, so `value` must not change until the iteration ends. A single string or `Uint8Array` is never
+ * split.
+ */
+export function encodeInSlices(value: unknown): Iterable<Uint8Array> {
+  return new Encoder(Infinity).slices(value, SLICE_BYTES);
+}
+
+/** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
+export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>): Promise<unknown> {
+  const decoder = new Decoder(STATE_RULES, "frozen");
+  for await (const chunk of chunks) decoder.push(chunk);
+  return decoder.end();
+}
+
+/**
+ * Packs and unpacks the messages between nodes. These messages contain only arrays, numbers, strings, bytes, booleans
+ * and null.
+ */
+export interface WirePacker {
+  /**
+   * The returned bytes may be a view of a larger buffer, but later calls never overwrite them.
+   * @param reserveBytes leaves this many bytes free at the beginning of the result, for the caller to fill.
+   */
+  pack(value: unknown, reserveBytes?: number): Uint8Array;
+  /**
+   * `Uint8Array`s in the result are views of `bytes`.
+   * @throws {Error} unless the bytes encode exactly one value that satisfies `rules`.
+   */
+  unpack(bytes: Uint8Array, rules: MsgpackRules): unknown;
+}
+
+export function wirePacker(): WirePacker {
+  const encoder = new Encoder(Infinity);
+  return {
+    pack: (value, reserveBytes) => encoder.encode(value, reserveBytes),
+    unpack: (bytes, rules) => new Decoder(rules, "views").decode(bytes),
+  };
+}

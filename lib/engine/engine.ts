@@ -1,0 +1,441 @@
+import { type Observable, Subject, Subscription } from "rxjs";
+import { OutdatedError, StorageError } from "../base/errors.js";
+import type { Inbound, Transport } from "../base/ports.js";
+import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
+import type { Entry, LogIndex, NodeId } from "../core/entry.js";
+import type { RaftEventBody } from "../core/events.js";
+import { Queue } from "../core/queue.js";
+import type { RaftCore } from "../core/raft.js";
+import type { DurableWrite, Input, LogRead, TurnOutput } from "../core/turn.js";
+import type { NodeEvents } from "../events/stream.js";
+import { Applier, readEntries } from "./applier.js";
+import type { AdminCalls } from "./calls/admin-calls.js";
+import { ClientCalls } from "./calls/client-calls.js";
+import type { AppliedRange } from "./calls/proposals.js";
+import type { NodeContext } from "./context.js";
+import type { ResolvedOptions } from "./options.js";
+import { SnapshotKeeper } from "./snapshots/keeper.js";
+import { SnapshotReceiver } from "./snapshots/receiver.js";
+import { SnapshotSender } from "./snapshots/sender.js";
+import { TurnLoop, type TurnObserver } from "./turn-loop.js";
+
+/**
+ * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that
+ * the callers can try another node. It serves `stale` reads until it begins to restore the snapshot.
+ */
+const PATIENCE_MS = 100;
+
+interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "transport"> {
+  readonly transport: Transport;
+  /**
+   * A new cluster's initial members, used only if this node has no data. Null if the option `peers` is missing: a node
+   * without data then waits to be added to an existing cluster.
+   */
+  readonly founders: Configuration | null;
+  readonly events: NodeEvents;
+  readonly turnObserver?: TurnObserver | undefined;
+  readonly resolved: ResolvedOptions;
+  /** Called once after a fatal error, and never during a turn. */
+  readonly onFault: (operation: string, error: unknown) => void;
+}
+
+/**
+ * A running node: the Raft core, the loop that runs its turns, and the parts that carry out the output of a turn.
+ * `LifecycleNode` in create-node.ts wraps the engine in the public interface. It starts the engine with `begin` and
+ * ends it with `end`.
+ *
+ * The path of a proposal: `ClientCalls.propose` queues it → `TurnLoop` hands the batch to the core → `carryOut` writes
+ * and sends the entries → a later turn commits them → `Applier` applies them → the next turn answers the callers.
+ */
+export class Engine {
+  readonly calls: ClientCalls;
+  readonly admin: AdminCalls;
+  readonly snapshots: SnapshotKeeper;
+  /**
+   * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
+   * changes, because each of these may end pending calls. Timeouts and aborts go to `calls.interrupted` instead.
+   * Completes when the node stops, and errors if the node fails.
+   */
+  readonly progress: Observable<void>;
+
+  private readonly progressed = new Subject<void>();
+  private readonly loop: TurnLoop;
+  private readonly applier: Applier;
+  private readonly writes: WriteWatch;
+  private readonly sender: SnapshotSender;
+  private readonly receiver: SnapshotReceiver;
+  private readonly subscriptions = new Subscription();
+  private knownConfiguration = NO_CONFIGURATION;
+  /** The addresses that were last passed to `transport.setPeers`. */
+  private peers = new Map<NodeId, string>();
+  private cancelDisconnect = (): void => undefined;
+  private knownApplied: LogIndex = 0;
+  /**
+   * Applied entries whose callers have no results yet. The next turn tells the core that these entries are applied,
+   * then gives the callers their results.
+   */
+  private appliedRanges: AppliedRange[] = [];
+  private queuedMessages = 0;
+  private droppedMessages = 0;
+  private hasEnded = false;
+  /** True once the node has met an entry or a snapshot that its version of the state machine is too old for. */
+  private isOutdated = false;
+  /** The earliest time at which `handOver` may try again. */
+  private handOverAt = -Infinity;
+
+  constructor(private readonly options: EngineOptions) {
+    const { core, clock, resolved } = options;
+    const { limits } = resolved;
+    const fail = (operation: string, error: unknown): void =>
+      error instanceof OutdatedError ? this.stopApplying(error) : this.fail(operation, error);
+    this.progress = this.progressed.asObservable();
+    this.writes = new WriteWatch(limits.storageStallMs);
+    this.loop = new TurnLoop({
+      core,
+      clock,
+      events: options.events,
+      observer: options.turnObserver,
+      stallThresholdMs: limits.stallThresholdMs,
+      carryOut: (output, now) => this.carryOut(output, now),
+      fail,
+    });
+    const { storage, stateMachine, commandCodec } = options;
+    // Every message needs a `MessageHeader`, which identifies the sender's cluster. The core adds the header to its own
+    // messages. This wrapper adds it to the shell's messages: forwarded calls, snapshot chunks and their replies.
+    const transport: NodeContext["transport"] = {
+      send: (to, message) => options.transport.send(to, core.address(to, message)),
+      maxPayloadBytes: options.transport.maxPayloadBytes ?? Infinity,
+      flush: () => options.transport.flush(),
+    };
+    const { loop } = this;
+    const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
+    this.calls = new ClientCalls(node, resolved);
+    this.admin = this.calls.admin;
+    this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
+    this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
+    this.sender = new SnapshotSender(node, resolved.core.electionTimeoutMaxMs);
+    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots);
+  }
+
+  /**
+   * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
+   * `NodeStarted`.
+   * @param outdated null unless the stored snapshot needs a newer version of the state machine.
+   */
+  begin(outdated: OutdatedError | null): void {
+    const { core, founders, storage, transport, stateMachine } = this.options;
+    const report = (event: RaftEventBody): void => this.loop.report(event);
+    this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
+    this.subscriptions.add(
+      transport.connections.subscribe((change) => {
+        this.calls.handleConnection(change);
+        this.sender.handleConnection(change.peer, change.up);
+        this.progressed.next();
+        this.loop.enqueue({ type: "connection", ...change });
+      }),
+    );
+    this.subscriptions.add(
+      transport.rejections.subscribe((rejection) => report({ type: "MessageRejected", term: core.term, ...rejection })),
+    );
+    this.subscriptions.add(
+      transport.drops.subscribe((count) =>
+        report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
+      ),
+    );
+    this.subscriptions.add(storage.full?.subscribe((error) => this.enqueue({ type: "storageSpace", error })));
+    if (stateMachine.notices !== undefined)
+      this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
+    if (founders !== null) {
+      if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
+      this.loop.enqueue({ type: "found", configuration: founders });
+    }
+    if (outdated !== null) this.stopApplying(outdated);
+    this.loop.run();
+  }
+
+  /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
+  enqueue(input: Input): void {
+    if (this.isOutdated && input.type === "pauseElections" && !input.paused) return; // an outdated node stays paused
+    this.calls.sealBatch();
+    this.loop.enqueue(input);
+  }
+
+  get appliedIndex(): LogIndex {
+    return this.options.core.appliedIndex;
+  }
+
+  get requiredHistory(): number {
+    return this.options.core.requiredHistory;
+  }
+
+  /** Reads applied entries from memory, or from storage if they are no longer in memory. */
+  async readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]> {
+    const { core, storage } = this.options;
+    if (from <= core.compactedIndex)
+      throw new StorageError(
+        "committed",
+        `entry ${from} is compacted into a snapshot; the log begins at ${core.compactedIndex + 1}`,
+      );
+    return core.entries(from, core.appliedIndex, maxBytes) ?? readEntries(storage, from, core.appliedIndex, maxBytes);
+  }
+
+  /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */
+  finishTurns(): boolean {
+    this.loop.finish();
+    return !this.hasEnded;
+  }
+
+  /** Ends leadership, settles all pending calls, and publishes the last events. */
+  end(reason: "stopped" | "fatalError", cause: unknown, lastEvents: readonly RaftEventBody[]): void {
+    const { core, clock, events } = this.options;
+    this.hasEnded = true;
+    this.loop.close();
+    this.applier.close();
+    this.subscriptions.unsubscribe();
+    this.cancelDisconnect();
+    this.sender.cancelAll();
+    const now = clock.now();
+    this.answerApplied(now);
+    const halted = [...this.loop.takeReports(), ...halt(core, now, reason)];
+    this.calls.end(reason, cause);
+    this.admin.end(reason === "stopped" ? "stopped" : "failed");
+    this.receiver.close();
+    this.snapshots.close();
+    events.publish([...halted, ...this.loop.takeReports(), ...lastEvents], now);
+    if (reason === "fatalError") this.progressed.error(cause);
+    else this.progressed.complete();
+  }
+
+  /**
+   * Carries out the output of a turn. Starts the write before it sends the messages, so that the disk and the network
+   * work at the same time.
+   */
+  private carryOut(output: TurnOutput, now: number): void {
+    const { core, transport } = this.options;
+    this.queuedMessages = 0;
+    if (core.configuration !== this.knownConfiguration) this.followConfiguration();
+    if (output.write !== null) this.persist(output.write, now);
+    for (const { to, message } of output.messages) transport.send(to, message);
+    this.answerApplied(now);
+    this.calls.settle(output);
+    // `calls.settle` replies to followers that have forwarded proposals. Flush after it, so that these replies go out
+    // together with the appends.
+    if (output.messages.length > 0) transport.flush();
+    this.admin.settle(output);
+    for (const read of output.logReads) this.readLog(read);
+    this.transferSnapshots(output, now);
+    if (output.apply !== null) this.applier.apply(output.apply);
+    if (core.appliedIndex !== this.knownApplied || output.proposals.length > 0) {
+      this.knownApplied = core.appliedIndex;
+      if (this.progressed.observed) this.progressed.next();
+    }
+    this.reportStalls(now);
+    if (core.isStorageFull && (this.writes.isStalled || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
+    else if (this.writes.isStalled) this.calls.refuseStalledReads(now);
+    if (core.isLeader && (this.isOutdated || this.isDiskInTheWay(output))) this.handOver(now);
+  }
+
+  private persist(write: DurableWrite, now: number): void {
+    const { clock, core, storage } = this.options;
+    this.writes.begin(now);
+    storage.append(write).then(
+      () => {
+        this.writes.complete();
+        const input: Input = { type: "persisted", writeId: write.id, ioMs: clock.now() - now };
+        // With several voters, the leader can't commit the entries until another voter has acknowledged them. So the
+        // `persisted` input is not urgent, and can usually wait for the turn that handles that acknowledgement.
+        if (core.isLeader && core.configuration.voters.length > 1) this.loop.enqueueLazily(input);
+        else this.loop.enqueue(input);
+      },
+      (error: unknown) => this.fail("append", error),
+    );
+  }
+
+  /** Reads old entries from storage, because the leader must send them to a peer that is behind. */
+  private readLog({ peer, from, to, maxBytes }: LogRead): void {
+    const { core, storage } = this.options;
+    readEntries(storage, from, to, maxBytes).then(
+      (entries) => this.loop.enqueue({ type: "entriesRead", peer, entries }),
+      (error: unknown) => {
+        // If the log was compacted during the read, an empty result tells the core to send a snapshot instead.
+        if (from <= core.compactedIndex) this.loop.enqueue({ type: "entriesRead", peer, entries: [] });
+        else this.fail("read", error);
+      },
+    );
+  }
+
+  private transferSnapshots(output: TurnOutput, now: number): void {
+    const { core, storage } = this.options;
+    if (!core.isLeader) this.sender.cancelAll();
+    for (const { peer } of output.snapshotSends) this.sender.send(peer);
+    for (const chunk of output.snapshotChunks) this.receiver.handleChunk(chunk);
+    this.receiver.afterTurn();
+    this.calls.setInstalling(now - this.receiver.startedAt > PATIENCE_MS);
+    if (output.compactThrough !== null)
+      storage.compact(output.compactThrough).catch((error: unknown) => this.fail("compact", error));
+  }
+
+  private onApplied(range: AppliedRange, applyMs: number): void {
+    const last = range.entries[range.entries.length - 1];
+    if (last === undefined || this.hasEnded) return;
+    const input: Input = { type: "applied", through: last.index, applyMs };
+    const isNextBatchWaiting = last.index < this.options.core.commitIndex;
+    if (this.calls.pendingCount > 0 || isNextBatchWaiting) this.loop.enqueue(input);
+    else this.loop.enqueueLazily(input);
+    this.appliedRanges.push(range);
+    this.snapshots.noteApplied(range.entries);
+  }
+
+  /**
+   * Settles the calls whose entries have now been applied. A turn calls this after the core has processed the `applied`
+   * input. So when a caller's `await` returns, the metrics and `committed()` already include the caller's entry. This
+   * guarantee covers only callers in the same thread as the engine.
+   */
+  private answerApplied(now: number): void {
+    if (this.appliedRanges.length === 0) return;
+    const ranges = this.appliedRanges;
+    this.appliedRanges = [];
+    for (const range of ranges) this.calls.applied(range, now);
+  }
+
+  /**
+   * Queues a message for the next turn. Drops the message if the queue is full, which is safe because Raft resends lost
+   * messages. Forwarded calls and their replies bypass the queue and its limit, because each follower already limits
+   * how many calls it forwards.
+   */
+  private receive({ from, message }: Inbound): void {
+    if (message.type === "forwardRequest" || message.type === "forwardReply") {
+      this.calls.handleForwarded(from, message);
+      this.progressed.next();
+    } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {
+      this.droppedMessages += 1;
+    } else {
+      this.queuedMessages += 1;
+      if (message.type === "installSnapshotReply" && !this.options.core.isForeign(message))
+        this.sender.handleReply(from, message);
+      this.loop.enqueue({ type: "message", from, message });
+    }
+  }
+
+  /**
+   * Stops applying entries, because they need a newer version of the state machine. The node still votes and stores
+   * entries, so that the cluster keeps its majority during an upgrade.
+   */
+  private stopApplying(error: OutdatedError): void {
+    if (this.hasEnded || this.isOutdated) return;
+    const { version, neededVersion, index } = error;
+    this.isOutdated = true;
+    this.applier.close();
+    this.snapshots.outdated = error;
+    this.calls.refuseOutdated(error);
+    this.loop.report({ type: "ApplyingStopped", term: this.options.core.term, version, neededVersion, index });
+    this.enqueue({ type: "pauseElections", paused: true });
+  }
+
+  /**
+   * True if this leader's own disk is the bottleneck: a write is stalled, some committed entries are not on this disk
+   * yet, and this turn refused proposals as `overloaded`.
+   */
+  private isDiskInTheWay({ proposals }: TurnOutput): boolean {
+    const { core } = this.options;
+    const isBehind = this.writes.isStalled && core.persistedIndex < core.commitIndex;
+    return isBehind && proposals.some(({ refusal }) => refusal === "overloaded");
+  }
+
+  /** Transfers leadership to another voter, because this leader is outdated or its disk is the bottleneck. */
+  private handOver(now: number): void {
+    if (now < this.handOverAt) return;
+    const timeoutMs = this.options.resolved.core.electionTimeoutMaxMs;
+    this.handOverAt = now + timeoutMs;
+    this.enqueue({ type: "transfer", id: 0, to: null, timeoutMs });
+  }
+
+  private reportStalls(now: number): void {
+    const { term } = this.options.core;
+    const stalledMs = this.writes.check(now);
+    if (stalledMs > 0) this.loop.report({ type: "StorageStalled", term, ms: stalledMs });
+    if (this.droppedMessages === 0) return;
+    this.loop.report({ type: "MessagesDropped", term, count: this.droppedMessages, queue: "inbound" });
+    this.droppedMessages = 0;
+  }
+
+  private followConfiguration(): void {
+    const { configuration } = this.options.core;
+    this.knownConfiguration = configuration;
+    this.sender.retain(membersOf(configuration));
+    this.setPeers(configuration);
+  }
+
+  /**
+   * Gives the transport the addresses of the members. Former members stay connected for two more election timeouts,
+   * because they may still be waiting for a message. For example, a follower that has asked the leader to remove it
+   * must still get the leader's reply.
+   */
+  private setPeers(configuration: Configuration): void {
+    const { clock, transport, resolved } = this.options;
+    const ids = membersOf(configuration).filter((id) => id !== resolved.core.id);
+    const members = new Map(ids.map((id) => [id, configuration.nodes[id]?.address ?? ""]));
+    this.peers = new Map([...this.peers, ...members]);
+    transport.setPeers(this.peers);
+    this.cancelDisconnect();
+    if (this.peers.size === members.size) return;
+    this.cancelDisconnect = clock.schedule(2 * resolved.core.electionTimeoutMaxMs, () => {
+      this.peers = members;
+      transport.setPeers(members);
+    });
+  }
+
+  /**
+   * Handles a fatal error. No further turn runs. `onFault` is called in a microtask, after the current turn has ended.
+   */
+  private fail(operation: string, error: unknown): void {
+    if (this.hasEnded) return;
+    this.hasEnded = true;
+    this.loop.close();
+    this.applier.close();
+    // Use a promise, because fake timers in tests would intercept `queueMicrotask`.
+    void Promise.resolve().then(() => this.options.onFault(operation, error));
+  }
+}
+
+/**
+ * Runs a last turn, in which the core ends its leadership, and returns the events of that turn. If the node has failed
+ * because the core threw, the core may throw again. In that case there are no events.
+ */
+function halt(core: RaftCore, now: number, reason: "stopped" | "fatalError"): readonly RaftEventBody[] {
+  try {
+    return core.turn(now, [{ type: "halt", reason }]).events;
+  } catch {
+    return [];
+  }
+}
+
+/** Detects slow writes before they complete. */
+export class WriteWatch {
+  /** The start times of all writes that are not complete, oldest first. Writes complete in order. */
+  private readonly starts = new Queue<number>();
+  /** True from the time `check` finds a stalled write until that write completes. */
+  isStalled = false;
+
+  constructor(private readonly stallMs: number) {}
+
+  begin(now: number): void {
+    this.starts.push(now);
+  }
+
+  complete(): void {
+    this.starts.shift();
+    this.isStalled = false;
+  }
+
+  /**
+   * Returns how long the oldest incomplete write has been running, in ms. Returns 0 if that is less than `stallMs`, or
+   * if this stall was already reported.
+   */
+  check(now: number): number {
+    const started = this.starts.first;
+    if (started === undefined || this.isStalled || now - started < this.stallMs) return 0;
+    this.isStalled = true;
+    return now - started;
+  }
+}

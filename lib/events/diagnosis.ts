@@ -1,0 +1,77 @@
+import {
+  NotLeaderError,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  TimeoutError,
+} from "../base/errors.js";
+import { type Configuration, isMember } from "../core/configuration.js";
+import type { NodeId } from "../core/entry.js";
+import type { Founding } from "../core/founding.js";
+import type { RaftMetrics } from "./metrics.js";
+
+/** A node's knowledge of its cluster. */
+interface ClusterView extends Pick<RaftMetrics, "nodeId" | "leaderId" | "unreachable"> {
+  readonly configuration: Configuration;
+  /** The progress of founding (bootstrapping) a new cluster; null if the node is not founding one. */
+  readonly founding: Readonly<Founding> | null;
+}
+
+/** Says why calls make no progress on a node, and what to do. The text becomes part of an error message. */
+export function diagnose(view: ClusterView): string {
+  const { nodeId, leaderId, configuration, founding } = view;
+  const { voters, votersOutgoing } = founding?.configuration ?? configuration;
+  const others = [...new Set([...voters, ...votersOutgoing])].filter((id) => id !== nodeId);
+  const outage = describeOutage(others, view.unreachable);
+  if (leaderId !== null) {
+    const advice = "check the network, the disks and the state machine, or raise timeoutMs";
+    return `${leaderId === nodeId ? "this node" : leaderId} is the leader, but ${outage ?? `the cluster is slow; ${advice}`}`;
+  }
+  if (founding !== null) {
+    if (outage === null && founding.reported !== "") return `no leader, because ${founding.reported}`;
+    const silent = others.filter((id) => !founding.answers.has(id));
+    const wait = silent.length === 0 ? "retry shortly" : `no answer yet from ${listed(silent)}; start every peer`;
+    return `no leader, because a new cluster is founded only when all its peers are running; ${outage ?? wait}`;
+  }
+  if (!isMember(configuration, nodeId))
+    return "no leader, because this node is in no cluster; to create a cluster, start every node listed in `peers`; to join a cluster, call changeMembership() on one of its members";
+  return `no leader is known; ${outage ?? `an election needs a majority of ${listed(voters)}; retry shortly`}`;
+}
+
+/**
+ * Like `diagnose`, but works from the metrics, for code outside the node. `lastError` is for callers that retry: it is
+ * the error from their latest attempt. That error may have details that the metrics lack, such as which peers of a new
+ * cluster have not answered.
+ */
+export function diagnoseMetrics(metrics: RaftMetrics, lastError?: unknown): string {
+  const { nodeId, leaderId, unreachable, membership } = metrics;
+  const configuration = membership.effective;
+  const current = diagnose({ nodeId, leaderId, unreachable, configuration, founding: null });
+  if (leaderId === null && isMember(configuration, nodeId)) return current;
+  if (lastError instanceof TimeoutError || lastError instanceof ProposalIndeterminateError)
+    return lastError.diagnosis ?? current;
+  const isRefusal =
+    lastError instanceof NotLeaderError ||
+    lastError instanceof OverloadedError ||
+    lastError instanceof ProposalRejectedError;
+  return isRefusal ? lastError.message : current;
+}
+
+/** For example "b and c are unreachable (ECONNREFUSED); start …". Returns null if all `peers` are reachable. */
+function describeOutage(peers: readonly NodeId[], unreachable: ClusterView["unreachable"]): string | null {
+  const byReason = new Map<string, NodeId[]>();
+  for (const peer of peers.filter((id) => Object.hasOwn(unreachable, id))) {
+    const error = unreachable[peer] ?? "";
+    const reason = /^(?:connect|read|write) (E[A-Z]+)\b/.exec(error)?.[1] ?? error;
+    byReason.set(reason, [...(byReason.get(reason) ?? []), peer]);
+  }
+  if (byReason.size === 0) return null;
+  const findings = [...byReason].map(
+    ([reason, ids]) => `${listed(ids)} ${ids.length === 1 ? "is" : "are"} unreachable (${reason})`,
+  );
+  return `${findings.join(", ")}; start the missing nodes, or check their addresses`;
+}
+
+function listed(ids: readonly NodeId[]): string {
+  return ids.join(", ").replace(/, (?=[^,]*$)/, " and ");
+}

@@ -1,0 +1,236 @@
+import type { Observable } from "rxjs";
+import { type Configuration, NO_CONFIGURATION } from "../core/configuration.js";
+import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../core/entry.js";
+import type { ReplicationState, Role } from "../core/events.js";
+
+/**
+ * The state of one node as a plain frozen object. Every field is computed from the node's events, so a recording of the
+ * events gives the same metrics on any machine. Fields whose names end in `At` are times on the node's monotonic clock,
+ * in ms.
+ */
+export interface RaftMetrics {
+  /** The `seq` of the last event that these metrics include; 0 before the first event. */
+  readonly seq: number;
+  readonly nodeId: NodeId;
+  readonly runId: string;
+  readonly runningState: "initial" | "running" | "stopped" | "failed";
+  /** The error that made the node fail; null if the node has not failed. */
+  readonly fatalError: string | null;
+  readonly role: Role;
+  readonly term: Term;
+  /** The vote on disk: the node that this node voted for in `persistedTerm`. */
+  readonly votedFor: NodeId | null;
+  /** The term on disk. It lags behind `term` until a new term has been written. */
+  readonly persistedTerm: Term;
+  readonly leaderId: NodeId | null;
+  /**
+   * True from `pauseElections()` until `resumeElections()`. Meanwhile the node leaves elections to the other voters.
+   */
+  readonly electionsPaused: boolean;
+  /**
+   * True once the node has stopped applying because it needs a newer version of the state machine (`ApplyingStopped`).
+   * The state machine then stays out of date, even if a snapshot from the leader advances `applied`.
+   */
+  readonly isOutdated: boolean;
+  /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile. */
+  readonly isStorageFull: boolean;
+  /** This node's leadership; null if this node is not the leader. */
+  readonly leadership: Leadership | null;
+  readonly lastLog: LogId;
+  readonly persisted: LogId;
+  readonly committed: LogId;
+  readonly applied: LogId;
+  readonly snapshot: LogId;
+  readonly compacted: LogId;
+  readonly membership: MembershipMetrics;
+  /** One entry for each peer while this node leads; otherwise empty. */
+  readonly replication: Readonly<Record<NodeId, PeerMetrics>>;
+  /** Peers to which the connection was lost or could not be made, each with the reason. */
+  readonly unreachable: Readonly<Record<NodeId, string>>;
+  /**
+   * The leader sends heartbeats to all peers in rounds. This is the start time of the latest round that a quorum has
+   * answered. Null before the first such round, and while this node does not lead.
+   */
+  readonly lastQuorumAckAt: number | null;
+  readonly counters: RaftCounters;
+  readonly latencies: RaftLatencies;
+  /** The number of proposals made on this node that are in the leader's log but have no result yet. */
+  readonly pendingProposals: number;
+  /** The longest stall reported by `EventLoopStalled`, in ms; 0 if there was none. */
+  readonly eventLoopStallMaxMs: number;
+}
+
+/** This node's leadership in one term. */
+export interface Leadership {
+  readonly term: Term;
+  readonly sinceAt: number;
+  /**
+   * The index of the no-op entry with which this leader began its term (paper §8). Once this entry is committed, all
+   * earlier entries are committed too.
+   */
+  readonly noopIndex: LogIndex;
+  /**
+   * True once an entry of this term is committed and a quorum has acknowledged this leader. From then on, `whileLeader`
+   * runs its job while the lease is valid.
+   */
+  readonly established: boolean;
+  /** True while the leader's lease is valid. Then `lease` reads need no round trip (thesis §6.4.1). */
+  readonly leaseValid: boolean;
+}
+
+/** The members of the cluster: the configuration in force and the committed one. */
+export interface MembershipMetrics {
+  /** The configuration in force: the last one in the log, even if it is not committed yet (thesis §4.1). */
+  readonly effective: Configuration;
+  readonly effectiveIndex: LogIndex;
+  readonly committed: Configuration;
+  readonly committedIndex: LogIndex;
+}
+
+/** The replication progress of one peer, as this leader knows it (paper, figure 2: "volatile state on leaders"). */
+export interface PeerMetrics {
+  readonly state: ReplicationState;
+  /** The last index that is known to be on the peer's disk (`matchIndex`). */
+  readonly matched: LogIndex;
+  /** The index of the next entry to send (`nextIndex`). */
+  readonly next: LogIndex;
+  /** The number of appends that the peer has not acknowledged yet; 0 unless `state` is `replicate`. */
+  readonly inFlight: number;
+  /** The time of the peer's latest answer to a heartbeat round; null before the first answer. */
+  readonly lastContactAt: number | null;
+  /** The last known round-trip time of a heartbeat, ms; null before the first answer. */
+  readonly rttMs: number | null;
+}
+
+/** Counters that begin at 0 when the node is created. */
+export interface RaftCounters {
+  readonly electionsStarted: number;
+  readonly electionsWon: number;
+  readonly electionsLost: number;
+  readonly proposalsAccepted: number;
+  /** Proposals that this node has sent to the leader, whatever the answer was. */
+  readonly proposalsForwarded: number;
+  readonly proposalsRejected: number;
+  readonly proposalsDropped: number;
+  readonly proposalsCommitted: number;
+  readonly readsServed: number;
+  /**
+   * The number of sessions that the state machine has opened. Sessions that were restored from a snapshot don't count.
+   */
+  readonly sessionsOpened: number;
+  readonly sessionsExpired: number;
+  readonly snapshotsSent: number;
+  readonly snapshotsReceived: number;
+  readonly messagesRejected: number;
+  readonly messagesDropped: number;
+  readonly subscriberErrors: number;
+  readonly entriesTruncated: number;
+  readonly storageStalls: number;
+}
+
+/** A summary of measured durations, in ms. */
+export interface LatencySummary {
+  readonly count: number;
+  readonly sumMs: number;
+  readonly maxMs: number;
+  readonly lastMs: number;
+}
+
+export interface RaftLatencies {
+  /** The duration of each write that made log entries durable. */
+  readonly append: LatencySummary;
+  /** The time from `propose` until the command is applied. Only the slowest proposal of each batch is measured. */
+  readonly commit: LatencySummary;
+  /** The time that the state machine takes to apply each batch. */
+  readonly apply: LatencySummary;
+  /** How long each forwarded proposal waited for the leader's answer. `commit` includes this time. */
+  readonly forward: LatencySummary;
+}
+
+/**
+ * The metrics before the first event.
+ *
+ * @example
+ * const metrics = recordedEvents.reduce(reduceMetrics, initialMetrics());
+ */
+export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
+  return Object.freeze({
+    seq: 0,
+    nodeId,
+    runId,
+    runningState: "initial",
+    fatalError: null,
+    role: "follower",
+    term: 0,
+    votedFor: null,
+    persistedTerm: 0,
+    leaderId: null,
+    electionsPaused: false,
+    isOutdated: false,
+    isStorageFull: false,
+    leadership: null,
+    lastLog: ORIGIN,
+    persisted: ORIGIN,
+    committed: ORIGIN,
+    applied: ORIGIN,
+    snapshot: ORIGIN,
+    compacted: ORIGIN,
+    membership: Object.freeze({
+      effective: NO_CONFIGURATION,
+      effectiveIndex: 0,
+      committed: NO_CONFIGURATION,
+      committedIndex: 0,
+    }),
+    replication: Object.freeze({}),
+    unreachable: Object.freeze({}),
+    lastQuorumAckAt: null,
+    counters: ZERO_COUNTERS,
+    latencies: Object.freeze({ append: NO_LATENCY, commit: NO_LATENCY, apply: NO_LATENCY, forward: NO_LATENCY }),
+    pendingProposals: 0,
+    eventLoopStallMaxMs: 0,
+  });
+}
+
+const NO_LATENCY: LatencySummary = Object.freeze({ count: 0, sumMs: 0, maxMs: 0, lastMs: 0 });
+
+const ZERO_COUNTERS: RaftCounters = Object.freeze({
+  electionsStarted: 0,
+  electionsWon: 0,
+  electionsLost: 0,
+  proposalsAccepted: 0,
+  proposalsForwarded: 0,
+  proposalsRejected: 0,
+  proposalsDropped: 0,
+  proposalsCommitted: 0,
+  readsServed: 0,
+  sessionsOpened: 0,
+  sessionsExpired: 0,
+  snapshotsSent: 0,
+  snapshotsReceived: 0,
+  messagesRejected: 0,
+  messagesDropped: 0,
+  subscriberErrors: 0,
+  entriesTruncated: 0,
+  storageStalls: 0,
+});
+
+/** An Observable whose current value can be read at any time. */
+export interface ObservableValue<T> extends Observable<T> {
+  /** The value that a new subscriber would receive first. It can also be read after the stream has ended. */
+  readonly value: T;
+}
+
+/** The node's role, term and vote, the leader and the members. */
+export type ServerMetrics = Pick<
+  RaftMetrics,
+  "nodeId" | "runningState" | "role" | "term" | "votedFor" | "leaderId" | "leadership" | "membership"
+>;
+
+/** The commit index and the other positions in the log, and the number of pending proposals. */
+export type DataMetrics = Pick<
+  RaftMetrics,
+  "lastLog" | "persisted" | "committed" | "applied" | "snapshot" | "compacted" | "pendingProposals"
+>;
+
+/** The unreachable peers and, while this node leads, the replication progress of every peer. */
+export type ReplicationMetrics = Pick<RaftMetrics, "replication" | "unreachable" | "lastQuorumAckAt">;

@@ -1,0 +1,252 @@
+import {
+  defer,
+  distinctUntilChanged,
+  endWith,
+  filter,
+  firstValueFrom,
+  map,
+  merge,
+  mergeMap,
+  NEVER,
+  Observable,
+  of,
+  type OperatorFunction,
+  scan,
+  take,
+  throwError,
+  throwIfEmpty,
+  timer,
+} from "rxjs";
+import { checkSignal, MAX_TIMER_MS } from "../base/call.js";
+import { collectProblems, nearestName, refuseNonNode, unknownOptions } from "../base/check.js";
+import { ConfigError, StoppedError, TimeoutError } from "../base/errors.js";
+import type { CallSignal } from "../base/ports.js";
+import type { LogIndex, NodeId, Term } from "../core/entry.js";
+import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
+import { diagnoseMetrics } from "./diagnosis.js";
+import { reduceLeadership } from "./metrics-rules.js";
+import type { Leadership, MembershipMetrics, ObservableValue, RaftMetrics } from "./metrics.js";
+import { EVENT_TYPES, isEventType } from "./text.js";
+
+/** The part of a node that the operators use. Recorded events and metrics can take the place of a real node. */
+export interface ObservedNode {
+  readonly events: Observable<RaftEvent>;
+  readonly metrics: ObservableValue<RaftMetrics>;
+}
+
+/**
+ * Passes only events of the given kinds, and narrows their type. The compiler reports a misspelt kind.
+ *
+ * @throws {ConfigError} if a kind is unknown.
+ * @example
+ * node.events
+ *   .pipe(ofType('NewLeader', 'MembershipCommitted'))
+ *   .subscribe({
+ *     next: (event) => console.log(event.type === 'NewLeader' ? event.leaderId : event.configuration.voters),
+ *     error: console.error,
+ *   });
+ */
+export function ofType<K extends EventType>(...types: readonly [K, ...K[]]): OperatorFunction<RaftEvent, EventOf<K>> {
+  const wanted: readonly string[] = types;
+  for (const value of types as readonly unknown[]) {
+    if (typeof value === "string" && isEventType(value)) continue;
+    const nearest = typeof value === "string" ? nearestName(value, EVENT_TYPES) : null;
+    const advice = nearest === null ? "pass each kind as an argument of its own" : `did you mean ${nearest}?`;
+    throw new ConfigError([{ option: "type", value, allowed: `a kind of event from EVENT_TYPES; ${advice}` }]);
+  }
+  return filter((event): event is EventOf<K> & RaftEvent => wanted.includes(event.type));
+}
+
+/** The current leader and term, as this node knows them. `leaderId` is null while this node knows no leader. */
+export interface KnownLeader {
+  readonly leaderId: NodeId | null;
+  readonly term: Term;
+}
+
+/**
+ * Emits the leader that this node knows: first on subscription, then whenever the leader or the term changes. Does not
+ * emit a change that the node reverts in the same turn. To see every change, use `ofType('NewLeader', 'LeaderLost')`.
+ * Completes when the node stops, and errors if the node fails.
+ *
+ * @example
+ * leaderChanges(node).subscribe({
+ *   next: ({ leaderId, term }) => console.log(`term ${term}: ${leaderId ?? 'no leader'}`),
+ *   error: console.error,
+ * });
+ */
+export function leaderChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownLeader> {
+  refuseNonNode(node, "metrics");
+  return node.metrics.pipe(
+    distinctUntilChanged((a, b) => a.leaderId === b.leaderId && a.term === b.term),
+    map(({ leaderId, term }) => ({ leaderId, term })),
+  );
+}
+
+/** This node's role and term. */
+export interface KnownRole {
+  readonly role: Role;
+  readonly term: Term;
+}
+
+/**
+ * Emits this node's role: first on subscription, then whenever the role changes. Does not emit a change that the node
+ * reverts in the same turn, with one exception: if a leader steps down and is elected again, `leader` is emitted with
+ * the new term. To see every change, use `ofType('RoleChanged')`. Completes when the node stops, and errors if the node
+ * fails.
+ *
+ * @example
+ * roleChanges(node).subscribe({
+ *   next: ({ role, term }) => console.log(`${role} since term ${term}`),
+ *   error: console.error,
+ * });
+ */
+export function roleChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownRole> {
+  refuseNonNode(node, "metrics");
+  return node.metrics.pipe(
+    distinctUntilChanged(isSameRole),
+    map(({ role, term }) => ({ role, term })),
+  );
+}
+
+function isSameRole(a: RaftMetrics, b: RaftMetrics): boolean {
+  return a.role === b.role && a.leadership?.term === b.leadership?.term;
+}
+
+/**
+ * Emits the members of the cluster: first on subscription, then whenever the configuration in force or the committed
+ * configuration changes. Does not emit a change that the node reverts in the same turn. Completes when the node stops,
+ * and errors if the node fails.
+ *
+ * @example
+ * membershipChanges(node).subscribe({
+ *   next: ({ effective }) => console.log('voters:', effective.voters.join(', ')),
+ *   error: console.error,
+ * });
+ */
+export function membershipChanges(node: Pick<ObservedNode, "metrics">): Observable<MembershipMetrics> {
+  refuseNonNode(node, "metrics");
+  return node.metrics.pipe(
+    map(({ membership }) => membership),
+    distinctUntilChanged(),
+  );
+}
+
+export interface WaitOptions {
+  /** The longest wait, 0 to 2 147 483 647 ms. Default: no limit. */
+  readonly timeoutMs?: number;
+  readonly signal?: CallSignal;
+}
+
+/**
+ * Waits until the node's metrics satisfy the predicate, then resolves with these metrics. The predicate is called at
+ * once, then whenever the metrics have changed.
+ *
+ * The promise rejects with:
+ * @throws {TimeoutError} after `timeoutMs`.
+ * @throws the signal's reason if the signal aborts, or if it was aborted before the call.
+ * @throws {StoppedError} if the node stops first, and the node's FatalError if it fails first.
+ * @throws the exception of the predicate, if it throws.
+ * @throws {ConfigError} if an argument is wrong.
+ *
+ * @example
+ * await waitFor(node, ({ leaderId }) => leaderId !== null, { timeoutMs: 5000 });
+ */
+export function waitFor(
+  node: Pick<ObservedNode, "metrics">,
+  predicate: (metrics: RaftMetrics) => boolean,
+  options: WaitOptions = {},
+): Promise<RaftMetrics> {
+  const problems = unknownOptions(options, ["timeoutMs", "signal"]);
+  collectProblems(problems, () => refuseNonNode(node, "metrics"));
+  collectProblems(problems, () => checkSignal((options as WaitOptions | null)?.signal));
+  if (typeof predicate !== "function")
+    problems.push({ option: "predicate", value: predicate, allowed: "a function (metrics) => boolean" });
+  if (problems.length > 0) return Promise.reject(new ConfigError(problems));
+  const { timeoutMs, signal } = options;
+  if (timeoutMs !== undefined && !(timeoutMs >= 0 && timeoutMs <= MAX_TIMER_MS))
+    return Promise.reject(
+      new ConfigError([{ option: "timeoutMs", value: timeoutMs, allowed: `0 to ${MAX_TIMER_MS}` }]),
+    );
+  const satisfied = node.metrics.pipe(
+    filter((metrics) => predicate(metrics)),
+    take(1),
+    throwIfEmpty(() => new StoppedError(node.metrics.value.runningState)),
+  );
+  return firstValueFrom(merge(aborted(signal), satisfied, timedOut(node, timeoutMs)).pipe(take(1)));
+}
+
+/** Errors with the signal's reason when the signal aborts. */
+export function aborted(signal: CallSignal | undefined): Observable<never> {
+  if (signal === undefined) return NEVER;
+  return new Observable((subscriber) => {
+    const abort = () => subscriber.error(signal.reason);
+    if (signal.aborted) return abort();
+    signal.addEventListener("abort", abort);
+    return () => signal.removeEventListener("abort", abort);
+  });
+}
+
+function timedOut(node: Pick<ObservedNode, "metrics">, timeoutMs: number | undefined): Observable<never> {
+  if (timeoutMs === undefined) return NEVER;
+  const timeoutError = (): TimeoutError => {
+    const metrics = node.metrics.value;
+    const lacksLeader = metrics.leaderId === null && metrics.runningState === "running";
+    return new TimeoutError("waitFor", timeoutMs, lacksLeader ? { diagnosis: diagnoseMetrics(metrics) } : {});
+  };
+  return timer(timeoutMs).pipe(mergeMap(() => throwError(timeoutError)));
+}
+
+/** This node's leadership while `whileLeader` runs a job. */
+export interface ActiveLeadership {
+  readonly term: Term;
+  /**
+   * A number that grows with each new leader of the cluster. Send the token with every write that the job makes to an
+   * external system. That system must remember the greatest token that it has seen, and refuse writes with a smaller
+   * one. This stops the writes of a former leader that was paused and does not know yet that it was replaced.
+   */
+  readonly fencingToken: number;
+  readonly noopIndex: LogIndex;
+  /** The time at which this node became leader, in ms of its monotonic clock. */
+  readonly sinceAt: number;
+}
+
+/**
+ * Emits the current leadership while a `whileLeader` job may run on this node, and null otherwise. Emits on
+ * subscription and at every change. Emits a final null when the node stops.
+ */
+export function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
+  return defer(() => {
+    const { seq, leadership } = node.metrics.value;
+    // `of(null)` makes `scan` emit the initial leadership, which may start a job at once. `merge` subscribes to
+    // `node.events` first, so that no event is missed while the job starts.
+    //
+    // `scan` skips the events up to `seq`, because the initial leadership already reflects them. Such events arrive if
+    // this subscription was made in an event handler: the node updates its metrics for a whole turn before it publishes
+    // the turn's events.
+    return merge(node.events, of(null)).pipe(
+      scan<RaftEvent | null, Leadership | null>(
+        (now, event) => (event === null || event.seq <= seq ? now : reduceLeadership(now, event, event.at)),
+        leadership,
+      ),
+      map((now) =>
+        now !== null && now.established && now.leaseValid && isCurrent(node.metrics.value, now) ? now : null,
+      ),
+      distinctUntilChanged((a, b) => a?.term === b?.term),
+      map((now) =>
+        now === null
+          ? null
+          : { term: now.term, fencingToken: now.term, noopIndex: now.noopIndex, sinceAt: now.sinceAt },
+      ),
+      endWith(null),
+    );
+  });
+}
+
+/**
+ * True if the state machine is not outdated (see `OutdatedError`) and has applied all entries before the leader's no-op
+ * entry, that is, all entries from earlier terms. A job that started sooner would see stale state, and could repeat
+ * finished work.
+ */
+function isCurrent({ applied, isOutdated }: RaftMetrics, { noopIndex }: Leadership): boolean {
+  return !isOutdated && applied.index >= noopIndex - 1;
+}

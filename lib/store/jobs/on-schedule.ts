@@ -1,0 +1,316 @@
+import { firstValueFrom, isObservable, lastValueFrom, Observable, takeUntil } from "rxjs";
+import { type Applied, type CallOptions, MAX_TIMER_MS } from "../../base/call.js";
+import { unknownOptions } from "../../base/check.js";
+import {
+  ConfigError,
+  JobError,
+  NotLeaderError,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  StoppedError,
+  TimeoutError,
+} from "../../base/errors.js";
+import { aborted, type ObservedNode } from "../../events/operators.js";
+import {
+  isScheduleName,
+  MAX_NAME_LENGTH,
+  type ScheduleCommand,
+  type ScheduleProgress,
+} from "../sessions/schedule-table.js";
+import type { SessionResult } from "../sessions/session-machine.js";
+import { Slots } from "./slots.js";
+import {
+  isAbort,
+  type Job,
+  JOB_OPTIONS,
+  type JobContext,
+  type JobOptions,
+  jobProblems,
+  JobRunner,
+  type JobSettings,
+  jobSettings,
+  nodeOf,
+  outOfRange,
+} from "./while-leader.js";
+
+/** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
+export interface ScheduleNode extends ObservedNode {
+  readonly propose: (command: ScheduleCommand, options?: CallOptions) => Promise<Applied<SessionResult<unknown>>>;
+  /**
+   * The names of this node's schedules; null if its state machine was not created with `withSessions`.
+   * @internal
+   */
+  readonly scheduleNames?: Set<string> | null;
+}
+
+/** The argument of a scheduled job. */
+export interface SlotContext extends JobContext {
+  /**
+   * The planned time of this run, called its slot. It is the same in every attempt, so it can serve as an idempotency
+   * key.
+   */
+  readonly slot: Date;
+  /** The number of this attempt at the slot, from 1. Attempts on other nodes count too. */
+  readonly attempt: number;
+}
+
+export interface ScheduleOptions extends JobOptions {
+  /** The schedule's key in the replicated state, 1 to 200 characters. Default: the expression. */
+  readonly name?: string;
+  /** The IANA time zone of the expression, such as `Europe/Berlin`. Default `UTC`, not the machine's zone. */
+  readonly timeZone?: string;
+  /** A slot is given up after this many failed or interrupted attempts. With 1, no slot starts twice. Default 5. */
+  readonly maxAttempts?: number;
+  /**
+   * How late a slot may start, in ms. A slot that is later than this is skipped if the time of the next slot has also
+   * come. May be Infinity. Default 60 000.
+   */
+  readonly catchUpMs?: number;
+  /**
+   * If a new leader finds an unfinished slot, it gives the former leader this many ms to finish the slot. If the slot
+   * is still unfinished then, the new leader runs it again. Default 5 000.
+   */
+  readonly handoverMs?: number;
+}
+
+const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs", "handoverMs"] as const;
+
+/**
+ * Runs a job on a cron schedule. Call this function on every node; only the leader runs the job. Each scheduled time is
+ * called a slot. The leader records the start of a slot in the replicated state, runs the job, and records that the
+ * slot is finished. Slots run in order, one at a time. A finished slot never runs again.
+ *
+ * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. If the job returns
+ * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, the job must
+ * throw, for example by calling `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError`
+ * when slots are skipped or given up.
+ *
+ * @param expression five fields from minute to weekday, optionally preceded by a field for seconds.
+ * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.
+ * @example
+ * onSchedule(store, '0 3 * * *', ({ slot, signal }) => sendReport(slot, signal), { name: 'report' });
+ */
+export function onSchedule(
+  node: ScheduleNode | { readonly node: ScheduleNode },
+  expression: string,
+  job: (context: SlotContext) => unknown,
+  options: ScheduleOptions = {},
+): Job {
+  const { name = expression, timeZone = "UTC", maxAttempts = 5, catchUpMs = 60_000, handoverMs = 5_000 } = options;
+  const slots = new Slots(expression, timeZone);
+  const problems = [
+    ...unknownOptions(options, OPTIONS),
+    ...jobProblems(node, job, options),
+    ...outOfRange("maxAttempts", maxAttempts, 1, Infinity),
+    ...outOfRange("catchUpMs", catchUpMs, 0, Infinity),
+    ...outOfRange("handoverMs", handoverMs, 0, MAX_TIMER_MS),
+    ...(isScheduleName(name) ? [] : [{ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` }]),
+  ];
+  if (problems.length > 0) throw new ConfigError(problems);
+
+  const releaseName = reserveName(nodeOf(node), name);
+  const settings = { ...jobSettings(`the schedule "${name}"`, options), name, maxAttempts, catchUpMs, handoverMs };
+  const schedule = new Schedule(nodeOf(node), slots, job, settings);
+  const runner = new JobRunner(nodeOf(node), (context) => schedule.lead(context), settings);
+  let stopped: Promise<void> | undefined;
+  return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
+}
+
+/**
+ * Reserves a name on this node, and returns a function that releases it. Names must be unique, or two schedules would
+ * share one progress record and both run each slot.
+ */
+function reserveName(node: ScheduleNode, name: string): () => void {
+  const names = node.scheduleNames ?? null;
+  if (names === null) throw noSessionsError(node);
+  if (names.has(name))
+    throw new ConfigError([{ option: "name", value: name, allowed: "a name that no other schedule of this node has" }]);
+  names.add(name);
+  return () => void names.delete(name);
+}
+
+function noSessionsError(node: ScheduleNode): ConfigError {
+  const allowed = "a store, or a node whose state machine was created with withSessions";
+  return new ConfigError([{ option: "node", value: node.metrics.value.nodeId, allowed }]);
+}
+
+type Settings = JobSettings & Required<Pick<ScheduleOptions, "name" | "maxAttempts" | "catchUpMs" | "handoverMs">>;
+
+/** A waiting schedule reads the wall clock this often, because the clock may be adjusted during the wait. */
+const CLOCK_CHECK_MS = 10_000;
+/** If the last finished slot is more than this far in the future, the schedule reports that a clock is wrong. */
+const MAX_CLOCK_DIFFERENCE_MS = 60_000;
+/** The pause before a command is proposed again. */
+const REPEAT_MS = 100;
+/** A node that has lost its leadership gives up recording a slot as finished after trying for this long. */
+const FINISH_MS = 5_000;
+/** Errors after which a retry may succeed, on this node or on the next leader. */
+const TEMPORARY_ERRORS = [
+  NotLeaderError,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  StoppedError,
+  TimeoutError,
+];
+
+/** One schedule on one node. */
+class Schedule {
+  private readonly createdAt: number;
+  /** The last slot whose job has returned on this node. The cluster may not have recorded it as finished yet. */
+  private completedSlot: number | null = null;
+
+  constructor(
+    private readonly node: ScheduleNode,
+    private readonly slots: Slots,
+    private readonly job: (context: SlotContext) => unknown,
+    private readonly settings: Settings,
+  ) {
+    this.createdAt = Math.floor(settings.clock.wallTime());
+  }
+
+  /** Runs slots while this node leads, until the signal aborts. */
+  async lead(context: JobContext): Promise<void> {
+    const { signal } = context;
+    let progress = await this.takeOver(signal);
+    while (!signal.aborted) {
+      const { slot, attempt } = progress; // `attempt` is 0 if no slot is unfinished
+      if (attempt === 0) progress = await this.run(await this.nextSlot(slot, signal), 1, context);
+      else if (slot === this.completedSlot) progress = await this.finish(slot, signal);
+      else if (attempt < this.settings.maxAttempts) progress = await this.run(slot, attempt + 1, context);
+      else {
+        this.report(
+          "gaveUp",
+          `gives up the slot ${iso(slot)}: attempt ${attempt} has failed or was interrupted; check whether its work is done`,
+        );
+        progress = await this.finish(slot, signal);
+      }
+    }
+  }
+
+  /**
+   * Reads the schedule's progress from the replicated state. If a slot is unfinished, gives the former leader
+   * `handoverMs` to finish it.
+   */
+  private async takeOver(signal: AbortSignal): Promise<ScheduleProgress> {
+    const { clock, name, handoverMs } = this.settings;
+    const deadline = clock.now() + handoverMs;
+    for (let pauseMs = REPEAT_MS; ; pauseMs *= 2) {
+      const progress = await this.record({ type: "openSchedule", name, slot: this.createdAt }, signal);
+      if (progress.attempt === 0 || progress.slot === this.completedSlot || clock.now() >= deadline) return progress;
+      await this.pause(Math.min(pauseMs, deadline - clock.now()), signal);
+    }
+  }
+
+  /** Waits until a slot after `finished` is due, and returns that slot. */
+  private async nextSlot(finished: number, signal: AbortSignal): Promise<number> {
+    const { clock, catchUpMs } = this.settings;
+    if (finished > clock.wallTime() + MAX_CLOCK_DIFFERENCE_MS)
+      this.report(
+        "clock",
+        `waits, because its recorded progress is at ${iso(finished)}, which is in the future; correct the clocks, or give the schedule a new name`,
+      );
+    const first = this.slots.after(finished);
+    while (clock.wallTime() < first) await this.pause(Math.min(first - clock.wallTime(), CLOCK_CHECK_MS), signal);
+    const slot = this.slots.due(first, Math.floor(clock.wallTime()), catchUpMs);
+    if (slot > first)
+      this.report(
+        "skipped",
+        `skips from ${iso(first)} to ${iso(slot)}, because the earlier slots are more than ${catchUpMs} ms late; raise catchUpMs to run such slots`,
+      );
+    return slot;
+  }
+
+  /** Makes one attempt at a slot. */
+  private async run(slot: number, attempt: number, context: JobContext): Promise<ScheduleProgress> {
+    const { name, maxAttempts, report, retryDelayMs } = this.settings;
+    const { signal, term } = context;
+    const progress = await this.record({ type: "startSlot", name, slot, attempt, term }, signal);
+    if (signal.aborted || progress.slot !== slot || progress.attempt !== attempt || progress.term !== term)
+      return progress;
+    try {
+      await this.callJob({ ...context, slot: new Date(slot), attempt });
+    } catch (error) {
+      if (!isAbort(error, signal)) report(error);
+      if (attempt < maxAttempts) await this.pause(retryDelayMs(attempt), signal);
+      return progress;
+    }
+    this.completedSlot = slot;
+    return await this.finish(slot, signal);
+  }
+
+  /**
+   * Calls the job with a new signal for each attempt. `context.signal` lasts as long as the leadership, so abort
+   * listeners that the job adds would pile up on it.
+   */
+  private async callJob(context: SlotContext): Promise<void> {
+    const controller = new AbortController();
+    const abort = (): void => controller.abort(context.signal.reason);
+    context.signal.addEventListener("abort", abort);
+    try {
+      const result = await this.job({ ...context, signal: controller.signal });
+      if (!isObservable(result)) return;
+      controller.signal.throwIfAborted();
+      await lastValueFrom(result.pipe(takeUntil(aborted(controller.signal))), { defaultValue: null });
+    } catch (error) {
+      abort();
+      throw error;
+    } finally {
+      context.signal.removeEventListener("abort", abort);
+    }
+  }
+
+  /**
+   * Records the end of a slot. Keeps trying for a while even if the signal aborts, so that the next leader does not
+   * repeat the slot.
+   */
+  private async finish(slot: number, signal: AbortSignal): Promise<ScheduleProgress> {
+    const { clock, name } = this.settings;
+    const deadline = clock.now() + FINISH_MS;
+    do {
+      const progress = await this.propose({ type: "finishSlot", name, slot }, { timeoutMs: FINISH_MS });
+      if (progress !== null) return progress;
+      await this.pause(REPEAT_MS);
+    } while (!signal.aborted || (clock.now() < deadline && this.node.metrics.value.runningState === "running"));
+    const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
+    throw new JobError("unrecorded", message);
+  }
+
+  /** Proposes a command until it is applied. @throws the signal's reason. */
+  private async record(command: ScheduleCommand, signal: AbortSignal): Promise<ScheduleProgress> {
+    for (;;) {
+      const progress = await this.propose(command, { signal });
+      if (progress !== null) return progress;
+      await this.pause(REPEAT_MS, signal);
+    }
+  }
+
+  /** Returns null after a temporary error. */
+  private async propose(command: ScheduleCommand, options: CallOptions): Promise<ScheduleProgress | null> {
+    try {
+      const { value } = await this.node.propose(command, options);
+      if (value?.type === "schedule") return value;
+    } catch (error) {
+      if (TEMPORARY_ERRORS.some((kind) => error instanceof kind)) return null;
+      throw error;
+    }
+    throw noSessionsError(this.node);
+  }
+
+  /** @throws the signal's reason. */
+  private pause(delayMs: number, signal?: AbortSignal): Promise<void> {
+    const elapsed = new Observable<void>((subscriber) =>
+      this.settings.clock.schedule(delayMs, () => subscriber.next()),
+    );
+    return firstValueFrom(elapsed.pipe(takeUntil(aborted(signal))));
+  }
+
+  private report(reason: JobError["reason"], text: string): void {
+    this.settings.report(new JobError(reason, `the schedule "${this.settings.name}" ${text}`));
+  }
+}
+
+function iso(time: number): string {
+  return new Date(time).toISOString();
+}

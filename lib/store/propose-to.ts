@@ -1,0 +1,217 @@
+import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
+import type { Applied } from "../base/call.js";
+import { refuseNonNode, refuseUnknownOptions } from "../base/check.js";
+import { ConfigError, type ConfigProblem, OverloadedError } from "../base/errors.js";
+import { Queue } from "../core/queue.js";
+import { DEFAULT_LIMITS } from "../engine/options.js";
+import type { RaftNode } from "../node/raft-node.js";
+import { PendingBytes } from "./pending-bytes.js";
+
+/** A node or a client session. Use a session if each command must take effect exactly once. */
+export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
+
+export interface ProposeToOptions {
+  /** The maximum number of commands in flight. A command counts until its result is emitted. Default 64. */
+  readonly concurrency?: number;
+  /**
+   * How many commands may queue up while `concurrency` commands are in flight. Exceeding this limit ends the
+   * stream with an OverloadedError. Use `Infinity` for a finite source. Default 100 000.
+   */
+  readonly maxQueued?: number;
+  /**
+   * Like `maxQueued`, but limits the estimated total size of the queued commands, in bytes. Default 64 MiB, or
+   * `Infinity` if `maxQueued` is `Infinity`.
+   */
+  readonly maxQueuedBytes?: number;
+  /**
+   * The time limit of each proposal, ms. The time in the queue does not count. Default: the time limit that the node or
+   * session uses.
+   */
+  readonly timeoutMs?: number;
+  /**
+   * `throw` (default): the stream errors with the first failure, after it has emitted the results of all earlier
+   * commands. `emit`: the stream emits a failure as a value, in the place of the result, and continues.
+   */
+  readonly onError?: "throw" | "emit";
+}
+
+/** The outcome of one command, with `onError: 'emit'`. */
+export type Proposed<C, R> =
+  | { readonly ok: true; readonly command: C; readonly applied: Applied<R> }
+  | { readonly ok: false; readonly command: C; readonly error: unknown };
+
+/**
+ * Proposes every command of the source and emits the results in the order of the commands.
+ *
+ *     source        ─a─b─c────────────
+ *     proposeTo     ─────A─B─C────────
+ *
+ * RxJS has no backpressure, so commands that arrive too fast wait in a queue of limited size. If the source
+ * errors, the stream errors at once. If the source completes, the stream completes after the last result. If the stream
+ * ends early, it drops the queued commands and aborts the pending proposals. An aborted proposal may still take effect.
+ * The queue does not copy the commands, so the source must not change a command after emitting it.
+ *
+ * @throws {ConfigError} if an option is invalid.
+ * @example
+ * from(readings).pipe(proposeTo(node, { concurrency: 16 })).subscribe({
+ *   next: ({ index, value }) => console.log(index, value),
+ *   error: console.error,
+ * });
+ */
+export function proposeTo<C, R>(
+  proposer: Proposer<C, R>,
+  options: ProposeToOptions & { readonly onError: "emit" },
+): OperatorFunction<C, Proposed<C, R>>;
+export function proposeTo<C, R>(
+  proposer: Proposer<C, R>,
+  options?: ProposeToOptions & { readonly onError?: "throw" },
+): OperatorFunction<C, Applied<R>>;
+export function proposeTo<C, R>(
+  proposer: Proposer<C, R>,
+  options: ProposeToOptions = {},
+): OperatorFunction<C, Proposed<C, R> | Applied<R>> {
+  refuseNonNode(proposer, "propose");
+  refuseUnknownOptions(options, ["concurrency", "maxQueued", "maxQueuedBytes", "timeoutMs", "onError"]);
+  const settings = checked(options);
+  return (source) =>
+    new Observable((subscriber) => {
+      const line = new ProposalLine(proposer, settings, subscriber);
+      subscriber.add(() => line.abort());
+      subscriber.add(
+        source.subscribe({
+          next: (command) => line.push(command),
+          error: (error: unknown) => subscriber.error(error),
+          complete: () => line.end(),
+        }),
+      );
+    });
+}
+
+type Settings = Readonly<Required<Omit<ProposeToOptions, "timeoutMs">>> & Pick<ProposeToOptions, "timeoutMs">;
+
+/** A proposed command whose outcome was not emitted yet. */
+interface Slot<C, R> {
+  /** Null until the proposal is settled. */
+  outcome: Proposed<C, R> | null;
+  /** Each command has its own controller, because Node.js warns of a memory leak if many calls listen to one signal. */
+  readonly controller: AbortController;
+}
+
+/** The commands of one subscription, in order. The first `concurrency` of them are proposed, the rest wait. */
+class ProposalLine<C, R> {
+  private readonly outstanding = new Queue<Slot<C, R>>();
+  private queue = new Queue<{ readonly command: C; readonly release: () => void }>();
+  private readonly queuedBytes: PendingBytes;
+  private isAdvancing = false;
+  private hasEnded = false;
+  private hasFailed = false;
+  private isOver = false;
+
+  constructor(
+    private readonly proposer: Proposer<C, R>,
+    private readonly settings: Settings,
+    private readonly subscriber: Subscriber<Proposed<C, R> | Applied<R>>,
+  ) {
+    this.queuedBytes = new PendingBytes(settings.maxQueuedBytes, "maxQueuedBytes");
+  }
+
+  push(command: C): void {
+    if (this.isOver || this.hasFailed) return;
+    const { concurrency, maxQueued } = this.settings;
+    if (this.outstanding.length + this.queue.length >= concurrency + maxQueued)
+      return this.subscriber.error(new OverloadedError("the queue of proposeTo", maxQueued));
+    try {
+      this.queue.push({ command, release: this.queuedBytes.reserve(command) });
+    } catch (error) {
+      return this.subscriber.error(error);
+    }
+    this.advance();
+  }
+
+  /** Called when the source has completed. */
+  end(): void {
+    this.hasEnded = true;
+    this.advance();
+  }
+
+  abort(): void {
+    if (this.isOver) return;
+    this.isOver = true;
+    this.queue = new Queue();
+    for (const { controller } of this.outstanding) controller.abort();
+  }
+
+  /**
+   * Emits all outcomes that are next in order, and proposes as many commands as `concurrency` allows. While handling an
+   * outcome, a subscriber may make the source emit a command, which calls `advance` again. The inner call returns at
+   * once, and the loop of the outer call picks up the command.
+   */
+  private advance(): void {
+    if (this.isAdvancing) return;
+    this.isAdvancing = true;
+    while (this.mayGoOn() && (this.emitFirst() || this.proposeNext()));
+    this.isAdvancing = false;
+    if (this.mayGoOn() && this.hasEnded && this.outstanding.length === 0) {
+      this.isOver = true;
+      this.subscriber.complete();
+    }
+  }
+
+  private emitFirst(): boolean {
+    const outcome = this.outstanding.first?.outcome ?? null;
+    if (outcome === null) return false;
+    this.outstanding.shift();
+    if (this.settings.onError === "emit") this.subscriber.next(outcome);
+    else if (outcome.ok) this.subscriber.next(outcome.applied);
+    else this.subscriber.error(outcome.error);
+    return true;
+  }
+
+  private proposeNext(): boolean {
+    if (this.hasFailed || this.outstanding.length >= this.settings.concurrency) return false;
+    const queued = this.queue.shift();
+    if (queued === undefined) return false;
+    const { command, release } = queued;
+    release();
+    const slot: Slot<C, R> = { outcome: null, controller: new AbortController() };
+    this.outstanding.push(slot);
+    const { timeoutMs } = this.settings;
+    this.proposer
+      .propose(command, { signal: slot.controller.signal, ...(timeoutMs === undefined ? {} : { timeoutMs }) })
+      .then(
+        (applied) => this.settle(slot, { ok: true, command, applied }),
+        (error: unknown) => this.settle(slot, { ok: false, command, error }),
+      );
+    return true;
+  }
+
+  private settle(slot: Slot<C, R>, outcome: Proposed<C, R>): void {
+    slot.outcome = outcome;
+    // The stream will error once the earlier results are emitted. Until then, propose no further commands.
+    if (!outcome.ok && this.settings.onError === "throw") this.hasFailed = true;
+    this.advance();
+  }
+
+  /**
+   * A subscriber may unsubscribe during `advance`. Reading `isOver` through a method stops TypeScript from narrowing it
+   * to `false` after the first check.
+   */
+  private mayGoOn(): boolean {
+    return !this.isOver;
+  }
+}
+
+function checked(options: ProposeToOptions): Settings {
+  const { concurrency = 64, maxQueued = 100_000, onError = "throw", timeoutMs } = options;
+  const { maxQueuedBytes = maxQueued === Infinity ? Infinity : DEFAULT_LIMITS.maxPendingBytes } = options;
+  const problems: ConfigProblem[] = [];
+  if (!(Number.isSafeInteger(concurrency) && concurrency >= 1))
+    problems.push({ option: "concurrency", value: concurrency, allowed: "a whole number of at least 1" });
+  for (const [option, value] of Object.entries({ maxQueued, maxQueuedBytes }))
+    if (!(value === Infinity || (Number.isSafeInteger(value) && value >= 0)))
+      problems.push({ option, value, allowed: "a whole number of at least 0, or Infinity" });
+  if (!["throw", "emit"].includes(onError))
+    problems.push({ option: "onError", value: onError, allowed: '"throw" or "emit"' });
+  if (problems.length > 0) throw new ConfigError(problems);
+  return { concurrency, maxQueued, maxQueuedBytes, onError, ...(timeoutMs === undefined ? {} : { timeoutMs }) };
+}

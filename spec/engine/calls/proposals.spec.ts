@@ -1,0 +1,185 @@
+import type { Entry } from "../../../lib/core/entry.js";
+import type { RaftEventBody } from "../../../lib/core/events.js";
+import type { Input, ProposalOutcome } from "../../../lib/core/turn.js";
+import { Proposal, ProposalTable } from "../../../lib/engine/calls/proposals.js";
+import { outcomeOf, type Outcome } from "../../support/memory-cluster.js";
+
+const PAYLOAD = new Uint8Array();
+
+/** Consecutive entries from index `first` on, with the given terms. */
+const entries = (first: number, ...terms: number[]): Entry[] =>
+  terms.map((term, i) => ({ index: first + i, term, kind: "command", payload: PAYLOAD }));
+
+describe("ProposalTable", () => {
+  let table: ProposalTable;
+  let reported: RaftEventBody[];
+  /** The inputs that the table has queued. */
+  let queue: (Input | (() => Input))[];
+  beforeEach(() => {
+    reported = [];
+    queue = [];
+    const loop = {
+      enqueue: (input: Input | (() => Input)) => void queue.push(input),
+      report: (event: RaftEventBody) => void reported.push(event),
+    };
+    table = new ProposalTable({ core: { term: 9 }, loop });
+  });
+
+  const add = (count: number): Proposal[] =>
+    Array.from({ length: count }, () => {
+      const proposal = new Proposal(PAYLOAD, 0, 100);
+      table.add(proposal);
+      return proposal;
+    });
+  /** Starts a turn. Returns the number of commands in each queued input. */
+  const beginTurn = (): number[] =>
+    queue.splice(0).map((queued) => {
+      const input = typeof queued === "function" ? queued() : queued;
+      return input.type === "propose" ? input.payloads.length : 0;
+    });
+  /** Adds proposals that the core appends from `firstIndex` on. */
+  const appended = (count: number, firstIndex: number, term: number): Outcome<unknown>[] => {
+    const proposals = add(count);
+    beginTurn();
+    expect(table.settle({ accepted: count, firstIndex, term, refusal: null })).toEqual([]);
+    return proposals.map(({ promise }) => outcomeOf(promise));
+  };
+  const apply = (range: Entry[]): void =>
+    table.applied({ entries: range, results: range.map(({ index }) => `r${index}`) }, 5);
+  const settled = async (outcomes: readonly Outcome<unknown>[]): Promise<unknown[]> => {
+    await Promise.resolve();
+    await Promise.resolve();
+    return outcomes.map(({ state, value, error }) =>
+      state === "resolved" ? value : error instanceof Error ? error.name : state,
+    );
+  };
+
+  test("proposals that arrive before a turn share one input, and a sealed batch takes no more proposals", () => {
+    add(2);
+    table.sealBatch();
+    add(3);
+    expect(beginTurn()).toEqual([2, 3]);
+    add(1);
+    expect(beginTurn()).toEqual([1]);
+  });
+
+  test("a proposal that ended while it was queued is not passed to the core", () => {
+    const [first] = add(2);
+    first?.reject(first.errorFor("aborted", "enough"));
+    expect(beginTurn()).toEqual([1]);
+    expect(table.count).toBe(1);
+    return expect(first?.promise).rejects.toBe("enough");
+  });
+
+  test("when a range of entries is applied, each proposal in the range gets the result at its index", async () => {
+    const outcomes = appended(3, 5, 2);
+    apply(entries(4, 1, 2, 2));
+    expect(await settled(outcomes)).toEqual([
+      { index: 5, term: 2, value: "r5" },
+      { index: 6, term: 2, value: "r6" },
+      "pending",
+    ]);
+    apply(entries(7, 2));
+    expect((await settled(outcomes))[2]).toEqual({ index: 7, term: 2, value: "r7" });
+    expect(table.count).toBe(0);
+    expect(reported).toEqual([
+      { type: "ProposalsCommitted", term: 9, count: 2, commitMs: 5 },
+      { type: "ProposalsCommitted", term: 9, count: 1, commitMs: 5 },
+    ]);
+  });
+
+  test("S28 a proposal is rejected if an entry of another term took its place, and succeeds if its own entry came back", async () => {
+    const outcomes = appended(2, 5, 2);
+    const later = appended(1, 6, 4); // this node was elected again, and its log was truncated after index 5
+    apply(entries(5, 2, 4));
+    expect(await settled([...outcomes, ...later])).toEqual([
+      { index: 5, term: 2, value: "r5" },
+      "ProposalRejectedError",
+      { index: 6, term: 4, value: "r6" },
+    ]);
+    expect(reported).toMatchObject([
+      { type: "ProposalsCommitted", count: 2 },
+      { type: "ProposalsDropped", count: 1, reason: "superseded" },
+    ]);
+  });
+
+  test("a proposal whose entry was skipped by a snapshot from the leader is indeterminate", async () => {
+    const outcomes = appended(2, 5, 2);
+    apply(entries(9, 3));
+    expect(await settled(outcomes)).toEqual(["ProposalIndeterminateError", "ProposalIndeterminateError"]);
+    expect(reported).toMatchObject([{ type: "ProposalsDropped", count: 2, reason: "indeterminate" }]);
+  });
+
+  test("proposals that the core refuses leave the table", () => {
+    const proposals = add(3);
+    beginTurn();
+    const outcome: ProposalOutcome = { accepted: 1, firstIndex: 5, term: 2, refusal: "overloaded" };
+    expect(table.settle(outcome)).toEqual(proposals.slice(1));
+    expect(table.count).toBe(1);
+  });
+
+  test("queued and appended proposals both count", () => {
+    appended(6, 5, 2);
+    add(4);
+    expect(table.count).toBe(10);
+  });
+
+  test("a proposal is rejected once an earlier entry of a higher term is applied", async () => {
+    const outcomes = appended(1, 50, 2);
+    apply(entries(5, 2));
+    expect(await settled(outcomes)).toEqual(["pending"]);
+    apply(entries(6, 3));
+    expect(await settled(outcomes)).toEqual(["ProposalRejectedError"]);
+  });
+
+  test("forwarded proposals get their results even if the leader's replies arrive in another order", async () => {
+    const outcomes = [7, 5].map((index) => {
+      const proposal = new Proposal(PAYLOAD, 0, 100);
+      table.expect(proposal, index, 2);
+      return outcomeOf(proposal.promise);
+    });
+    apply(entries(5, 2));
+    apply(entries(6, 2, 2));
+    expect(await settled(outcomes)).toMatchObject([{ value: "r7" }, { value: "r5" }]);
+  });
+
+  test("a batch no longer counts once all its proposals have ended, even if its entries are never applied", () => {
+    const proposals = add(10);
+    beginTurn();
+    table.settle({ accepted: 10, firstIndex: 5, term: 2, refusal: null });
+    for (const proposal of proposals) proposal.reject(proposal.errorFor("timeout"));
+    table.forgetDone();
+    expect(table.count).toBe(0);
+    return expect(Promise.all(proposals.map(({ promise }) => promise))).rejects.toThrow("may or may not take effect");
+  });
+
+  test("a proposal that ended early is not reported again when its entry is applied", async () => {
+    const proposals = add(2);
+    beginTurn();
+    table.settle({ accepted: 2, firstIndex: 5, term: 2, refusal: null });
+    const outcomes = proposals.map(({ promise }) => outcomeOf(promise));
+    proposals[0]?.reject(proposals[0].errorFor("aborted"));
+    apply(entries(5, 2, 2));
+    expect(await settled(outcomes)).toEqual(["ProposalIndeterminateError", { index: 6, term: 2, value: "r6" }]);
+    expect(reported).toMatchObject([{ type: "ProposalsCommitted", count: 1 }]);
+  });
+
+  test.each([
+    ["timeout", "TimeoutError"],
+    ["stopped", "StoppedError"],
+    ["fatalError", "StoppedError"],
+  ] as const)(
+    "if proposals end with the reason %s, a queued proposal had no effect, and an appended one is indeterminate",
+    async (reason, name) => {
+      const cause = new Error("cause");
+      const proposals = [...add(1)];
+      beginTurn();
+      table.settle({ accepted: 1, firstIndex: 5, term: 2, refusal: null });
+      proposals.push(...add(1));
+      const outcomes = proposals.map(({ promise }) => outcomeOf(promise));
+      for (const proposal of table.values()) proposal.reject(proposal.errorFor(reason, cause));
+      expect(await settled(outcomes)).toEqual(["ProposalIndeterminateError", name]);
+      expect(outcomes[0]?.error).toMatchObject({ reason, cause });
+    },
+  );
+});

@@ -1,0 +1,241 @@
+import { of, tap } from "rxjs";
+import {
+  type Clock,
+  JobError,
+  msgpackCodec,
+  onSchedule,
+  type ScheduleCommand,
+  type ScheduleOptions,
+  type ScheduleProgress,
+  sessionCodec,
+  type SlotContext,
+  StorageFullError,
+} from "../../../lib/index.js";
+import { Slots } from "../../../lib/store/jobs/slots.js";
+import { applyToSchedules, MAX_SCHEDULES } from "../../../lib/store/sessions/schedule-table.js";
+import { MemoryCluster } from "../../support/memory-cluster.js";
+import { SessionCluster, type SessionRun } from "../../support/session-cluster.js";
+
+const MIDNIGHT = Date.parse("2030-01-01T00:00Z");
+const MINUTE = 60_000;
+
+describe("onSchedule", () => {
+  let cluster: SessionCluster;
+  /** Each run as "minute of the slot/attempt". */
+  let runs: string[];
+  let errors: unknown[];
+  let offsetMs: number;
+
+  /** Sets the wall clock of the schedules to this minute after midnight, and lets them notice it. */
+  async function goTo(minute: number): Promise<void> {
+    offsetMs = MIDNIGHT + minute * MINUTE - cluster.clock.now();
+    await cluster.clock.advance(10_100);
+  }
+  const clockOf = ({ clock }: SessionRun): Clock => ({
+    now: () => clock.now(),
+    wallTime: () => clock.now() + offsetMs,
+    schedule: (delayMs, callback) => clock.schedule(delayMs, callback),
+    yield: (callback) => clock.yield(callback),
+  });
+  function schedule(options: ScheduleOptions = {}, work?: (context: SlotContext) => unknown, expression = "* * * * *") {
+    const job = (context: SlotContext) => {
+      runs.push(`${(context.slot.getTime() - MIDNIGHT) / MINUTE}/${context.attempt}`);
+      return work?.(context);
+    };
+    const onError = (error: unknown) => errors.push(error instanceof JobError ? error.reason : String(error));
+    return [...cluster.runs.values()].map((run) =>
+      onSchedule(run.node, expression, job, { clock: clockOf(run), onError, ...options }),
+    );
+  }
+  async function transfer(): Promise<void> {
+    await cluster.during((await cluster.leader()).node.transferLeadership());
+    await cluster.clock.advance(300);
+  }
+  /** A job that ignores its signal, and returns when the test says so. */
+  function slowJob() {
+    let end = (): void => undefined;
+    const ended = new Promise<void>((resolve) => (end = resolve));
+    return { work: () => ended, end };
+  }
+
+  beforeEach(async () => {
+    cluster = await SessionCluster.started();
+    await cluster.leader();
+    [runs, errors, offsetMs] = [[], [], MIDNIGHT - cluster.clock.now()];
+  });
+  afterEach(() => cluster.stop());
+
+  test("F5: each slot runs once, however often the leader changes, and the state machine sees no command", async () => {
+    schedule();
+    await goTo(1);
+    for (let i = 0; i < 3; i += 1) await transfer();
+    await goTo(2);
+    expect([runs, errors, await cluster.words()]).toEqual([["1/1", "2/1"], [], []]);
+  });
+
+  test("F5: a slot that the former leader finishes after a transfer does not run again", async () => {
+    const { work, end } = slowJob();
+    schedule({}, work);
+    await goTo(1);
+    await transfer();
+    end();
+    await goTo(2);
+    expect([runs, errors]).toEqual([["1/1", "2/1"], []]);
+  });
+
+  test.each([
+    [5, ["1/1", "1/2", "2/1"], []],
+    [1, ["1/1", "2/1"], ["gaveUp"]],
+  ])("if the leader dies during a run, maxAttempts %d gives the runs %j", async (maxAttempts, expected, reported) => {
+    schedule({ maxAttempts }, () => runs.length > 1 || slowJob().work());
+    await goTo(1);
+    cluster.crash((await cluster.leader()).id);
+    await goTo(2);
+    expect([runs, errors]).toEqual([expected, reported]);
+  });
+
+  test("a leader that is cut off reports that its slot may run again", async () => {
+    const { work, end } = slowJob();
+    schedule({}, work);
+    await goTo(1);
+    cluster.network.detach((await cluster.leader()).id);
+    end();
+    await cluster.clock.advance(12_000);
+    expect([runs, errors]).toEqual([["1/1", "1/2"], ["unrecorded"]]);
+  });
+
+  test.each(["log", "snapshot"])(
+    "F5: a restarted cluster continues after the finished slot in its %s",
+    async (source) => {
+      schedule({ name: "größe" });
+      await goTo(1);
+      if (source === "snapshot")
+        for (const { node } of cluster.runs.values()) await cluster.during(node.takeSnapshot());
+      for (const id of cluster.ids) cluster.crash(id);
+      await goTo(3);
+      for (const id of cluster.ids) await cluster.start(id);
+      schedule({ name: "größe", catchUpMs: Infinity });
+      await goTo(3);
+      expect([runs, errors]).toEqual([["1/1", "2/1", "3/1"], []]);
+    },
+  );
+
+  test.each([
+    [0, ["1/1", "5/1"]],
+    [2 * MINUTE, ["1/1", "4/1", "5/1"]],
+  ])("slots wait for a long run; then catchUpMs %d gives the runs %j", async (catchUpMs, expected) => {
+    const { work, end } = slowJob();
+    schedule({ catchUpMs }, work);
+    await goTo(1);
+    await goTo(5);
+    expect(runs).toEqual(["1/1"]);
+    end();
+    await cluster.clock.advance(500);
+    expect([runs, errors]).toEqual([expected, ["skipped"]]);
+  });
+
+  test("F5: a failing slot is reported, repeated and given up, and the next slot runs", async () => {
+    schedule({ maxAttempts: 2 }, () => runs.length > 2 || Promise.reject(new Error("no")));
+    await goTo(1);
+    await goTo(2);
+    expect([runs, errors]).toEqual([
+      ["1/1", "1/2", "2/1"],
+      ["Error: no", "Error: no", "gaveUp"],
+    ]);
+  });
+
+  test("a leader whose clock is behind repeats no slot, and reports a large difference", async () => {
+    schedule();
+    await goTo(1);
+    await goTo(-5);
+    await transfer();
+    await goTo(1);
+    expect([runs, errors]).toEqual([["1/1"], ["clock"]]);
+  });
+
+  test("a slot that is more than 2^31 ms away runs at its time", async () => {
+    schedule({}, undefined, "0 0 1 2 *");
+    await goTo(31 * 1440 - 1);
+    expect(runs).toEqual([]);
+    await goTo(31 * 1440);
+    expect(runs).toEqual([`${31 * 1440}/1`]);
+  });
+
+  test("schedules need different names, and stop releases a name", async () => {
+    const first = schedule();
+    expect(() => schedule()).toThrow("no other schedule");
+    await Promise.all(first.map((job) => job.stop()));
+    schedule();
+    schedule({ name: "other" });
+    await goTo(1);
+    expect(runs).toEqual(["1/1", "1/1"]);
+  });
+
+  test("E9: a full disk delays the record of a slot's end, and the slot does not run again", async () => {
+    const propose = jest.spyOn((await cluster.leader()).node, "propose");
+    const full = new StorageFullError("the disk is full");
+    schedule({}, () => runs.length > 1 || propose.mockRejectedValueOnce(full));
+    await goTo(1);
+    await goTo(2);
+    expect([runs, errors]).toEqual([["1/1", "2/1"], [String(full)]]);
+  });
+
+  test("a state machine without sessions is refused before it gets a command", async () => {
+    const plain = await MemoryCluster.started();
+    const { node } = await plain.leader();
+    expect(() => onSchedule(node as never, "* * * * *", () => undefined)).toThrow("withSessions");
+    await plain.stop();
+  });
+
+  test("a job may return an Observable", async () => {
+    schedule({}, () => of("subscribed").pipe(tap((word) => runs.push(word))));
+    await goTo(1);
+    expect(runs).toEqual(["1/1", "subscribed"]);
+  });
+
+  test("wrong arguments are refused at once", () => {
+    for (const expression of ["daily", "61 * * * *", "0 0 30 2 *", "2031-01-01T00:00:00"])
+      expect(() => schedule({}, undefined, expression)).toThrow("a cron expression");
+    expect(() => schedule({ timeZone: "Berlin" })).toThrow("timeZone");
+    expect(() => schedule({ timezone: "UTC" } as never)).toThrow("timeZone");
+    expect(() => schedule({ name: "\ud800", maxAttempts: 0 })).toThrow(/maxAttempts.*name/s);
+  });
+});
+
+describe("slots in Berlin", () => {
+  test.each([
+    ["a time that the clocks skip runs after the gap", "30 2 * * *", "03-31T00:00", "03-31T01:00", "04-01T00:30"],
+    ["a time that the clocks repeat runs once", "30 2,14 * * *", "10-27T00:00", "10-27T00:30", "10-27T13:30"],
+    ["an hourly job runs in both repeated hours", "30 * * * *", "10-27T00:00", "10-27T00:30", "10-27T01:30"],
+  ])("%s", (_, expression, from, first, second) => {
+    const utc = (time: string) => Date.parse(`2030-${time}Z`);
+    const slots = new Slots(expression, "Europe/Berlin");
+    expect([slots.after(utc(from)), slots.after(utc(first))]).toEqual([utc(first), utc(second)]);
+    for (const now of [utc(first), utc(first) + 1, utc(second) - 1])
+      expect(slots.due(slots.after(MIDNIGHT), now, 0)).toBe(utc(first));
+  });
+});
+
+describe("the replicated schedules", () => {
+  const open: ScheduleCommand = { type: "openSchedule", name: "größe", slot: 1 };
+  const start: ScheduleCommand = { type: "startSlot", name: "größe", slot: 2, attempt: 1, term: 3 };
+  const finish: ScheduleCommand = { type: "finishSlot", name: "größe", slot: 2 };
+
+  test("sessionCodec encodes their commands", () => {
+    const codec = sessionCodec(msgpackCodec());
+    for (const command of [open, start, finish]) expect(codec.decode(codec.encode(command))).toEqual(command);
+  });
+
+  test("a former leader can't start a slot, and a finished slot can't start again", () => {
+    const schedules = new Map<string, ScheduleProgress>();
+    const commands = [open, { ...start, term: 2 }, start, { ...finish, slot: 1 }, finish, { ...start, attempt: 2 }];
+    expect(commands.map((command) => applyToSchedules(schedules, command, 3).attempt)).toEqual([0, 0, 1, 1, 0, 0]);
+  });
+
+  test("a full table forgets the schedule that was unused for the longest time", () => {
+    const schedules = new Map<string, ScheduleProgress>();
+    for (const name of [...Array(MAX_SCHEDULES).keys(), 0, "new"])
+      applyToSchedules(schedules, { ...open, name: `${name}` }, 1);
+    expect([schedules.size, schedules.has("0"), schedules.has("1")]).toEqual([MAX_SCHEDULES, true, false]);
+  });
+});
