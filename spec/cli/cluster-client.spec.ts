@@ -63,7 +63,7 @@ describe("ClusterClient", () => {
       ["member remove", ["d"]],
       ["transfer", []],
       ["step-down", []],
-    ])("E3: `%s` is sent once, and exits with code 4", async (name, args) => {
+    ])("`%s` is sent once, and exits with code 4", async (name, args) => {
       const { code } = await fixture.run(name, args, [await serve(answer), await serve([200, {}])]);
       expect({ code, requests: asked.length }).toEqual({ code: 4, requests: 1 });
     });
@@ -79,14 +79,11 @@ describe("ClusterClient", () => {
     expect(asked).toEqual(["GET /kv/a", "GET /kv/a", "POST /transfer", "GET /members", "POST /transfer", "PUT /kv/a"]);
   });
 
-  it.each(["GET", "PUT"])(
-    "E9: a %s goes to the next node if a disk is full, and fails if all are full",
-    async (method) => {
-      const full = await serve([507, refused("storage_full")]);
-      expect((await fixture.client([full, await serve([200, {}])]).anyNode(method, "/kv/a")).status).toBe(200);
-      expect((await fixture.client([full]).anyNode(method, "/kv/a")).status).toBe(507);
-    },
-  );
+  it.each(["GET", "PUT"])("a %s goes to the next node if a disk is full, and fails if all are full", async (method) => {
+    const full = await serve([507, refused("storage_full")]);
+    expect((await fixture.client([full, await serve([200, {}])]).anyNode(method, "/kv/a")).status).toBe(200);
+    expect((await fixture.client([full]).anyNode(method, "/kv/a")).status).toBe(507);
+  });
 
   it("learns the other members from a node that can't answer, and asks them", async () => {
     const later = [503, refused("no_leader")] as const;

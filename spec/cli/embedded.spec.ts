@@ -167,7 +167,7 @@ describe("a token", () => {
 });
 
 describe("an address", () => {
-  it("E10: may have a host name with an underscore", () => {
+  it("may have a host name with an underscore", () => {
     expect(["raft_a:1", "http://raft_a/", "https://raft_a/raft/"].map(parseEndpoint)).toEqual([
       "raft_a:1",
       "raft_a:80",

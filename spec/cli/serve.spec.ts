@@ -63,7 +63,7 @@ describe("the process of rxraft serve", () => {
     return name;
   }
 
-  it("E8: uses renewed certificates and tokens, with SIGHUP and without", async () => {
+  it("uses renewed certificates and tokens, with SIGHUP and without", async () => {
     save({ ...issue("old"), tokens: `# clients\r\nread ${READ}\r\n\nwrite ${WRITE} # the shop\n` });
     const options = ["tls-ca", "tls-cert", "tls-key", "http-cert", "http-key", "tokens"];
     const { node, url, raftPort } = await start(
@@ -90,7 +90,7 @@ describe("the process of rxraft serve", () => {
     expect(await node.ended).toBe(0);
   });
 
-  it("E2: goes on when its log is closed", async () => {
+  it("goes on when its log is closed", async () => {
     const { node, url } = await start();
     node.child.stdout?.destroy();
     node.child.stderr?.destroy();
@@ -101,7 +101,7 @@ describe("the process of rxraft serve", () => {
     expect(await node.ended).toBe(0);
   });
 
-  it("E10: the idle time and the host names are options, and the idle time is above 60 s by default", async () => {
+  it("the idle time and the host names are options, and the idle time is above 60 s by default", async () => {
     expect(new HttpService(new FakeKvNode()).limits.keepAliveTimeoutMs).toBeGreaterThan(60_000);
     const { node, url } = await start("--http-idle-timeout-ms", "620000", "--allowed-hosts", "kv.example");
     const response = await begin(`${url}/kv`, { headers: { host: "kv.example", connection: "keep-alive" } });
@@ -114,7 +114,7 @@ describe("the process of rxraft serve", () => {
 
 describe("the server", () => {
   it.each([false, true])(
-    "E11: stalled clients hold a shutdown up for 2 of its 5 s at most (own thread: %s)",
+    "stalled clients hold a shutdown up for 2 of its 5 s at most (own thread: %s)",
     async (isolate) => {
       const [port = 0] = await findFree(1);
       const peers = { a: `127.0.0.1:${port}` };
@@ -143,7 +143,7 @@ describe("the server", () => {
     },
   );
 
-  it("E7: unfinished TLS handshakes give way to a health check, and leave nothing behind", async () => {
+  it("unfinished TLS handshakes give way to a health check, and leave nothing behind", async () => {
     const keyPair = issue("a");
     const service = new HttpService(new FakeKvNode(), { tls: () => keyPair, limits: { maxConnections: 4 } });
     const address = await service.listen("127.0.0.1", 0);
@@ -180,7 +180,7 @@ describe("credentials and log", () => {
     ["empty", { cert: "" }, "not a certificate"],
     ["for another node", authority.node("rxraft", "b"), "it must name"],
     ["expired", issue("new", { validUntil: new Date(Date.now() - 60_000) }), "valid only from"],
-  ])("E8: files that are %s are reported once, and the old certificate stays", async (_, files, reason) => {
+  ])("files that are %s are reported once, and the old certificate stays", async (_, files, reason) => {
     const old = issue("old");
     save(old);
     const { nodeTls } = await load({ tlsCa: file("ca"), tlsCert: file("cert"), tlsKey: file("key") });
@@ -191,7 +191,7 @@ describe("credentials and log", () => {
     expect([logged(), nodeTls?.value]).toEqual(["", old]);
   });
 
-  it("E8: warns once an hour before a certificate expires", async () => {
+  it("warns once an hour before a certificate expires", async () => {
     save(issue("web", { validFrom: new Date(0), validUntil: new Date(365 * DAY_MS) }));
     const { httpTls } = await load({ httpCert: file("cert"), httpKey: file("key") });
     const levels: unknown[] = [];
@@ -223,7 +223,7 @@ describe("credentials and log", () => {
     expect(JSON.parse(logged())).toMatchObject({ level: "warn", message: "PeerUnreachable" });
   });
 
-  it("E2: a log that is not read drops lines, and tells their number later", () => {
+  it("a log that is not read drops lines, and tells their number later", () => {
     const lines: string[] = [];
     const stalled = new Writable({ write: (line, _, done) => (lines.push(String(line)), done()) });
     const { info } = createLog(stalled, "text", () => 0);

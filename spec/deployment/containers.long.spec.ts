@@ -62,7 +62,7 @@ const NAME_SERVER = `
     await Promise.all(plans.map(publishAndAwaitReady));
   });
 
-  it("E10: answer the command under their host names", async () => {
+  it("answer the command under their host names", async () => {
     const status = run(first, ["status", "--json"]);
     await status.ended;
     expect(JSON.parse(status.output)).toMatchObject(plans.map(() => ({ reachable: true })));

@@ -151,7 +151,7 @@ describe("the reference", () => {
   });
 });
 
-it("F10: every example that subscribes has an error handler, so that a failed node does not end the process", () => {
+it("every example that subscribes has an error handler, so that a failed node does not end the process", () => {
   const sourcesIn = (folder: string): string[] =>
     readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" })
       .filter((path) => path.endsWith(".ts"))

@@ -87,7 +87,7 @@ describe("three nodes in threads of their own", () => {
     expect((await follower.node.propose("more")).value).toBe(31);
   });
 
-  it.concurrent("E12: use renewed certificates without a restart, also after a failed read", async () => {
+  it.concurrent("use renewed certificates without a restart, also after a failed read", async () => {
     const nodes = newNodes();
     const authority = new Authority("the cluster");
     const [a = "", b = ""] = await freeAddresses(2);

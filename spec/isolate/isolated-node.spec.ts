@@ -164,7 +164,7 @@ describe("a node in a thread of its own", () => {
     expect(await filling).toEqual(Array.from({ length: 5 }, () => indeterminate));
   });
 
-  it("D9: sends one error for the calls that are aborted together, and each caller gets its own reason", async () => {
+  it("sends one error for the calls that are aborted together, and each caller gets its own reason", async () => {
     const { node, machine } = await nodes.leaderAlone();
     machine.apply = () => new Promise(() => undefined);
     const controllers = [new AbortController(), new AbortController()];

@@ -76,14 +76,14 @@ describe("wrong options of openReplicated", () => {
     ["a misspelt setting of a peer", { peers: { a: { address: "h:1", prio: 1 } } }, {}, /a.prio .*priority\?/],
     ["dataDir beside node", {}, { dataDir: "x" }, /dataDir .*move it into `node`/],
     ["version inside node", { version: 1 }, {}, /node.version .*move it out/],
-  ])("F6: names %s as the only problem, and creates no file", async (_mistake, node, store, message) => {
+  ])("names %s as the only problem, and creates no file", async (_mistake, node, store, message) => {
     await expectError(() => open(node, store), "RAFT_CONFIG", new RegExp(`^invalid options:\n.*${message.source}.*$`));
     expect(readdirSync(directory)).toEqual([]);
   });
 });
 
 describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
-  it("F6: a port in use is a TransportError, and the failed open releases its directory", async () => {
+  it("a port in use is a TransportError, and the failed open releases its directory", async () => {
     const holder = createServer().listen(0, "127.0.0.1").unref();
     await once(holder, "listening");
     const listen = `127.0.0.1:${(holder.address() as AddressInfo).port}`;
@@ -92,7 +92,7 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
     await expectError(() => open({ isolate, listen: "192.0.2.1:7101" }), "RAFT_TRANSPORT", "no such address");
   });
 
-  it("F6: a timeout has the error of the connections to the missing founders", async () => {
+  it("a timeout has the error of the connections to the missing founders", async () => {
     const store = await open({ isolate, peers: { a: "127.0.0.1:0", b: "127.0.0.1:1", c: "127.0.0.1:2" } });
     let message: string;
     // The first calls may end before both connections have failed.
@@ -102,12 +102,12 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
     expect(message).toMatch(/within 50 ms: no leader.*founded.*b and c are unreachable \(ECONNREFUSED\)/);
   });
 
-  it("F6: says that dataDir is a file", async () => {
+  it("says that dataDir is a file", async () => {
     writeFileSync(join(directory, "a"), "");
     await expectError(() => open({ isolate }), "RAFT_STORAGE", /is a file.*choose another/);
   });
 
-  it("F6: an action that is proposed to the node of a store is refused, and the store goes on", async () => {
+  it("an action that is proposed to the node of a store is refused, and the store goes on", async () => {
     const store = await open({ isolate });
     await store.dispatch(1);
     for (const action of [{ type: "closeSession", user: "ann" }, { type: "add" }, 1])
@@ -117,7 +117,7 @@ describe.each([true, false])("first mistakes with isolate: %s", (isolate) => {
     expect(store.state.value).toBe(2);
   });
 
-  it("F6: wrong calls get RaftErrors that name the mistake", async () => {
+  it("wrong calls get RaftErrors that name the mistake", async () => {
     const store = await open({ isolate });
     const { node } = store;
     const misspelt = { timeout: 1 } as never;
@@ -161,12 +161,12 @@ describe("wrong arguments", () => {
     ["openSession", openSession],
     ["proposeTo", proposeTo],
     ["saveBackup", (node) => saveBackup(node, join(directory, "backup"))],
-  ])("F6: %s refuses a store or a promise in place of the node", async (_name, call) => {
+  ])("%s refuses a store or a promise in place of the node", async (_name, call) => {
     await expectError(() => call(cluster.member("a") as never), "RAFT_CONFIG", "pass `store.node`");
     await expectError(() => call(cluster.leader() as never), "RAFT_CONFIG", "await the call");
   });
 
-  it("F6: a value of the wrong kind gets a ConfigError that names it", async () => {
+  it("a value of the wrong kind gets a ConfigError that names it", async () => {
     const store = cluster.member("a");
     const { node } = store;
     const wrong = {} as never;
@@ -187,7 +187,7 @@ describe("wrong arguments", () => {
       await expectError(call, "RAFT_CONFIG", message);
   });
 
-  it("F6: a wrong path of a backup is a StorageError", async () => {
+  it("a wrong path of a backup is a StorageError", async () => {
     const file = join(directory, "missing", "backup");
     await expectError(() => saveBackup(cluster.member("a").node, file), "RAFT_STORAGE", /can't write.*ENOENT/);
     await expectError(() => checkBackup(file), "RAFT_STORAGE", /can't read.*ENOENT/);
@@ -200,6 +200,6 @@ it.each<[string, (options: never) => unknown]>([
   ["MemoryDisk", (options) => new MemoryDisk(options)],
   ["MemoryNetwork", (options) => new MemoryNetwork(options)],
   ["bufferEvents", (options) => bufferEvents(() => [], options)],
-])("F6: %s refuses an unknown option", async (_name, create) => {
+])("%s refuses an unknown option", async (_name, create) => {
   await expectError(() => create({ colour: 1 } as never), "RAFT_CONFIG", "colour is not an option");
 });

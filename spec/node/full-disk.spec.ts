@@ -21,7 +21,7 @@ async function report(error: string | null, ...runs: NodeRun[]): Promise<void> {
   await cluster.advance(200);
 }
 
-test("E9: with all disks full, reads go on, writes are refused at once, and free space ends the refusals", async () => {
+test("with all disks full, reads go on, writes are refused at once, and free space ends the refusals", async () => {
   await report("ENOSPC", ...cluster.runs);
   for (const { node } of cluster.runs) {
     await expect(node.propose("refused")).rejects.toThrow(StorageFullError);
@@ -34,13 +34,13 @@ test("E9: with all disks full, reads go on, writes are refused at once, and free
   expect(leader.node.metrics.value.isStorageFull).toBe(false);
 });
 
-test("E9: full nodes elect a leader for their reads", async () => {
+test("full nodes elect a leader for their reads", async () => {
   await report("ENOSPC", ...cluster.runs);
   cluster.crash(leader.id);
   expect(await (await cluster.leader()).node.read("")).toEqual(["before"]);
 });
 
-test("E9: a full leader hands over, even if none of its writes completes", async () => {
+test("a full leader hands over, even if none of its writes completes", async () => {
   cluster.disk(leader.id).holdSync();
   await report("ENOSPC", leader);
   expect(cluster.eventsOf(leader.id, "LeadershipLost")).toMatchObject([{ reason: "transferred" }]);
@@ -49,21 +49,21 @@ test("E9: a full leader hands over, even if none of its writes completes", async
   cluster.disk(leader.id).releaseSync();
 });
 
-test("E9: a full leader stays if only a minority has space, and refuses forwarded commands by name", async () => {
+test("a full leader stays if only a minority has space, and refuses forwarded commands by name", async () => {
   await report("ENOSPC", follower);
   await report("ENOSPC", leader);
   await expect(third.node.propose("x")).rejects.toEqual(new StorageFullError(`the disk of ${leader.id} is full`));
   expect(cluster.eventsOf(leader.id, "LeadershipTransferStarted")).toEqual([]);
 });
 
-test("E9: a leader with space takes commands only while a quorum has space", async () => {
+test("a leader with space takes commands only while a quorum has space", async () => {
   await report("ENOSPC", follower);
   await leader.node.propose("accepted");
   await report("ENOSPC", third);
   await expect(leader.node.propose("x")).rejects.toThrow("too few voters with free space");
 });
 
-test("E9: a follower without space for the leader's snapshot pauses, refuses reads by name, and catches up later", async () => {
+test("a follower without space for the leader's snapshot pauses, refuses reads by name, and catches up later", async () => {
   cluster.crash(follower.id);
   await leader.node.propose("missed");
   leader.node.compactLog((await leader.node.takeSnapshot()).last.index);

@@ -44,14 +44,14 @@ describe("a replicated store without a leader", () => {
     return results;
   };
 
-  it("F1: a read right after opening waits for a leader", async () => {
+  it("a read right after opening waits for a leader", async () => {
     const stores = await Promise.all([open("a"), open("b"), open("c")]);
     expect(await resultsOf(...stores.flatMap((store) => [store.read(), store.node.read()]))).toEqual([
       7, 7, 7, 7, 7, 7,
     ]);
   });
 
-  it("F1: a read outlasts the loss of the leader", async () => {
+  it("a read outlasts the loss of the leader", async () => {
     const [a, b] = await Promise.all([open("a"), open("b"), open("c")]);
     await resultsOf(a.dispatch(1));
     expect(b.node.metrics.value.leaderId).toBe("a");
@@ -60,7 +60,7 @@ describe("a replicated store without a leader", () => {
     expect(await resultsOf(read)).toEqual([8]);
   });
 
-  it("F1: waiting reads are bounded, and end with their signal or the store", async () => {
+  it("waiting reads are bounded, and end with their signal or the store", async () => {
     const store = await open("a", { maxPendingReads: 2 });
     const controller = new AbortController();
     const reads = [outcomeOf(store.read({ signal: controller.signal })), outcomeOf(store.read())];
@@ -76,7 +76,7 @@ describe("a replicated store without a leader", () => {
     ]);
   });
 
-  it("F6: a timeout names the missing founder", async () => {
+  it("a timeout names the missing founder", async () => {
     const [a] = await Promise.all([open("a"), open("b")]);
     expect(await resultsOf(a.dispatch(1, { timeoutMs: 2999.9 }), a.read({ timeoutMs: 3000 }))).toEqual([
       expect.stringMatching(/dispatch did not finish within 3000 ms: no leader.*founds a cluster.*No answer: c;/),
@@ -84,7 +84,7 @@ describe("a replicated store without a leader", () => {
     ]);
   });
 
-  it("F6: a timeout names the unreachable voters, on the leader and on a follower", async () => {
+  it("a timeout names the unreachable voters, on the leader and on a follower", async () => {
     const [a, b] = await Promise.all([open("a"), open("b"), open("c")]);
     await resultsOf(a.dispatch(1), b.dispatch(1));
     network.isolate("a");
@@ -99,7 +99,7 @@ describe("a replicated store without a leader", () => {
     ]);
   });
 
-  it("F7: onCreated gets the node before its first event", async () => {
+  it("onCreated gets the node before its first event", async () => {
     const types: string[] = [];
     await open("a", {}, (node) => node.events.subscribe(({ type }) => types.push(type)));
     expect(types[0]).toBe("NodeStarted");
@@ -117,7 +117,7 @@ describe("calls through a follower", () => {
     return { leader, follower: defined(follower).node, other: defined(other) };
   };
 
-  it("F9: the caller's time limit counts, not the leader's requestTimeoutMs", async () => {
+  it("the caller's time limit counts, not the leader's requestTimeoutMs", async () => {
     const { follower } = await start({ requestTimeoutMs: 10 });
     cluster.network.setFaults({ delayMs: [30, 30] });
     const calls = [
@@ -128,7 +128,7 @@ describe("calls through a follower", () => {
     expect(calls).toMatchObject([{ state: "resolved" }, { state: "resolved" }]);
   });
 
-  it("F10: changeMembership and transferLeadership are forwarded, with their results and their errors", async () => {
+  it("changeMembership and transferLeadership are forwarded, with their results and their errors", async () => {
     const { follower, other } = await start();
     const outcomes = [];
     for (const call of [
@@ -148,7 +148,7 @@ describe("calls through a follower", () => {
     ]);
   });
 
-  it("F10: the outcome of a forwarded change is unknown if the leader fails before its answer", async () => {
+  it("the outcome of a forwarded change is unknown if the leader fails before its answer", async () => {
     const { leader, follower, other } = await start();
     const change = outcomeOf(follower.changeMembership({ demote: [other.id] }));
     cluster.crash(leader.id);

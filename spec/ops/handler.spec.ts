@@ -119,7 +119,7 @@ describe("access", () => {
     expect(node.orders).toEqual([]);
   });
 
-  it("E6: a foreign host name gets only health and metrics", async () => {
+  it("a foreign host name gets only health and metrics", async () => {
     ops = opsHandler(node, { ...everybody, allowedHosts: ["Raft.example", "*.svc"] });
     const { membership } = node.metrics.value;
     const nodes = { a: { address: "node_a:7101", metadata: { http: "https://a.example/raft" } } };
@@ -324,7 +324,7 @@ describe("with real nodes", () => {
     return request;
   }
 
-  it("E1: a node is ready only while it has applied the log up to the leader's commit index", async () => {
+  it("a node is ready only while it has applied the log up to the leader's commit index", async () => {
     ops = opsHandler(cluster.node("a"));
     expect(await ask(`${url}/readyz`)).toMatch(/^503 .*no leader/);
     const leader = await cluster.leader();

@@ -136,7 +136,7 @@ it.each(["at once", "later"])("S107 the storage keeps working when the start of 
   expect(start).toHaveBeenCalledTimes(3);
 });
 
-it("S107 E11: stop() rejects while the disk hangs, and the directory stays locked until the disk answers", async () => {
+it("S107: stop() rejects while the disk hangs, and the directory stays locked until the disk answers", async () => {
   const node = await openRaftNode({
     id: "a",
     peers: { a: "127.0.0.1:1" },

@@ -52,7 +52,7 @@ describe("slow, idle and abandoned HTTP connections", () => {
     ["silent connections", ""],
     ["half-open requests", "GET /healthz HTTP/1.1\r\nHost: x\r\n"],
     ["half-sent bodies", "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc"],
-  ])("E7: %s give way to a health check, and requests in progress and event streams stay", async (_, text) => {
+  ])("%s give way to a health check, and requests in progress and event streams stay", async (_, text) => {
     await open({ maxConnections: 5 });
     http.node.hangs = true;
     await http.raw("GET /events HTTP/1.1\r\nHost: x\r\n\r\n").saw("retry");
@@ -65,7 +65,7 @@ describe("slow, idle and abandoned HTTP connections", () => {
     expect([http.node.pending, http.service.load.eventStreams]).toEqual([1, 1]);
   });
 
-  it("E7: the connection that has been idle longest gives way", async () => {
+  it("the connection that has been idle longest gives way", async () => {
     await open({ maxConnections: 2 });
     const first = http.raw("");
     await eventually(() => http.service.load.connections === 1);
@@ -78,7 +78,7 @@ describe("slow, idle and abandoned HTTP connections", () => {
     expect(first.isClosed).toBe(false);
   });
 
-  it("E7: a health check is answered even if every connection waits for the node", async () => {
+  it("a health check is answered even if every connection waits for the node", async () => {
     await open({ maxConnections: 1 });
     http.node.hangs = true;
     http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -86,7 +86,7 @@ describe("slow, idle and abandoned HTTP connections", () => {
     expect((await http.send("GET", "/healthz")).status).toBe(200);
   });
 
-  it("E4: a client that pipelines and does not read makes the node hold one response", async () => {
+  it("a client that pipelines and does not read makes the node hold one response", async () => {
     await open();
     await http.send("PUT", "/kv/a", { body: Buffer.alloc(MIB) });
     http.raw("GET /kv?values=base64 HTTP/1.1\r\nHost: x\r\n\r\n".repeat(100)).socket.pause();
@@ -97,7 +97,7 @@ describe("slow, idle and abandoned HTTP connections", () => {
     expect(http.node.reads.length).toBeLessThan(50); // the operating system takes the first responses
   });
 
-  it("E4: the unread responses of all connections count against one bound", async () => {
+  it("the unread responses of all connections count against one bound", async () => {
     await open({ maxUnreadBytes: 3.5 * MIB });
     await http.send("PUT", "/kv/a", { body: Buffer.alloc(MIB), headers: { Connection: "close" } });
     for (let i = 0; i < 6; i += 1) http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n".repeat(40)).socket.pause();
@@ -107,14 +107,14 @@ describe("slow, idle and abandoned HTTP connections", () => {
     expect((await http.send("GET", "/kv/a")).body.length).toBe(MIB);
   });
 
-  it("E4: pipelined requests that wait count against the bound, too", async () => {
+  it("pipelined requests that wait count against the bound, too", async () => {
     await open({ maxUnreadBytes: MIB });
     http.node.hangs = true;
     expect(await http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\n\r\n".repeat(1000)).closed()).toBe("");
   });
 
   it.each(["Host: x\r\n", "", "Host: x\r\nExpect: x\r\n"])(
-    "E4: after a flood of pipelined requests with the headers %j, the next flood is not parsed",
+    "after a flood of pipelined requests with the headers %j, the next flood is not parsed",
     async (headers) => {
       await open({ maxUnreadBytes: 9 * MIB });
       http.node.hangs = true;

@@ -132,7 +132,7 @@ describe("snapshots under steady load", () => {
   });
 });
 
-test("D13: a follower whose disk hangs refuses the reads that wait too long for entries, and names the leader", async () => {
+test("a follower whose disk hangs refuses the reads that wait too long for entries, and names the leader", async () => {
   await open({ maxInflightMessages: 1 });
   await cluster.advance(200);
   cluster.disk(follower.id).holdSync();
@@ -215,7 +215,7 @@ describe("memory", () => {
   });
 });
 
-describe("D9: calls that end together share their error, because creating an error takes longer than a call", () => {
+describe("calls that end together share their error, because creating an error takes longer than a call", () => {
   const words = ["x", "y", "z"];
   const errorsOf = async (calls: Promise<unknown>[]): Promise<unknown[]> => {
     const outcomes = calls.map(outcomeOf);

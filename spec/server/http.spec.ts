@@ -71,7 +71,7 @@ describe("the HTTP service", () => {
       expect(await client.closed()).toMatch(/^HTTP\/1.1 201/);
     });
 
-    it("E6: a foreign page may not load a value as a script", async () => {
+    it("a foreign page may not load a value as a script", async () => {
       await http.send("PUT", "/kv/a", { body: "secret = 1" });
       expect((await http.send("GET", "/kv/a")).headers["cross-origin-resource-policy"]).toBe("same-origin");
     });

@@ -245,7 +245,7 @@ describe("the replicated machine", () => {
   });
 });
 
-test("D11: actions that wait for the first leader are limited in bytes", async () => {
+test("actions that wait for the first leader are limited in bytes", async () => {
   const clock = new ManualClock();
   const transport = new MemoryNetwork({ clock }).transport();
   const store = await openReplicated({

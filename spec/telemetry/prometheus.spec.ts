@@ -30,7 +30,7 @@ it("a new leader reports no lag for a peer that has not answered it", async () =
 });
 
 describe("forwarded proposals", () => {
-  it("F4: writes through a follower count as forwarded, with their latency, and not as rejected", async () => {
+  it("writes through a follower count as forwarded, with their latency, and not as rejected", async () => {
     const text = metricsText(follower.node);
     cluster.network.setFaults({ delayMs: [4, 4] });
     const written = follower.node.proposeBatch(["x", "y", "z"]);
@@ -51,7 +51,7 @@ describe("forwarded proposals", () => {
     );
   });
 
-  it("F4: a write that can't be forwarded counts as rejected", async () => {
+  it("a write that can't be forwarded counts as rejected", async () => {
     cluster.network.isolate(follower.id);
     await cluster.advance(2_000);
     await expect(follower.node.propose("x")).rejects.toThrow(NotLeaderError);
@@ -59,7 +59,7 @@ describe("forwarded proposals", () => {
     expect(follower.node.metrics.value.counters).toMatchObject({ proposalsForwarded: 0, proposalsRejected: 1 });
   });
 
-  it("F4: a write whose answer comes too late counts once", async () => {
+  it("a write whose answer comes too late counts once", async () => {
     cluster.network.setFaults({ delayMs: [4, 4] });
     outcomeOf(follower.node.propose("x", { timeoutMs: 5 }));
     await cluster.advance(100);

@@ -86,7 +86,7 @@ it("await using stops a store, a node and a cluster", async () => {
   await expect(cluster.restart("a")).rejects.toThrow("the cluster is closed");
 });
 
-it("F2: a state machine may return a promise of another realm, as node:fs does in Jest", async () => {
+it("a state machine may return a promise of another realm, as node:fs does in Jest", async () => {
   const OtherPromise = runInNewContext("Promise") as PromiseConstructor;
   await using cluster = await openTestNodes<number, number>({
     stateMachine: () => ({ ...echoMachine(), apply: (batch) => OtherPromise.resolve(batch.map(() => 9)) }),

@@ -174,7 +174,7 @@ describe("recent", () => {
     expect(node.publisher.isObserved).toBe(false);
   });
 
-  test("F7: unsubscribes from the node with its last subscriber, and tells a later subscriber of the gap", () => {
+  test("unsubscribes from the node with its last subscriber, and tells a later subscriber of the gap", () => {
     const history = recent(node, 5);
     const [first, second] = [history.subscribe(), history.since(0).subscribe()];
     node.turn(...commits(1));

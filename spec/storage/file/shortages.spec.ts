@@ -47,7 +47,7 @@ describe("a full disk", () => {
   it.each([
     ["ENOSPC", systemError("ENOSPC")],
     ["EDQUOT", Object.assign(systemError("UNKNOWN"), { errno: -constants.errno.EDQUOT })],
-  ])("E9: after %s, an append waits for space while the log stays readable", async (_, error) => {
+  ])("after %s, an append waits for space while the log stays readable", async (_, error) => {
     const fault = fillDisk(error);
     await append(1, 150_000);
     await untilFull(true);
@@ -58,7 +58,7 @@ describe("a full disk", () => {
     expect((await reopen()).lastLog.index).toBe(2);
   });
 
-  it("E9: a full disk that then breaks fails an append, instead of staying full for ever", async () => {
+  it("a full disk that then breaks fails an append, instead of staying full for ever", async () => {
     const fault = fillDisk();
     await append(1, 150_000);
     await untilFull(true);
@@ -67,7 +67,7 @@ describe("a full disk", () => {
     await expect(append(2, 150_000)).rejects.toThrow("EIO");
   });
 
-  it("E9: a record whose write lacked space is written again as a whole", async () => {
+  it("a record whose write lacked space is written again as a whole", async () => {
     const write = jest.spyOn(Segment.prototype, "write").mockRejectedValueOnce(systemError("ENOSPC"));
     await append(1, 2_000);
     expect(write.mock.calls).toEqual([write.mock.calls[0], write.mock.calls[0]]);
@@ -75,7 +75,7 @@ describe("a full disk", () => {
     assertEntries(await storage.read(1, 1, Infinity), commands(1, 1, 1, 2_000));
   });
 
-  it("E9: E11: close() rejects a waiting append, and votes still fit after the restart", async () => {
+  it("E11: close() rejects a waiting append, and votes still fit after the restart", async () => {
     fillDisk();
     await append(1, 225_000);
     const refused = expect(append(2, 30_000)).rejects.toThrow("ENOSPC");
@@ -86,7 +86,7 @@ describe("a full disk", () => {
     expect(await reopen()).toMatchObject({ hardState: { term: 20 }, lastLog: { index: 1 } });
   });
 
-  it("E9: a restart uses the segment that the previous run created ahead", async () => {
+  it("a restart uses the segment that the previous run created ahead", async () => {
     await append(1, 150_000);
     const create = fillDisk();
     await reopen();
@@ -95,7 +95,7 @@ describe("a full disk", () => {
     expect((await reopen()).lastLog.index).toBe(2);
   });
 
-  it.each(["open", "rename"] as const)("E9: a snapshot whose %s lacks space leaves nothing behind", async (call) => {
+  it.each(["open", "rename"] as const)("a snapshot whose %s lacks space leaves nothing behind", async (call) => {
     const before = readdirSync(root);
     jest.spyOn(promises, call).mockRejectedValueOnce(systemError("ENOSPC"));
     await expect(save(5, true)).rejects.toThrow(StorageFullError);
@@ -105,7 +105,7 @@ describe("a full disk", () => {
     expect(await firstValueFrom(storage.full)).toBeNull();
   });
 
-  it("E9: dispatch rejects by name, and works again when there is space", async () => {
+  it("dispatch rejects by name, and works again when there is space", async () => {
     const timeoutMs = 600_000;
     const store = await openReplicated({
       node: {
@@ -131,7 +131,7 @@ describe("a full disk", () => {
   });
 });
 
-it.each(["EMFILE", "ENFILE"])("E5: every call of the storage outlasts a passing %s", async (code) => {
+it.each(["EMFILE", "ENFILE"])("every call of the storage outlasts a passing %s", async (code) => {
   const { open } = promises;
   let calls = 0;
   jest
@@ -147,14 +147,14 @@ it.each(["EMFILE", "ENFILE"])("E5: every call of the storage outlasts a passing 
 });
 
 (process.platform === "linux" ? describe : describe.skip)("the data directory", () => {
-  it("E10: a long path is locked without a temporary directory", async () => {
+  it("a long path is locked without a temporary directory", async () => {
     jest.spyOn(promises, "mkdtemp").mockRejectedValue(systemError("EROFS"));
     const path = join(root, "long".repeat(50));
     await reopen(path);
     await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow("is in use by process");
   });
 
-  it("E10: new files and directories are private", async () => {
+  it("new files and directories are private", async () => {
     jest.restoreAllMocks();
     const path = join(root, "new");
     await reopen(path);
@@ -165,7 +165,7 @@ it.each(["EMFILE", "ENFILE"])("E5: every call of the storage outlasts a passing 
     expect(modes).toEqual([0o700, 0o600, 0o600, 0o600]);
   });
 
-  it("E10: a network file system is refused, but not a local disk beside or below it", async () => {
+  it("a network file system is refused, but not a local disk beside or below it", async () => {
     const mounts = `sda / ext4 rw\nsdb ${root}/a\\040b/local xfs rw\nhost:/ ${root}/a\\040b nfs4 rw\n`;
     const openAt = (name: string): ReturnType<typeof reopen> => {
       jest.spyOn(promises, "readFile").mockResolvedValueOnce(mounts);

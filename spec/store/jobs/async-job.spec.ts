@@ -50,7 +50,7 @@ describe("whileLeader with an async job", () => {
     expect(lastRun().signal.aborted).toBe(true);
   });
 
-  test("F5: the job starts without a subscriber, and its signal aborts with the leadership, even after it has returned", async () => {
+  test("the job starts without a subscriber, and its signal aborts with the leadership, even after it has returned", async () => {
     whileLeader(node, job, options);
     await elect(1);
     lastRun().resolve("done");
@@ -60,7 +60,7 @@ describe("whileLeader with an async job", () => {
     expect(lastRun().signal.aborted).toBe(true);
   });
 
-  test("F5: the next run waits for the previous run, whose late error is reported", async () => {
+  test("the next run waits for the previous run, whose late error is reported", async () => {
     whileLeader(node, job, options);
     for (const term of [1, 2, 3]) await elect(term);
     await clock.advance(10_000);
@@ -79,7 +79,7 @@ describe("whileLeader with an async job", () => {
         throw failure;
       },
     ],
-  ])("F5: a job that %s starts again after growing pauses", async (_, failing) => {
+  ])("a job that %s starts again after growing pauses", async (_, failing) => {
     const times: number[] = [];
     const start = clock.now();
     whileLeader(node, failing, { clock, maxRetryDelayMs: 3_000, onError: () => times.push(clock.now() - start) });
@@ -104,7 +104,7 @@ describe("whileLeader with an async job", () => {
   test.each([
     ["is missing", {}],
     ["fails", { onError: () => Promise.reject(new Error("no logger")) }],
-  ])("F5: an error goes to the console if onError %s", async (_, handler) => {
+  ])("an error goes to the console if onError %s", async (_, handler) => {
     const print = jest.spyOn(console, "error").mockImplementation(() => undefined);
     whileLeader(node, () => Promise.reject(failure), { clock, ...handler });
     await elect(1);
@@ -135,7 +135,7 @@ describe("whileLeader with an async job", () => {
     expect(errors).toHaveLength(count);
   });
 
-  test("F10: a failure of the node aborts the job, and is reported instead of thrown", async () => {
+  test("a failure of the node aborts the job, and is reported instead of thrown", async () => {
     whileLeader(node, job, options);
     await elect(1);
     node.fail(failure);

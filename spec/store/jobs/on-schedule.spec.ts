@@ -65,7 +65,7 @@ describe("onSchedule", () => {
   });
   afterEach(() => cluster.stop());
 
-  test("F5: each slot runs once, however often the leader changes, and the state machine sees no command", async () => {
+  test("each slot runs once, however often the leader changes, and the state machine sees no command", async () => {
     schedule();
     await goTo(1);
     for (let i = 0; i < 3; i += 1) await transfer();
@@ -73,7 +73,7 @@ describe("onSchedule", () => {
     expect([runs, errors, await cluster.words()]).toEqual([["1/1", "2/1"], [], []]);
   });
 
-  test("F5: a slot that the former leader finishes after a transfer does not run again", async () => {
+  test("a slot that the former leader finishes after a transfer does not run again", async () => {
     const { work, end } = slowJob();
     schedule({}, work);
     await goTo(1);
@@ -104,21 +104,17 @@ describe("onSchedule", () => {
     expect([runs, errors]).toEqual([["1/1", "1/2"], ["unrecorded"]]);
   });
 
-  test.each(["log", "snapshot"])(
-    "F5: a restarted cluster continues after the finished slot in its %s",
-    async (source) => {
-      schedule({ name: "größe" });
-      await goTo(1);
-      if (source === "snapshot")
-        for (const { node } of cluster.runs.values()) await cluster.during(node.takeSnapshot());
-      for (const id of cluster.ids) cluster.crash(id);
-      await goTo(3);
-      for (const id of cluster.ids) await cluster.start(id);
-      schedule({ name: "größe", catchUpMs: Infinity });
-      await goTo(3);
-      expect([runs, errors]).toEqual([["1/1", "2/1", "3/1"], []]);
-    },
-  );
+  test.each(["log", "snapshot"])("a restarted cluster continues after the finished slot in its %s", async (source) => {
+    schedule({ name: "größe" });
+    await goTo(1);
+    if (source === "snapshot") for (const { node } of cluster.runs.values()) await cluster.during(node.takeSnapshot());
+    for (const id of cluster.ids) cluster.crash(id);
+    await goTo(3);
+    for (const id of cluster.ids) await cluster.start(id);
+    schedule({ name: "größe", catchUpMs: Infinity });
+    await goTo(3);
+    expect([runs, errors]).toEqual([["1/1", "2/1", "3/1"], []]);
+  });
 
   test.each([
     [0, ["1/1", "5/1"]],
@@ -134,7 +130,7 @@ describe("onSchedule", () => {
     expect([runs, errors]).toEqual([expected, ["skipped"]]);
   });
 
-  test("F5: a failing slot is reported, repeated and given up, and the next slot runs", async () => {
+  test("a failing slot is reported, repeated and given up, and the next slot runs", async () => {
     schedule({ maxAttempts: 2 }, () => runs.length > 2 || Promise.reject(new Error("no")));
     await goTo(1);
     await goTo(2);
@@ -171,7 +167,7 @@ describe("onSchedule", () => {
     expect(runs).toEqual(["1/1", "1/1"]);
   });
 
-  test("E9: a full disk delays the record of a slot's end, and the slot does not run again", async () => {
+  test("a full disk delays the record of a slot's end, and the slot does not run again", async () => {
     const propose = jest.spyOn((await cluster.leader()).node, "propose");
     const full = new StorageFullError("the disk is full");
     schedule({}, () => runs.length > 1 || propose.mockRejectedValueOnce(full));

@@ -172,7 +172,7 @@ describe("whileLeader", () => {
     expect(notes).toEqual(["done", "error: job"]);
   });
 
-  test("F5: with retry, a failed job is torn down before it starts again", () => {
+  test("with retry, a failed job is torn down before it starts again", () => {
     const { trace, job } = jobs();
     let failure = new Subject<never>();
     whileLeader(node, (leadership) => merge(job(leadership), (failure = new Subject<never>())))

@@ -92,7 +92,7 @@ describe("a client session", () => {
     expect(outcomes.map(({ state }) => state)).toEqual(["resolved", "resolved", "pending", "pending"]);
   });
 
-  test("D11: pending and waiting commands are limited in bytes, and commands that end make room", async () => {
+  test("pending and waiting commands are limited in bytes, and commands that end make room", async () => {
     const session = await open({ maxPendingBytes: 3_500 });
     for (let round = 0; round < 2; round += 1) {
       let fail = (_error: Error): void => undefined;

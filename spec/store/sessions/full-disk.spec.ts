@@ -1,7 +1,7 @@
 import { openSession, ProposalIndeterminateError, StorageFullError } from "../../../lib/index.js";
 import { SessionCluster } from "../../support/session-cluster.js";
 
-test("E9: after an attempt with an unknown outcome, a session waits for space", async () => {
+test("after an attempt with an unknown outcome, a session waits for space", async () => {
   const cluster = await SessionCluster.started();
   const { node, clock } = await cluster.leader();
   const propose = jest.spyOn(node, "propose");

@@ -28,7 +28,7 @@ describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
     await first(peer.connections, ({ up }) => up);
   }
 
-  it("E5: keeps its bound, and has room for a peer, after connections were reset before it accepted them", async () => {
+  it("keeps its bound, and has room for a peer, after connections were reset before it accepted them", async () => {
     const a = await start("a", { maxConnections: 4 });
     // This process is blocked while the child runs, so every connection is dead when it is accepted.
     const reset = `for (let i = 0; i < 50; i++) net.connect(process.argv[1], "127.0.0.1", function () { this.resetAndDestroy() })`;
@@ -45,7 +45,7 @@ describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
     ["stalls after a byte", 20, (socket) => socket.write("\x16")],
     ["closes its half", 3_600_000, (socket) => socket.end("\x16")],
     ["resets after a byte", 3_600_000, (socket) => socket.write("\x16", () => socket.resetAndDestroy())],
-  ])("E5: closes a connection whose client %s", async (_, handshakeTimeoutMs, act) => {
+  ])("closes a connection whose client %s", async (_, handshakeTimeoutMs, act) => {
     const a = await start("a", { handshakeTimeoutMs });
     const [accepted, client] = await Promise.all([nextAccepted(), dialRaw(a.address)]);
     act(client);
@@ -54,7 +54,7 @@ describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
     client.destroy();
   });
 
-  it("E5: connects again after a time without file descriptors", async () => {
+  it("connects again after a time without file descriptors", async () => {
     const script = transpile([WITHOUT_DESCRIPTORS]).file(WITHOUT_DESCRIPTORS);
     const child = new Child("sh", ["-c", 'ulimit -n 128; exec "$@"', "sh", process.execPath, script, protocol]);
     expect(await child.ended).toMatchObject({
