@@ -4,6 +4,7 @@ import type { EventBodies, RaftEvent } from "../core/events.js";
 import type { MessageHeader, RaftMessage, SnapshotMeta } from "../core/messages.js";
 import type { Move } from "../core/move.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
+import { EncodingError } from "./errors.js";
 
 /** The node's source of time. A simulation supplies its own clock. */
 export interface Clock {
@@ -66,6 +67,19 @@ export const bytesCodec: Codec<Uint8Array> = Object.freeze({
   encode: (value: Uint8Array) => value,
   decode: (bytes: Uint8Array) => bytes,
 });
+
+/**
+ * Encodes a value with a codec of the application, which may be plain JavaScript.
+ * @throws {EncodingError} if the codec returns anything but bytes. Text, for example, would be stored as zeros.
+ */
+export function encodeToBytes<T>(codec: Codec<T>, value: T): Uint8Array {
+  const bytes: Partial<Uint8Array> | null | undefined = codec.encode(value);
+  // Not `instanceof`: under Jest, a `Buffer` is no instance of the global `Uint8Array`.
+  if (bytes?.[Symbol.toStringTag] === "Uint8Array") return bytes as Uint8Array;
+  throw new EncodingError(
+    `the codec's encode() returned ${typeof bytes === "string" ? "text" : "no bytes"}, but the log stores bytes; return a Uint8Array, for example from TextEncoder or Buffer.from()`,
+  );
+}
 
 /** A committed command and its position in the log. */
 export interface Committed<C> {

@@ -1,5 +1,5 @@
 import { applyCommitted, handleApplied } from "./commit.js";
-import type { Configuration, Membership } from "./configuration.js";
+import { type Configuration, isOnlyVoter, type Membership } from "./configuration.js";
 import {
   checkElectionTimeout,
   countOwnVote,
@@ -121,6 +121,21 @@ export class RaftCore {
 
   get isLeader(): boolean {
     return this.#raft.role.type === "leader";
+  }
+
+  /** True if this server leads, a quorum has acknowledged it, and an entry of its term is committed. */
+  get isEstablished(): boolean {
+    return this.#raft.leadership?.established === true;
+  }
+
+  /**
+   * When this leader's lease ends unless the voters renew it, monotonic ms. -Infinity without a valid lease. Infinity
+   * on a sole voter, which nobody can replace.
+   */
+  get leaseDeadline(): number {
+    const { leadership, configuration, id } = this.#raft;
+    if (leadership?.leaseValid !== true) return -Infinity;
+    return isOnlyVoter(configuration, id) ? Infinity : leadership.leaseDeadline;
   }
 
   /** The number of this leader's newest round of heartbeats (see `lease.ts`); 0 if this node does not lead. */

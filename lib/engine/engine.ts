@@ -48,6 +48,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
  * and sends the entries → a later turn commits them → `Applier` applies them → the next turn answers the callers.
  */
 export class Engine {
+  readonly core: RaftCore;
   readonly calls: ClientCalls;
   readonly admin: AdminCalls;
   readonly snapshots: SnapshotKeeper;
@@ -57,6 +58,8 @@ export class Engine {
    * Completes when the node stops, and errors if the node fails.
    */
   readonly progress: Observable<void>;
+  /** True once the node has stopped or failed. */
+  hasEnded = false;
 
   private readonly progressed = new Subject<void>();
   private readonly loop: TurnLoop;
@@ -77,7 +80,6 @@ export class Engine {
   private appliedRanges: AppliedRange[] = [];
   private queuedMessages = 0;
   private droppedMessages = 0;
-  private hasEnded = false;
   /** True once the node has met an entry or a snapshot that its version of the state machine is too old for. */
   private isOutdated = false;
   /** The earliest time at which `handOver` may try again. */
@@ -88,6 +90,7 @@ export class Engine {
     const { limits } = resolved;
     const fail = (operation: string, error: unknown): void =>
       error instanceof OutdatedError ? this.stopApplying(error) : this.fail(operation, error);
+    this.core = core;
     this.progress = this.progressed.asObservable();
     this.writes = new WriteWatch(limits.storageStallMs);
     this.loop = new TurnLoop({

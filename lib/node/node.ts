@@ -1,4 +1,4 @@
-import { defer, filter, firstValueFrom, merge, Observable, race } from "rxjs";
+import { defer, type Observable } from "rxjs";
 import { type Applied, type CallOptions, type MembershipOptions, type ReadOptions, timeoutOf } from "../base/call.js";
 import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import {
@@ -31,6 +31,7 @@ import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/ad
 import { Proposal } from "../engine/calls/proposals.js";
 import { NO_QUERY, PendingRead, readTimeoutOf } from "../engine/calls/reads.js";
 import { Engine } from "../engine/engine.js";
+import { leave } from "../engine/leave.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
 import type {
   DataMetrics,
@@ -258,9 +259,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     await this.starting.catch(() => undefined); // the promise of `start()` reports this error
     const { state, engine } = this;
     if (state === "failed") return this.failing;
-    const deadline = this.clock.now() + this.resolved.limits.drainTimeoutMs;
-    if (engine !== null) await this.drain(engine, deadline);
-    if (engine !== null && !this.hasFailed()) await this.handOver(engine, deadline);
+    if (engine !== null) await leave(engine, this.clock, this.resolved.limits.drainTimeoutMs);
     // A failed engine calls `fail` in a microtask. Wait for that microtask, so that `hasFailed` sees the failure.
     if (engine?.finishTurns() === false) await Promise.resolve();
     if (this.hasFailed()) return this.failing;
@@ -272,31 +271,6 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
     } finally {
       if (state !== "initial") await this.options.storage.close();
     }
-  }
-
-  private async drain(engine: Engine, deadline: number): Promise<void> {
-    const { calls } = engine;
-    calls.refuseForwarded();
-    if (calls.isDrained()) return;
-    const timedOut = new Observable<void>((subscriber) =>
-      this.clock.schedule(Math.max(0, deadline - this.clock.now()), () => subscriber.next()),
-    );
-    const drained = merge(engine.progress, calls.interrupted).pipe(filter(() => calls.isDrained()));
-    // `progress` errors if the node fails. The error can be ignored here, because `finish` checks `hasFailed` next.
-    await firstValueFrom(race(drained, timedOut), { defaultValue: undefined }).catch(() => undefined);
-  }
-
-  /**
-   * If this node is the leader, transfers leadership to another voter. Without this transfer, the cluster would have no
-   * leader until an election timeout has passed.
-   */
-  private async handOver(engine: Engine, deadline: number): Promise<void> {
-    const leftMs = deadline - this.clock.now();
-    const { leadership, membership } = this.metrics.value;
-    if (leftMs <= 0 || leadership?.established !== true || membership.effective.voters.length < 2) return;
-    engine.enqueue({ type: "stopping" });
-    // If the transfer fails, the node stops anyway.
-    await engine.admin.transferLeadership(null, leftMs, undefined).catch(() => undefined);
   }
 
   /**

@@ -10,7 +10,7 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "772a25605744d868", committed: 175 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "c58e4e998e42707a", committed: 175 },
   {
     seed: 12,
     turns: 500,
