@@ -60,6 +60,7 @@ export {
   initialMetrics,
   type LatencySummary,
   type Leadership,
+  type LiveValue,
   type MembershipMetrics,
   type PeerMetrics,
   type RaftCounters,
@@ -67,8 +68,8 @@ export {
   type RaftMetrics,
 } from "./events/metrics.js";
 export { reduceMetrics, toMetrics } from "./events/metrics-fold.js";
+export { type ActiveLeadership } from "./events/leadership.js";
 export {
-  type ActiveLeadership,
   type KnownLeader,
   type KnownRole,
   leaderChanges,
@@ -79,10 +80,13 @@ export {
   waitFor,
   type WaitOptions,
 } from "./events/operators.js";
+export type { Reporter } from "./events/reporter.js";
 export type { NodeOptions } from "./engine/options.js";
 export { type Proposed, type Proposer, proposeTo, type ProposeToOptions } from "./store/propose-to.js";
 export type { Applied, CallOptions, MembershipOptions, ReadOptions } from "./base/call.js";
-export type { CommittedOptions, ExportedSnapshot, RaftNode } from "./node/raft-node.js";
+export type { CommittedOptions } from "./base/call.js";
+export type { ExportedSnapshot } from "./base/ports.js";
+export type { RaftNode } from "./node/raft-node.js";
 export type { DataMetrics, ObservableValue, ReplicationMetrics, ServerMetrics } from "./events/metrics.js";
 export type { ObservedTurn, TurnObserver } from "./engine/turn-loop.js";
 export {

@@ -12,6 +12,7 @@ export {
   refuse as addressProblems,
   refuse as tcpSettings,
   refuse as FileStorage,
-  refuse as IsolatedNode,
+  refuse as createIsolatedNode,
+  refuse as realClock,
   refuse as TcpTransport,
 };

@@ -3,7 +3,7 @@ import { msgpackCodec } from "./codec/index.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
 import { memoryShares, type NodeOptions } from "./engine/options.js";
-import { createNode } from "./node/node.js";
+import { createNode, type ReadWrapper } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
 import { sessionCodec, withSessions } from "./store/sessions/session-machine.js";
@@ -68,10 +68,7 @@ export async function openRaftNode<C, R, Q = never, A = never>(
   options: OpenNodeOptions<C, R, Q, A>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
-  await checkOpenOptions(options);
-  const { isolate = options.clock === undefined && options.turnObserver === undefined } = options;
-  const node = await (isolate ? isolatedNode(options) : nodeHere(options));
-  return started(node, onCreated);
+  return started(await durableNode(options), onCreated);
 }
 
 /** Starts a node. If that fails, throws only after the node has released its thread, its directory and its port. */
@@ -89,29 +86,26 @@ async function started<C, R, Q, A>(
   }
 }
 
-async function nodeHere<C, R, Q, A>(options: OpenNodeOptions<C, R, Q, A>): Promise<RaftNode<C, R, Q, A>> {
-  const [{ FileStorage }, { TcpTransport }] = await Promise.all([
+/** Loads files, TCP and threads only now, so that the rest of the package works in browsers. */
+async function durableNode<C, R, Q, A>(
+  options: OpenNodeOptions<C, R, Q, A>,
+  wrapRead?: ReadWrapper<C, R, Q, A>,
+): Promise<RaftNode<C, R, Q, A>> {
+  await checkOpenOptions(options);
+  const { isolate = options.clock === undefined && options.turnObserver === undefined, dataDir, tls } = options;
+  const { commandCodec = msgpackCodec<C>(), listen = addressOf(options.peers?.[options.id]) } = options;
+  if (isolate) {
+    const { createIsolatedNode } = await import("./isolate/node-thread.js");
+    return createIsolatedNode({ ...options, commandCodec, listen, wrapRead });
+  }
+  const [{ FileStorage }, { TcpTransport }, { realClock }] = await Promise.all([
     import("./storage/file.js"),
     import("./transport/tcp.js"),
+    import("./isolate/real-clock.js"),
   ]);
-  const { dataDir, listen, tls, isolate: _isolate, ...rest } = options;
-  return createRaftNode<C, R, Q, A>({
-    ...rest,
-    storage: new FileStorage({ path: dataDir }),
-    transport: new TcpTransport({
-      listen: listen ?? addressOf(options.peers?.[options.id]),
-      ...(tls === undefined ? {} : { tls }),
-    }),
-  });
-}
-
-async function isolatedNode<C, R, Q, A>(options: OpenNodeOptions<C, R, Q, A>): Promise<RaftNode<C, R, Q, A>> {
-  const { IsolatedNode } = await import("./isolate/isolated-node.js");
-  return new IsolatedNode<C, R, Q, A>({
-    ...options,
-    commandCodec: options.commandCodec ?? msgpackCodec<C>(),
-    listen: options.listen ?? addressOf(options.peers?.[options.id]),
-  });
+  const storage = new FileStorage({ path: dataDir });
+  const transport = new TcpTransport({ listen, ...(tls === undefined ? {} : { tls }) });
+  return createNode({ ...options, clock: options.clock ?? realClock, commandCodec, storage, transport, wrapRead });
 }
 
 function addressOf(node: NewNode | undefined): string {

@@ -279,3 +279,10 @@ export interface MembershipOptions extends CallOptions {
 
 /** The longest delay of `setTimeout`. */
 export const MAX_TIMER_MS = 2_147_483_647;
+
+export interface CommittedOptions {
+  /** The index of the first entry. Default 1. If this entry is already compacted, the stream errors. */
+  readonly from?: LogIndex;
+  /** Completes the stream when the signal aborts. */
+  readonly signal?: CallSignal;
+}

@@ -41,9 +41,10 @@ export async function* paced(
  * Closes a stream, even if nobody has read from it. Calls `next()` first, because a generator that has not started
  * skips its `finally` blocks on `return()`.
  */
-export async function closeChunks(chunks: AsyncGenerator<Uint8Array, void>): Promise<void> {
-  await chunks.next();
-  await chunks.return();
+export async function closeChunks(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+  const iterator = chunks[Symbol.asyncIterator]();
+  await iterator.next();
+  await iterator.return?.();
 }
 
 /**

@@ -418,3 +418,9 @@ export interface CallSignal {
   addEventListener(type: "abort", listener: () => void, options?: { readonly once?: boolean }): void;
   removeEventListener(type: "abort", listener: () => void): void;
 }
+
+/** An open snapshot. To close it, iterate over `chunks` to the end or break out of the loop. */
+export interface ExportedSnapshot {
+  readonly meta: SnapshotMeta;
+  readonly chunks: AsyncIterable<Uint8Array>;
+}

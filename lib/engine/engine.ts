@@ -7,7 +7,7 @@ import type { RaftEventBody } from "../core/events.js";
 import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
 import type { DurableWrite, Input, LogRead, TurnOutput } from "../core/turn.js";
-import type { NodeEvents } from "../events/stream.js";
+import type { Turn } from "../events/stream.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
@@ -32,7 +32,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
    * without data then waits to be added to an existing cluster.
    */
   readonly founders: Configuration | null;
-  readonly events: NodeEvents;
+  readonly publish: (turn: Turn) => void;
   readonly turnObserver?: TurnObserver | undefined;
   readonly resolved: ResolvedOptions;
   /** Called once after a fatal error, and never during a turn. */
@@ -41,8 +41,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
 
 /**
  * A running node: the Raft core, the loop that runs its turns, and the parts that carry out the output of a turn.
- * `LifecycleNode` in create-node.ts wraps the engine in the public interface. It starts the engine with `begin` and
- * ends it with `end`.
+ * `LocalBackend` starts the engine with `begin` and ends it with `end`.
  *
  * The path of a proposal: `ClientCalls.propose` queues it → `TurnLoop` hands the batch to the core → `carryOut` writes
  * and sends the entries → a later turn commits them → `Applier` applies them → the next turn answers the callers.
@@ -96,7 +95,7 @@ export class Engine {
     this.loop = new TurnLoop({
       core,
       clock,
-      events: options.events,
+      publish: options.publish,
       observer: options.turnObserver,
       stallThresholdMs: limits.stallThresholdMs,
       carryOut: (output, now) => this.carryOut(output, now),
@@ -163,6 +162,11 @@ export class Engine {
     this.loop.enqueue(input);
   }
 
+  /** Publishes an event that arose outside the engine. */
+  report(event: RaftEventBody): void {
+    this.loop.report(event);
+  }
+
   get appliedIndex(): LogIndex {
     return this.options.core.appliedIndex;
   }
@@ -190,7 +194,7 @@ export class Engine {
 
   /** Ends leadership, settles all pending calls, and publishes the last events. */
   end(reason: "stopped" | "fatalError", cause: unknown, lastEvents: readonly RaftEventBody[]): void {
-    const { core, clock, events } = this.options;
+    const { core, clock, publish } = this.options;
     this.hasEnded = true;
     this.loop.close();
     this.applier.close();
@@ -204,7 +208,7 @@ export class Engine {
     this.admin.end(reason === "stopped" ? "stopped" : "failed");
     this.receiver.close();
     this.snapshots.close();
-    events.publish([...halted, ...this.loop.takeReports(), ...lastEvents], now);
+    publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
     if (reason === "fatalError") this.progressed.error(cause);
     else this.progressed.complete();
   }

@@ -1,11 +1,12 @@
 import { MAX_TIMER_MS } from "../base/call.js";
 import { nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
-import type { Clock, Codec, RaftReporter, StateMachine, Storage, Transport } from "../base/ports.js";
+import type { Clock, Codec, StateMachine, Storage, Transport } from "../base/ports.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../core/options.js";
+import type { Reporter } from "../events/reporter.js";
 import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
@@ -43,11 +44,14 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
    * Default `rxraft`.
    */
   readonly clusterId?: string;
-  /** Receives every event, before the subscribers of `events`. Default `nullReporter`. */
-  readonly reporter?: RaftReporter;
   /**
-   * Called with the first exception that the reporter throws. Default: RxJS's `config.onUnhandledError` if set, else
-   * `console.error`.
+   * Receives every event, before the subscribers of `events`: a `Subject` or any other Observer, a function, or a
+   * `RaftReporter`. Default `nullReporter`.
+   */
+  readonly reporter?: Reporter;
+  /**
+   * Called with the first exception of the reporter, and of each subscriber of the node's streams. Default: RxJS's
+   * `config.onUnhandledError` if set, else `console.error`.
    */
   readonly onUnhandledError?: (error: unknown) => void;
   /**

@@ -3,7 +3,7 @@ import type { RaftEventBody } from "../core/events.js";
 import type { RaftCore } from "../core/raft.js";
 import type { CoreStatus } from "../core/state.js";
 import type { Input, TurnOutput } from "../core/turn.js";
-import type { NodeEvents } from "../events/stream.js";
+import type { Turn } from "../events/stream.js";
 
 /** A record of one turn. */
 export interface ObservedTurn {
@@ -31,7 +31,8 @@ type QueuedInput = Input | (() => Input);
 interface TurnLoopOptions {
   readonly core: RaftCore;
   readonly clock: Clock;
-  readonly events: NodeEvents;
+  /** Called at the end of every turn, with its events, if any. */
+  readonly publish: (turn: Turn) => void;
   readonly observer: TurnObserver | undefined;
   /** If a timer is late by at least this many ms, the loop reports `EventLoopStalled`. */
   readonly stallThresholdMs: number;
@@ -59,7 +60,7 @@ const SETTLED = Promise.resolve();
 
 /**
  * Queues the inputs of a node and processes them in turns. A turn passes all queued inputs to the core and carries out
- * the core's output. Then it updates the metrics once and publishes the events in order. Inputs that arrive during a
+ * the core's output. Then it publishes the turn's events. Inputs that arrive during a
  * turn wait for the next turn, so turns are never nested.
  */
 export class TurnLoop {
@@ -173,7 +174,7 @@ export class TurnLoop {
 
   private turn(now: number): void {
     this.noticeSuspension(now);
-    const { core, events, observer, carryOut } = this.options;
+    const { core, publish, observer, carryOut } = this.options;
     const inputs = this.queue.map((queued) => (typeof queued === "function" ? queued() : queued));
     this.queue = [];
     this.isTurnDue = false;
@@ -186,8 +187,7 @@ export class TurnLoop {
       throw error;
     }
     const published = this.reports.length === 0 ? output.events : [...output.events, ...this.takeReports()];
-    const failure = events.publish(published, now);
-    if (failure !== null) this.reports.push(failure);
+    publish({ events: published, at: now });
     observer?.({ now, inputs, output, events: published, wakeAt: core.wakeAt, status: () => core.status() });
   }
 

@@ -26,6 +26,11 @@ export class MetricsFold {
     this.latest = from;
   }
 
+  /** The metrics as they are now, without the cost of `snapshot`. The next event changes this object. */
+  get current(): Readonly<MetricsDraft> {
+    return this.draft;
+  }
+
   /**
    * Updates the metrics with one event. An event of an unknown kind, from a newer version of rxraft, changes only
    * `seq`.

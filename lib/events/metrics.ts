@@ -220,6 +220,12 @@ export interface ObservableValue<T> extends Observable<T> {
   readonly value: T;
 }
 
+/** A value that changes, with the reading side of a `BehaviorSubject`. */
+export interface LiveValue<T> extends ObservableValue<T> {
+  /** Returns `value`. The function is bound, so it can be passed on, for example to `useSyncExternalStore`. */
+  readonly getValue: () => T;
+}
+
 /** The node's role, term and vote, the leader and the members. */
 export type ServerMetrics = Pick<
   RaftMetrics,

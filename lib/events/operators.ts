@@ -1,7 +1,5 @@
 import {
-  defer,
   distinctUntilChanged,
-  endWith,
   filter,
   firstValueFrom,
   map,
@@ -9,9 +7,7 @@ import {
   mergeMap,
   NEVER,
   Observable,
-  of,
   type OperatorFunction,
-  scan,
   take,
   throwError,
   throwIfEmpty,
@@ -21,11 +17,10 @@ import { checkSignal, MAX_TIMER_MS } from "../base/call.js";
 import { collectProblems, nearestName, refuseNonNode, unknownOptions } from "../base/check.js";
 import { ConfigError, StoppedError, TimeoutError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
-import type { LogIndex, NodeId, Term } from "../core/entry.js";
+import type { NodeId, Term } from "../core/entry.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { diagnoseMetrics } from "./diagnosis.js";
-import { reduceLeadership } from "./metrics-rules.js";
-import type { Leadership, MembershipMetrics, ObservableValue, RaftMetrics } from "./metrics.js";
+import type { MembershipMetrics, ObservableValue, RaftMetrics } from "./metrics.js";
 import { EVENT_TYPES, isEventType } from "./text.js";
 
 /** The part of a node that the operators use. Recorded events and metrics can take the place of a real node. */
@@ -194,59 +189,4 @@ function timedOut(node: Pick<ObservedNode, "metrics">, timeoutMs: number | undef
     return new TimeoutError("waitFor", timeoutMs, lacksLeader ? { diagnosis: diagnoseMetrics(metrics) } : {});
   };
   return timer(timeoutMs).pipe(mergeMap(() => throwError(timeoutError)));
-}
-
-/** This node's leadership while `whileLeader` runs a job. */
-export interface ActiveLeadership {
-  readonly term: Term;
-  /**
-   * A number that grows with each new leader of the cluster. Send the token with every write that the job makes to an
-   * external system. That system must remember the greatest token that it has seen, and refuse writes with a smaller
-   * one. This stops the writes of a former leader that was paused and does not know yet that it was replaced.
-   */
-  readonly fencingToken: number;
-  readonly noopIndex: LogIndex;
-  /** The time at which this node became leader, in ms of its monotonic clock. */
-  readonly sinceAt: number;
-}
-
-/**
- * Emits the current leadership while a `whileLeader` job may run on this node, and null otherwise. Emits on
- * subscription and at every change. Emits a final null when the node stops.
- */
-export function activeLeadership(node: ObservedNode): Observable<ActiveLeadership | null> {
-  return defer(() => {
-    const { seq, leadership } = node.metrics.value;
-    // `of(null)` makes `scan` emit the initial leadership, which may start a job at once. `merge` subscribes to
-    // `node.events` first, so that no event is missed while the job starts.
-    //
-    // `scan` skips the events up to `seq`, because the initial leadership already reflects them. Such events arrive if
-    // this subscription was made in an event handler: the node updates its metrics for a whole turn before it publishes
-    // the turn's events.
-    return merge(node.events, of(null)).pipe(
-      scan<RaftEvent | null, Leadership | null>(
-        (now, event) => (event === null || event.seq <= seq ? now : reduceLeadership(now, event, event.at)),
-        leadership,
-      ),
-      map((now) =>
-        now !== null && now.established && now.leaseValid && isCurrent(node.metrics.value, now) ? now : null,
-      ),
-      distinctUntilChanged((a, b) => a?.term === b?.term),
-      map((now) =>
-        now === null
-          ? null
-          : { term: now.term, fencingToken: now.term, noopIndex: now.noopIndex, sinceAt: now.sinceAt },
-      ),
-      endWith(null),
-    );
-  });
-}
-
-/**
- * True if the state machine is not outdated (see `OutdatedError`) and has applied all entries before the leader's no-op
- * entry, that is, all entries from earlier terms. A job that started sooner would see stale state, and could repeat
- * finished work.
- */
-function isCurrent({ applied, isOutdated }: RaftMetrics, { noopIndex }: Leadership): boolean {
-  return !isOutdated && applied.index >= noopIndex - 1;
 }

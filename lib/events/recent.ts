@@ -3,6 +3,7 @@ import { refuseNonNode, refuseUnknownOptions } from "../base/check.js";
 import { Ring } from "../base/ring.js";
 import type { EventType, RaftEvent } from "../core/events.js";
 import { checkedCapacity, type StreamItem } from "./buffer.js";
+import { guardedLike } from "./internals.js";
 import { MetricsFold } from "./metrics-fold.js";
 import type { RaftMetrics } from "./metrics.js";
 import type { ObservedNode } from "./operators.js";
@@ -49,6 +50,9 @@ export interface RecentOptions {
 export class RecentEvents extends Observable<StreamItem> {
   constructor(private readonly history: EventHistory) {
     super((subscriber) => history.serve(subscriber, null));
+    const all = history.from(() => null);
+    this.subscribe = all.subscribe.bind(all);
+    this.pipe = all.pipe.bind(all);
   }
 
   /**
@@ -58,9 +62,7 @@ export class RecentEvents extends Observable<StreamItem> {
    * yet, the stream begins with a `CurrentState`, just like a plain subscription.
    */
   since(seq: number, runId?: string): Observable<StreamItem> {
-    return new Observable((subscriber) =>
-      this.history.serve(subscriber, this.history.isReached(seq, runId) ? seq : null),
-    );
+    return this.history.from(() => (this.history.isReached(seq, runId) ? seq : null));
   }
 
   /**
@@ -71,9 +73,7 @@ export class RecentEvents extends Observable<StreamItem> {
    * @param seq the last event already seen, or null to begin with the oldest `CurrentState`.
    */
   summarizedSince(seq: number | null, runId?: string): Observable<StreamItem> {
-    return new Observable((subscriber) =>
-      this.history.serve(subscriber, seq !== null && this.history.isReached(seq, runId) ? seq : null, true),
-    );
+    return this.history.from(() => (seq !== null && this.history.isReached(seq, runId) ? seq : null), true);
   }
 
   /** Completes the stream and unsubscribes from the node. */
@@ -113,6 +113,12 @@ class EventHistory {
     this.state = new MetricsFold(metrics);
     this.keptAfter = metrics.seq;
     this.source = this.record();
+  }
+
+  /** Serves each subscriber from the `position` that holds when it subscribes, guarded like the node's own streams. */
+  from(position: () => number | null, usesSummary = false): Observable<StreamItem> {
+    const items = new Observable<StreamItem>((subscriber) => this.serve(subscriber, position(), usesSummary));
+    return guardedLike(this.node.metrics, items);
   }
 
   /**

@@ -1,16 +1,12 @@
 import type { ReadOptions } from "../base/call.js";
 import type { MachineNotice } from "../base/ports.js";
 import type { Entry, LogIndex, Term } from "../core/entry.js";
-import type { RaftEventBody } from "../core/events.js";
-import type { NodeOptions } from "../engine/options.js";
-import type { TlsOptions } from "../transport/tcp.js";
+import type { BackendRequest, Order } from "../engine/backend.js";
+import type { LocalBackendParts } from "../engine/local-backend.js";
+import type { NodeLimits, ResolvedOptions } from "../engine/options.js";
+import type { Turn } from "../events/stream.js";
 import type { StreamMessage } from "./byte-streams.js";
 import type { EncodedError } from "./error-codec.js";
-
-/** Administrative methods of the node that return a promise. */
-export type AdminMethod = "changeMembership" | "transferLeadership" | "takeSnapshot";
-/** Administrative methods of the node that return nothing. */
-export type CommandMethod = "stepDown" | "campaign" | "pauseElections" | "resumeElections" | "compactLog";
 
 /**
  * One or more consecutive committed commands. A batch for the state machine is sent as a list of such runs. A run has
@@ -42,14 +38,8 @@ export type ToWorker =
       readonly consistency: NonNullable<ReadOptions["consistency"]>;
       readonly maxStalenessMs: number;
     }
-  | {
-      readonly type: "call";
-      readonly id: number;
-      readonly method: AdminMethod;
-      readonly args: readonly unknown[];
-      readonly isAbortable: boolean;
-    }
-  | { readonly type: "command"; readonly method: CommandMethod; readonly args: readonly unknown[] }
+  | { readonly type: "ask"; readonly id: number; readonly request: BackendRequest; readonly isAbortable: boolean }
+  | { readonly type: "tell"; readonly order: Order }
   | { readonly type: "abort"; readonly id: number }
   /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
@@ -60,8 +50,6 @@ export type ToWorker =
    */
   | { readonly type: "machineDone"; readonly request: number; readonly error: EncodedError | null }
   | { readonly type: "notice"; readonly notice: MachineNotice }
-  /** New certificates from the application's `tls` function or, as a string, the error that the function threw. */
-  | { readonly type: "tls"; readonly tls: TlsOptions | string }
   /** Asks for applied entries. The answer is `entries` or `readFailed`. */
   | { readonly type: "readLog"; readonly from: LogIndex; readonly maxBytes: number }
   | { readonly type: "pong" }
@@ -70,13 +58,7 @@ export type ToWorker =
 
 /** Messages from the node's thread to the application's thread. */
 export type ToApplication =
-  /** The events of one turn, or events that were reported outside of a turn. */
-  | {
-      readonly type: "events";
-      readonly at: number;
-      readonly wallTime: number;
-      readonly events: readonly RaftEventBody[];
-    }
+  | ({ readonly type: "turn" } & Required<Turn>)
   /**
    * The application's thread may now run the query of the read with this `id`. The state machine was up to date at
    * `freshAt`, in monotonic milliseconds.
@@ -92,16 +74,14 @@ export type ToApplication =
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
   | { readonly type: "entries"; readonly entries: readonly Entry[] }
   | { readonly type: "readFailed"; readonly error: EncodedError }
-  /** The node has dropped `count` messages from its peers, because the application was too far behind. */
-  | { readonly type: "dropped"; readonly count: number }
   /** Asks for a `pong`, which proves that the application has handled all earlier messages. */
   | { readonly type: "ping" }
-  | { readonly type: "started" }
-  | { readonly type: "startFailed"; readonly error: EncodedError }
-  /** The node has failed. */
-  | { readonly type: "failed"; readonly error: EncodedError }
+  /** `error` is null unless the start has failed. */
+  | { readonly type: "started"; readonly error: EncodedError | null }
+  /** The node has taken its last turn. `error` is null unless it has failed. */
+  | { readonly type: "ended"; readonly error: EncodedError | null }
   /**
-   * The node has stopped. It still answers `readLog` until its thread is terminated. `error` is null if the storage and
+   * The node has closed its adapters. It still answers `readLog` until its thread is terminated. `error` is null if the storage and
    * the transport were closed without an error.
    */
   | { readonly type: "closed"; readonly error: EncodedError | null }
@@ -109,33 +89,35 @@ export type ToApplication =
 
 export type Message = ToWorker | ToApplication;
 
-/** Node options that can be sent to another thread. */
-type PlainNodeOptions = Omit<
-  NodeOptions<never, never>,
-  "storage" | "transport" | "stateMachine" | "commandCodec" | "reporter" | "onUnhandledError" | "clock" | "turnObserver"
->;
-
-/** Limits for the backlog: the messages from the node's thread that a busy application has not handled yet. */
+/** Limits for the backlog: the messages and events that a busy application has not handled yet. */
 export interface BacklogBounds {
   /**
    * While the backlog is at least this large, the node drops entries from the leader and refuses forwarded commands.
+   * If events alone fill it, the node refuses the application's calls too.
    */
   readonly holdBytes: number;
   /**
    * If the backlog reaches this size, the node stops with a fatal error rather than run out of memory or lose events.
    */
   readonly failBytes: number;
-  /** If the application handles no message for this long, it is considered hung, and this node gives up leadership. */
+  /** If the application handles no message for this long, it is considered hung, and the node is unfit. */
   readonly hungMs: number;
 }
 
-/** The data with which the node's thread starts. */
+/** Derives the default bounds. `failBytes` is large enough for several maximum-size commands in transit. */
+export function backlogBounds({ maxMemoryBytes, maxCommandBytes }: NodeLimits): BacklogBounds {
+  return {
+    holdBytes: maxMemoryBytes / 4,
+    failBytes: Math.max(maxMemoryBytes, 8 * maxCommandBytes, 64 << 20),
+    hungMs: 30_000,
+  };
+}
+
+/** What the node's thread gets from the application's thread when it starts. */
 export interface WorkerSetup {
-  readonly options: PlainNodeOptions & { readonly runId: string };
-  readonly dataDir: string;
-  readonly listen: string;
-  readonly tls: TlsOptions | null;
+  readonly resolved: ResolvedOptions;
+  readonly peers: LocalBackendParts["peers"];
   readonly bounds: BacklogBounds;
-  /** `performance.timeOrigin` of the application's thread, so that both threads have the same monotonic time. */
-  readonly timeOrigin: number;
+  /** The memory of the `Board`. */
+  readonly memory: SharedArrayBuffer;
 }

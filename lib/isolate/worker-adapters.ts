@@ -32,10 +32,10 @@ interface PendingRequest {
 
 /**
  * Represents the application's state machine in the node's thread. Sends commands to the application's thread, one
- * batch at a time, and passes snapshots in both directions. `query` does nothing: once the node allows a read, the
+ * batch at a time, and passes snapshots in both directions. It has no `query`: once the node allows a read, the
  * application's thread queries the state machine itself. The results of commands stay in the application's thread, too.
  */
-export class MachineProxy implements StateMachine<Uint8Array, undefined, number, void>, RemoteMachine {
+export class MachineProxy implements StateMachine<Uint8Array, undefined>, RemoteMachine {
   [BLOCKED_MS] = 0;
   readonly #noticed = new Subject<MachineNotice>();
   readonly notices = this.#noticed.asObservable();
@@ -51,10 +51,6 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined, number,
   apply(batch: readonly Committed<Uint8Array>[]): Promise<readonly undefined[]> {
     this.options.postBatch(batch);
     return new Promise((resolve, reject) => (this.#applying = { resolve, reject }));
-  }
-
-  query(): void {
-    return;
   }
 
   snapshot(): AsyncIterable<Uint8Array> {
@@ -102,7 +98,8 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined, number,
 
 interface BackpressureTransportOptions {
   readonly inner: Transport;
-  readonly post: (message: ToApplication) => void;
+  /** Called with the number of dropped messages, once the application has caught up. */
+  readonly onDropped: (count: number) => void;
   /** True if the application is too far behind for the node to accept more entries and commands. */
   readonly isBehind: () => boolean;
   /** Resolves when the application has handled the events of the current turn, or after a timeout. */
@@ -174,7 +171,7 @@ export class BackpressureTransport implements Transport {
       return;
     }
     if (this.#dropped > 0 && !this.options.isBehind()) {
-      this.options.post({ type: "dropped", count: this.#dropped });
+      this.options.onDropped(this.#dropped);
       this.#dropped = 0;
     }
     this.#inbound.next(inbound);

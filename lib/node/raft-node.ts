@@ -1,32 +1,12 @@
 import type { Observable } from "rxjs";
-import type { Applied, CallOptions, MembershipOptions, ReadOptions } from "../base/call.js";
-import type { CallSignal, Committed } from "../base/ports.js";
-import type { Entry, LogIndex, NodeId } from "../core/entry.js";
+import type { Applied, CallOptions, CommittedOptions, MembershipOptions, ReadOptions } from "../base/call.js";
+import type { Committed, ExportedSnapshot } from "../base/ports.js";
+import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { CommittedMembership } from "../engine/calls/admin-calls.js";
-import type { Proposal } from "../engine/calls/proposals.js";
-import type {
-  DataMetrics,
-  ObservableValue,
-  RaftMetrics,
-  ReplicationMetrics,
-  ServerMetrics,
-} from "../events/metrics.js";
-
-/** An open snapshot. To close it, iterate over `chunks` to the end or break out of the loop. */
-export interface ExportedSnapshot {
-  readonly meta: SnapshotMeta;
-  readonly chunks: AsyncIterable<Uint8Array>;
-}
-
-export interface CommittedOptions {
-  /** The index of the first entry. Default 1. If this entry is already compacted, the stream errors. */
-  readonly from?: LogIndex;
-  /** Completes the stream when the signal aborts. */
-  readonly signal?: CallSignal;
-}
+import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMetrics } from "../events/metrics.js";
 
 /**
  * One server of a Raft cluster. `C` is the type of a command, `R` of its result, `Q` of a query, `A` of its answer.
@@ -42,11 +22,11 @@ export interface RaftNode<C, R, Q = never, A = never> {
   readonly id: NodeId;
   /**
    * Every state transition, in order and without gaps. A hot Observable. The events of a turn are published after the
-   * turn's write has started and its messages were sent.
+   * turn's write has started and its messages were sent. An exception in a handler goes to `onUnhandledError`.
    */
   readonly events: Observable<RaftEvent>;
   /** The node's state. Emits on subscription, then at most once in each turn, before the turn's events. */
-  readonly metrics: ObservableValue<RaftMetrics>;
+  readonly metrics: LiveValue<RaftMetrics>;
   /** The node's role, term and vote, the leader and the members. Emits on subscription, then when a field changes. */
   readonly serverMetrics: Observable<ServerMetrics>;
   /**
@@ -184,12 +164,14 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * @throws the error of state machine or storage, or a StorageError if no entry is applied yet. The previous snapshot
    * stays in force.
    * @throws {StoppedError} if the node is not running, or stops before the snapshot is saved.
+   * @throws {TimeoutError} or the signal's reason. The snapshot goes on. The time limit is an hour by default.
    */
-  takeSnapshot(): Promise<SnapshotMeta>;
+  takeSnapshot(options?: CallOptions): Promise<SnapshotMeta>;
   /**
    * Takes a snapshot and opens it for reading. The snapshot contains everything that a `read` with these options would
    * see. `saveBackup` of `rxraft/recovery` writes such a snapshot to a file. Read the chunks before you stop the node,
    * because `stop` closes the snapshot.
+   * @param options `timeoutMs` and `signal` apply to the whole call. By default, read and snapshot have their own limits.
    * @throws the errors of `read` and `takeSnapshot`.
    */
   exportSnapshot(options?: ReadOptions): Promise<ExportedSnapshot>;
@@ -207,18 +189,4 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * fails. Subscribers may share the bytes inside a command, so they must not change them.
    */
   committed(options?: CommittedOptions): Observable<Committed<C>>;
-}
-
-/**
- * The node that `createNode` returns. It runs in the thread that created it. The two extra methods are for
- * `lib/isolate`, which runs such a node in a worker thread.
- */
-export interface LocalNode<C, R, Q, A> extends RaftNode<C, R, Q, A> {
-  /** Like `propose`, but the caller creates the `Proposal`. Never throws: an error rejects the proposal. */
-  submit(proposal: Proposal, signal?: CallSignal): void;
-  /**
-   * Reads applied entries; see `AppliedLog` in committed-entries.ts. After the node has stopped, only entries in memory
-   * can be read.
-   */
-  readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]>;
 }

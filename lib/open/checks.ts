@@ -6,6 +6,7 @@ import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { isRecord } from "../core/membership.js";
 import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../engine/options.js";
+import { isReporter } from "../events/reporter.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
 import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-machine.js";
 import type { TcpTransportOptions } from "../transport/tcp/options.js";
@@ -38,7 +39,6 @@ const METHODS = {
   stateMachine: ["apply", "snapshot", "restore", "reset"],
   commandCodec: ["encode", "decode"],
   stateCodec: ["encode", "decode"],
-  reporter: ["report"],
   clock: ["now", "wallTime", "schedule", "yield"],
 };
 
@@ -68,6 +68,12 @@ export async function checkOpenOptions(options: unknown): Promise<void> {
     problems.push({ option: "dataDir", value: dataDir, allowed });
   }
   if (typeof isolate !== "boolean") problems.push({ option: "isolate", value: isolate, allowed: "true or false" });
+  for (const option of ["clock", "turnObserver"]) {
+    const allowed =
+      "undefined, because functions can't be sent to the node's thread; to use this option, set `isolate` to false";
+    if (options["isolate"] === true && options[option] !== undefined)
+      problems.push({ option, value: options[option], allowed });
+  }
   problems.push(...(await networkProblems(options)), ...typeProblems(options));
   refuse([...problems, ...valueProblems({ ...options, storage: {}, transport: {} })]);
 }
@@ -130,6 +136,11 @@ function typeProblems(options: Unchecked, prefix = ""): ConfigProblem[] {
     const missing = methods.filter((method) => typeof (value as Unchecked | null)?.[method] !== "function");
     if (value !== undefined && missing.length > 0)
       problems.push({ option: prefix + name, value, allowed: `an object that has ${missing.join("(), ")}()` });
+  }
+  const { reporter } = options;
+  if (reporter !== undefined && !isReporter(reporter)) {
+    const allowed = "a Subject or another Observer, a function, or an object that has report()";
+    problems.push({ option: `${prefix}reporter`, value: reporter, allowed });
   }
   for (const name of CALLBACKS) {
     const value = options[name];

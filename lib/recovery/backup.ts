@@ -6,8 +6,9 @@ import { buffer } from "node:stream/consumers";
 import type { ReadOptions } from "../base/call.js";
 import { refuseNonNode } from "../base/check.js";
 import { messageOf, StorageError } from "../base/errors.js";
+import type { ExportedSnapshot } from "../base/ports.js";
 import type { LogId } from "../core/entry.js";
-import type { ExportedSnapshot, RaftNode } from "../node/raft-node.js";
+import type { RaftNode } from "../node/raft-node.js";
 import { syncDirectory } from "../storage/file/directory.js";
 
 /*

@@ -1,5 +1,5 @@
-import { BehaviorSubject, defer, filter, map, type Observable } from "rxjs";
-import type { Applied, CallOptions, ReadOptions } from "../base/call.js";
+import { BehaviorSubject, defer, filter, ignoreElements, map, Observable } from "rxjs";
+import type { Applied, CallOptions, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ByteReader, concatBytes } from "../base/chunks.js";
 import {
@@ -16,9 +16,10 @@ import { decodeFrozen, encodeInSlices } from "../codec/index.js";
 import { freezeState } from "../codec/plain-data.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import { DEFAULT_LIMITS, type NodeLimits } from "../engine/options.js";
-import type { ObservableValue } from "../events/metrics.js";
-import { CurrentValue } from "../events/stream.js";
-import type { CommittedOptions, RaftNode } from "../node/raft-node.js";
+import { CurrentValue } from "../events/guard.js";
+import { internalsOf } from "../events/internals.js";
+import type { LiveValue } from "../events/metrics.js";
+import type { RaftNode } from "../node/raft-node.js";
 import { ReopeningSession, RetryingProposer } from "./sessions/retry.js";
 import type { SessionCommand, SessionMachine, SessionResult } from "./sessions/session-machine.js";
 
@@ -66,7 +67,7 @@ export class ReplicatedStore<S, A> {
    * each batch of actions. Never emits an older state after a newer one. After a restart, the node begins with the
    * state of its latest snapshot, then applies the later actions again.
    */
-  readonly state: ObservableValue<S>;
+  readonly state: LiveValue<S>;
 
   private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
   private readonly session: ReopeningSession<A, Reduced>;
@@ -93,18 +94,11 @@ export class ReplicatedStore<S, A> {
     // The filter drops this emission, because subscribers must never see an older state.
     reduced.current.pipe(filter(({ index }) => index > shown.value.index)).subscribe((current) => shown.next(current));
     this.shown = shown;
-    this.state = new CurrentValue(
-      () => shown.value.state,
-      (subscriber) => {
-        // If the node has stopped, `node.events` ends the subscription at once. Subscribe to `shown` first, so that the
-        // subscriber still gets the last state.
-        subscriber.add(shown.subscribe(({ state }) => subscriber.next(state)));
-        return node.events.subscribe({
-          error: (error: unknown) => subscriber.error(error),
-          complete: () => subscriber.complete(),
-        });
-      },
-    );
+    const states = new Observable<S>((subscriber) => {
+      subscriber.add(shown.subscribe(({ state }) => subscriber.next(state)));
+      return node.serverMetrics.pipe(ignoreElements()).subscribe(subscriber);
+    });
+    this.state = new CurrentValue(states, () => shown.value.state, internalsOf(node.metrics)?.failures);
   }
 
   /**

@@ -1,6 +1,5 @@
 import { Subject } from "rxjs";
 import type { Inbound, PeerMessage, Transport } from "../../lib/base/ports.js";
-import type { ToApplication } from "../../lib/isolate/messages.js";
 import { BackpressureTransport } from "../../lib/isolate/worker-adapters.js";
 
 class FakeTransport implements Transport {
@@ -41,7 +40,7 @@ const command = (id: number): PeerMessage => ({
 
 describe("the transport of an isolated node", () => {
   let inner: FakeTransport;
-  let posted: ToApplication[];
+  let posted: number[];
   let taken: PeerMessage[];
   let isBehind: boolean;
   let inform: () => void;
@@ -53,7 +52,7 @@ describe("the transport of an isolated node", () => {
     isBehind = false;
     transport = new BackpressureTransport({
       inner,
-      post: (message) => posted.push(message),
+      onDropped: (count) => posted.push(count),
       isBehind: () => isBehind,
       whenInformed: () => new Promise((resolve) => (inform = resolve)),
     });
@@ -86,7 +85,7 @@ describe("the transport of an isolated node", () => {
     expect(posted).toEqual([]);
     isBehind = false;
     arrive(append(1));
-    expect(posted).toEqual([{ type: "dropped", count: 2 }]);
+    expect(posted).toEqual([2]);
     expect(taken).toEqual([append(0), append(1)]);
   });
 });

@@ -1,15 +1,11 @@
 import fc from "fast-check";
 import { MessageChannel } from "node:worker_threads";
-import {
-  BatchReader,
-  BatchWriter,
-  Channel,
-  type FramePort,
-  pacedPort,
-  pack,
-  unpack,
-} from "../../lib/isolate/channel.js";
+import { Channel, type FramePort, pacedPort } from "../../lib/isolate/channel.js";
+import { BatchReader, BatchWriter } from "../../lib/isolate/frames.js";
 import type { Message } from "../../lib/isolate/messages.js";
+import { pack, unpack } from "../../lib/isolate/packing.js";
+import { realClock } from "../../lib/isolate/real-clock.js";
+import { body, EVENT_TYPES } from "../support/events.js";
 
 describe("a channel between threads", () => {
   let ports: MessageChannel;
@@ -33,8 +29,8 @@ describe("a channel between threads", () => {
       },
     };
     const arrived: Message[] = [];
-    const here = new Channel<Message, Message>(port, () => undefined);
-    const there = new Channel<Message, Message>(ports.port2, (message) => arrived.push(message));
+    const here = new Channel<Message, Message>(port, realClock, () => undefined);
+    const there = new Channel<Message, Message>(ports.port2, realClock, (message) => arrived.push(message));
     for (let stream = 0; stream < 10; stream += 1) here.post({ type: "chunk", stream, data: payload });
     await Promise.resolve();
     here.post({ type: "stop" });
@@ -62,8 +58,8 @@ describe("a channel between threads", () => {
 
   it("lets the event loop run during a burst if the port is paced, and keeps the order", async () => {
     const arrived: number[] = [];
-    const here = new Channel<Message, Message>(ports.port1, () => undefined);
-    new Channel<Message, Message>(pacedPort(ports.port2), (message) =>
+    const here = new Channel<Message, Message>(ports.port1, realClock, () => undefined);
+    new Channel<Message, Message>(pacedPort(ports.port2, realClock), realClock, (message) =>
       arrived.push((message as { stream: number }).stream),
     );
     const streams = Array.from({ length: 2000 }, (_, stream) => stream);
@@ -78,8 +74,8 @@ describe("a channel between threads", () => {
 
   it("knows how many bytes the other thread has not processed, and sends nothing after `close`", async () => {
     let count = 0;
-    const here = new Channel<Message, Message>(ports.port1, () => undefined);
-    const there = new Channel<Message, Message>(ports.port2, () => (count += 1));
+    const here = new Channel<Message, Message>(ports.port1, realClock, () => undefined);
+    const there = new Channel<Message, Message>(ports.port2, realClock, () => (count += 1));
     for (let stream = 0; stream < 1000; stream += 1) here.post({ type: "chunk", stream, data: payload });
     expect(here.backlogBytes).toBeGreaterThan(1_000_000);
     await settled(() => count === 1000 && here.backlogBytes < 70_000);
@@ -91,7 +87,12 @@ describe("a channel between threads", () => {
   });
 });
 
-const number = fc.oneof(fc.maxSafeNat(), fc.double({ noNaN: true }), fc.constant(Infinity));
+const number = fc.oneof(
+  fc.maxSafeNat(),
+  fc.nat(),
+  fc.double({ noNaN: true }).filter((each) => !Object.is(each, -0)),
+  fc.constant(Infinity),
+);
 const bytes = fc.uint8Array({ maxLength: 300 });
 const of = <T extends Message["type"]>(type: T): fc.Arbitrary<T> => fc.constant(type);
 const message: fc.Arbitrary<Message> = fc.oneof(
@@ -108,12 +109,10 @@ const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ type: of("applied"), count: fc.nat(), blockedMs: number }),
   fc.record({ type: of("chunk"), stream: number, data: bytes }),
   fc.record({
-    type: of("events"),
+    type: of("turn"),
     at: number,
     wallTime: number,
-    events: fc.array(
-      fc.record({ type: fc.constant("EventLoopStalled" as const), term: fc.nat(), stalledMs: fc.nat() }),
-    ),
+    events: fc.array(fc.constantFrom(...EVENT_TYPES.map((type) => body(type)), body("PeerContacted", { rttMs: null }))),
   }),
   fc.record({ type: of("readable"), id: number, freshAt: number }),
   fc.record({
@@ -172,9 +171,7 @@ describe("frames", () => {
 
   it("contain nothing of a message that can't be serialized", () => {
     const writer = new BatchWriter();
-    expect(() =>
-      pack(writer, { type: "call", id: 1, method: "changeMembership", args: [() => 1], isAbortable: false }),
-    ).toThrow();
+    expect(() => pack(writer, { type: "answered", id: 1, value: () => 1 })).toThrow();
     expect(writer.bytes).toBe(0);
   });
 

@@ -1,17 +1,12 @@
 import { once } from "node:events";
 import { renameSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
-import type { Worker } from "node:worker_threads";
+import { Worker } from "node:worker_threads";
 import { lastValueFrom } from "rxjs";
 import { FatalError, ProposalIndeterminateError, StoppedError, StorageError } from "../../lib/base/errors.js";
 import { defined } from "../support/defined.js";
 import { ListMachine } from "../support/list-machine.js";
-import { freeAddresses, type IsolatedListNode, IsolatedNodes } from "./fixture.js";
-
-/** Returns the worker thread of a node, which is private outside of tests. */
-function workerOf(node: IsolatedListNode): Worker {
-  return defined((node as unknown as { readonly thread: { readonly worker: Worker } | null }).thread).worker;
-}
+import { freeAddresses, IsolatedNodes } from "./fixture.js";
 
 describe("faults of a node in a thread of its own", () => {
   let nodes: IsolatedNodes;
@@ -112,14 +107,17 @@ describe("faults of a node in a thread of its own", () => {
         return new Promise(() => undefined);
       }
     }
+    const listening = jest.spyOn(Worker.prototype, "on");
     const { node, events } = await nodes.leaderAlone({ stateMachine: new Stuck() });
+    const worker = listening.mock.contexts[0] as Worker;
+    listening.mockRestore();
     const calls = Promise.allSettled([
       node.propose("x"),
       node.takeSnapshot(),
       lastValueFrom(node.committed()),
       lastValueFrom(node.events),
     ]);
-    await workerOf(node).terminate();
+    await worker.terminate();
     const outcomes = (await calls).map((outcome) =>
       outcome.status === "rejected" ? (outcome.reason as unknown) : outcome.value,
     );

@@ -4,12 +4,13 @@ import { createServer } from "node:net";
 import { msgpackCodec } from "../../lib/codec/index.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { waitFor } from "../../lib/index.js";
-import { IsolatedNode, type IsolatedNodeOptions } from "../../lib/isolate/isolated-node.js";
+import { createIsolatedNode, type IsolatedNodeOptions } from "../../lib/isolate/node-thread.js";
+import type { RaftNode } from "../../lib/node/raft-node.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
 
 export type ListOptions = IsolatedNodeOptions<string, number, string, string[]>;
-export type IsolatedListNode = IsolatedNode<string, number, string, string[]>;
+export type IsolatedListNode = RaftNode<string, number, string, string[]>;
 
 /** An isolated node with its state machine and its events. */
 export interface Isolated {
@@ -26,7 +27,7 @@ export class IsolatedNodes {
   /** Creates a node without starting it. Nodes with the same id have the same directory. */
   make(id: string, listen: string, options: Partial<ListOptions> = {}): Isolated {
     const machine = options.stateMachine instanceof ListMachine ? options.stateMachine : new ListMachine();
-    const node: IsolatedListNode = new IsolatedNode({
+    const node: IsolatedListNode = createIsolatedNode({
       id,
       listen,
       dataDir: this.directoryOf(id),

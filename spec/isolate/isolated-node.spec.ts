@@ -10,6 +10,7 @@ import {
 import type { Committed } from "../../lib/base/ports.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { initialMetrics, toMetrics, waitFor } from "../../lib/index.js";
+import { openRaftNode } from "../../lib/open.js";
 import { ListMachine } from "../support/list-machine.js";
 import { IsolatedNodes } from "./fixture.js";
 
@@ -99,19 +100,18 @@ describe("a node in a thread of its own", () => {
     await expect(node.start()).rejects.toBeInstanceOf(StoppedError);
   });
 
-  it("lists all invalid options in one error, including options that can't be sent to another thread", () => {
-    const attempt = (): unknown =>
-      nodes.make("a b", "nowhere", {
-        clock: { now: () => 0, wallTime: () => 0, schedule: () => () => undefined, yield: () => undefined },
-        turnObserver: () => undefined,
-        tls: () => ({ ca: "", cert: "", key: "" }),
-      });
-    let thrown: unknown;
-    try {
-      attempt();
-    } catch (error) {
-      thrown = error;
-    }
+  it("lists all invalid options in one error, including options that can't be sent to another thread", async () => {
+    const opening = openRaftNode({
+      id: "a b",
+      listen: "nowhere",
+      dataDir: nodes.directoryOf("a"),
+      stateMachine: new ListMachine(),
+      isolate: true,
+      clock: { now: () => 0, wallTime: () => 0, schedule: () => () => undefined, yield: () => undefined },
+      turnObserver: () => undefined,
+      tls: () => ({ ca: "", cert: "", key: "" }),
+    });
+    const thrown: unknown = await opening.catch((error: unknown) => error);
     expect(thrown).toBeInstanceOf(ConfigError);
     expect((thrown as ConfigError).problems.map(({ option }) => option).sort()).toEqual([
       "clock",

@@ -1,9 +1,17 @@
-import { rmSync } from "node:fs";
 import type { Committed } from "../../lib/base/ports.js";
-import { BatchReader, Channel, type FramePort, unpack } from "../../lib/isolate/channel.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
+import { resolveOptions } from "../../lib/engine/options.js";
+import { Board } from "../../lib/isolate/board.js";
+import { Channel, type FramePort } from "../../lib/isolate/channel.js";
+import { BatchReader } from "../../lib/isolate/frames.js";
 import type { Message, ToApplication, ToWorker } from "../../lib/isolate/messages.js";
-import { OwnProposal, OwnProposals, WorkerNode } from "../../lib/isolate/worker-node.js";
-import { temporaryDirectory } from "../support/file-fixture.js";
+import { OwnProposal, OwnProposals } from "../../lib/isolate/own-proposals.js";
+import { unpack } from "../../lib/isolate/packing.js";
+import { realClock } from "../../lib/isolate/real-clock.js";
+import { WorkerNode } from "../../lib/isolate/worker-node.js";
+import { MemoryStorage } from "../../lib/storage/memory.js";
+import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { ListMachine } from "../support/list-machine.js";
 
 /** One of two connected ports in the same thread. While a port is stalled, the messages to it stay in `waiting`. */
 class LocalPort implements FramePort {
@@ -25,55 +33,57 @@ class LocalPort implements FramePort {
 
 describe("the node in its thread", () => {
   it("fails when too many bytes wait for the application", async () => {
-    const dataDir = temporaryDirectory();
     const [here, there] = [new LocalPort(), new LocalPort()];
     here.other = there;
     there.other = here;
     let hasStarted = false;
-    const application = new Channel<ToApplication, ToWorker>(here, (message) => {
+    const application = new Channel<ToApplication, ToWorker>(here, realClock, (message) => {
       if (message.type === "machine") application.post({ type: "machineDone", request: message.request, error: null });
       if (message.type === "started") hasStarted = true;
     });
     const failBytes = 300_000;
-    const options = { id: "a", clusterId: "c", runId: "r", seed: 1, snapshotPolicy: null, peers: { a: "127.0.0.1:1" } };
-    new WorkerNode(there, {
-      options,
-      dataDir,
-      listen: "127.0.0.1:0",
-      tls: null,
+    const adapters = { storage: new MemoryStorage(), transport: new MemoryNetwork().transport(), clock: realClock };
+    const options = {
+      id: "a",
+      peers: { a: "" },
+      stateMachine: new ListMachine(),
+      commandCodec: msgpackCodec<string>(),
+    };
+    const setup = {
+      resolved: resolveOptions({ ...options, ...adapters }),
+      peers: options.peers,
       bounds: { holdBytes: 1000, failBytes, hungMs: 600_000 },
-      timeOrigin: performance.timeOrigin,
-    }).start();
+      memory: new Board().memory,
+    };
+    new WorkerNode(there, setup, adapters).start();
     await until(() => hasStarted);
 
     here.isStalled = true;
     const received = (): Message[] => here.waiting.flatMap(messagesOf);
     const bytes = (): number => here.waiting.reduce((sum, frame) => sum + frame.byteLength, 0);
-    for (let turn = 0; bytes() < failBytes && turn < 100_000; turn += 1) {
-      application.post({ type: "command", method: turn % 2 === 0 ? "pauseElections" : "resumeElections", args: [] });
+    for (let turn = 0; turn < 10_000; turn += 1) {
+      application.post({ type: "tell", order: { type: "pauseElections", paused: turn % 2 === 0 } });
       if (turn % 50 === 0) await new Promise((resolve) => setImmediate(resolve));
     }
     await until(() => received().some(({ type }) => type === "closed"));
     expect(received()).toContainEqual(
       expect.objectContaining({
-        type: "failed",
+        type: "ended",
         error: expect.objectContaining({
           name: "FatalError",
           cause: expect.objectContaining({ name: "OverloadedError" }) as unknown,
         }) as unknown,
       }),
     );
-    expect(bytes()).toBeLessThan(2 * failBytes);
-    const events = received().flatMap((message) => (message.type === "events" ? message.events : []));
+    expect(bytes()).toBeLessThan(failBytes);
+    const events = received().flatMap((message) => (message.type === "turn" ? message.events : []));
     expect(events.at(-1)).toMatchObject({ type: "NodeStopped", reason: "fatalError" });
     application.close();
-    rmSync(dataDir, { recursive: true, force: true });
   });
 });
 
 function messagesOf(frame: ArrayBuffer): Message[] {
-  const reader = new BatchReader(frame);
-  reader.number();
+  const reader = new BatchReader(frame, 4);
   const messages: Message[] = [];
   while (reader.hasMore) messages.push(unpack(reader));
   return messages;

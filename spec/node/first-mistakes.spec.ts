@@ -65,7 +65,7 @@ describe("wrong options of openReplicated", () => {
     ["a boolean as text", { isolate: "false" }, {}, /isolate is "false"/],
     ["a missing reducer", {}, { reducer: undefined }, /reducer is undefined.*function/],
     ["a missing initial state", {}, { initial: undefined }, /initial is undefined/],
-    ["a function as reporter", { reporter: () => undefined }, {}, /reporter is a function.*report\(\)/],
+    ["a logger as reporter", { reporter: { info: () => undefined } }, {}, /reporter is an object.*Subject.*report\(\)/],
     ["both dataDir and storage", { storage: new MemoryStorage() }, {}, /storage .*drop this option or `dataDir`/],
     ["a misspelt option", {}, { initialState: 0 }, /initialState .*did you mean initial\?/],
     ["a misspelt option of the node", { dataDri: "x" }, {}, /node.dataDri .*did you mean dataDir\?/],

@@ -1,7 +1,7 @@
 import { Observable } from "rxjs";
 import type { NodeId } from "../../lib/core/entry.js";
 import type { LeadershipLossReason } from "../../lib/core/events.js";
-import type { ActiveLeadership } from "../../lib/events/operators.js";
+import type { ActiveLeadership } from "../../lib/events/leadership.js";
 import { whileLeader } from "../../lib/index.js";
 import { type ListNode, MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 import { runWithFaults } from "../support/run-with-faults.js";

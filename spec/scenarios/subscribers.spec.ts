@@ -5,6 +5,8 @@ import { MemoryCluster, type NodeRun } from "../support/memory-cluster.js";
 /** Each event as text: its number and its type. */
 const words = (events: readonly RaftEvent[]): string[] => events.map(({ seq, type }) => `${seq} ${type}`);
 
+const withoutSeq = (text: string): string => text.replace(/^\d+ /, "");
+
 describe("subscribers of a node's events", () => {
   const unhandled: unknown[] = [];
   beforeEach(() => {
@@ -39,11 +41,14 @@ describe("subscribers of a node's events", () => {
     const { run, before, after } = await runWith((_run, { seq }) => {
       throw new Error(`boom ${seq}`);
     });
-    expect(words(run.events)).toEqual(await eventsWithout());
+    expect(words(run.events.filter(({ type }) => type !== "SubscriberFailed")).map(withoutSeq)).toEqual(
+      (await eventsWithout()).map(withoutSeq),
+    );
     expect(before).toEqual(words(run.events));
     expect(after).toEqual(words(run.events));
-    await new Promise((resolve) => setTimeout(resolve, 0)); // RxJS reports the error from a timer
-    expect(unhandled).toHaveLength(run.events.length);
+    await new Promise((resolve) => setTimeout(resolve, 0)); // RxJS would report further errors from a timer
+    expect(unhandled).toEqual([new Error("boom 1")]);
+    expect(run.node.metrics.value.counters.subscriberErrors).toBeGreaterThan(10);
     expect(run.machine.words).toEqual(["x"]);
   });
 

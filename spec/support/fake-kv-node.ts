@@ -1,6 +1,7 @@
 import { Readable } from "node:stream";
 import { BehaviorSubject, EMPTY, type Observable, Subject } from "rxjs";
 import type { Applied, CallOptions, MembershipOptions, ReadOptions } from "../../lib/base/call.js";
+import type { ExportedSnapshot } from "../../lib/base/ports.js";
 import type { EventBodies, EventType, RaftEvent } from "../../lib/core/events.js";
 import type { MembershipChange } from "../../lib/core/membership.js";
 import type { SnapshotMeta } from "../../lib/core/messages.js";
@@ -12,7 +13,6 @@ import {
   type ReplicationMetrics,
   type ServerMetrics,
 } from "../../lib/events/metrics.js";
-import type { ExportedSnapshot } from "../../lib/node/raft-node.js";
 import { type KvAnswer, type KvCommand, KvMachine, type KvQuery, type KvResult } from "../../lib/server/kv-machine.js";
 import type { KvNode } from "../../lib/server/kv-server.js";
 

@@ -1,7 +1,6 @@
-import { CALL_OPTIONS, type MembershipOptions, PendingCall } from "../../base/call.js";
+import { CALL_OPTIONS, PendingCall } from "../../base/call.js";
 import { unknownOptions } from "../../base/check.js";
 import {
-  ConfigError,
   type ConfigProblem,
   describeProblem,
   MembershipChangeError,
@@ -36,7 +35,8 @@ export interface CommittedMembership {
 /** The names in `MembershipOptions`. */
 export const MEMBERSHIP_OPTIONS = [...CALL_OPTIONS, "expected", "force"];
 
-type AdminRequest = Omit<Required<ChangeMembershipInput>, "id"> | Omit<TransferInput, "id">;
+type ChangeRequest = Omit<Required<ChangeMembershipInput>, "id">;
+export type AdminRequest = ChangeRequest | Omit<TransferInput, "id">;
 type ChangeAnswer = Omit<MembershipOutcome, "id">;
 type TransferAnswer = Omit<TransferOutcome, "id">;
 type AdminAnswer = ChangeAnswer | TransferAnswer;
@@ -45,7 +45,7 @@ type AdminAnswer = ChangeAnswer | TransferAnswer;
  * Extra time that the caller waits beyond a call's timeout. The leader may use the whole timeout before it answers, and
  * the answer still has to travel back.
  */
-const ANSWER_DELAY_MS = 1000;
+export const ANSWER_DELAY_MS = 1000;
 /** The greatest size of a forwarded request. */
 const MAX_REQUEST_BYTES = 256 << 10;
 
@@ -67,17 +67,15 @@ export class AdminCalls {
 
   async changeMembership(
     change: MembershipChange,
-    { expected, force = false, signal }: MembershipOptions,
-    timeoutMs: number,
+    { expected, force, timeoutMs }: Omit<ChangeRequest, "type" | "change">,
+    signal: CallSignal | undefined,
   ): Promise<CommittedMembership> {
-    if (typeof force !== "boolean")
-      throw new ConfigError([{ option: "force", value: force, allowed: "true or false" }]);
     // Refuse NaN here. Forwarding the request as JSON would turn NaN into null, and the leader would ignore `expected`.
     if (!Number.isFinite(expected ?? 0)) {
       const reason = `\`expected\` is ${String(expected)}; give the index of a configuration`;
       throw new MembershipChangeError(reason, this.node.core.configuration, "refused");
     }
-    const request = { type: "changeMembership", change, expected: expected ?? null, timeoutMs, force } as const;
+    const request = { type: "changeMembership", change, expected, timeoutMs, force } as const;
     const { index, configuration, refusal, hasBegun } = (await this.ask(request, signal)) as ChangeAnswer;
     if (refusal === null) return { index, configuration };
     const reason =

@@ -24,7 +24,7 @@ import {
   RemoteProposal,
   SeenRequests,
 } from "./forwarding.js";
-import { type AppliedRange, limitError, Proposal, ProposalTable } from "./proposals.js";
+import { type AppliedRange, checkCommandSize, Proposal, ProposalTable } from "./proposals.js";
 import { PendingRead, ReadTable } from "./reads.js";
 
 /** `ClientCalls.recent` is trimmed to this total size of entries before each new range is added. */
@@ -108,7 +108,7 @@ export class ClientCalls {
     return this.reads.freshAt > loop.suspendedAt ? now - this.reads.freshAt : Infinity;
   }
 
-  /** Queues a proposal, or rejects it if its command is too large or too many proposals are pending. */
+  /** Queues a proposal, or rejects it if this node could not answer it. */
   propose(proposal: Proposal): void {
     const { outdated } = this;
     if (outdated !== null)
@@ -116,13 +116,6 @@ export class ClientCalls {
         proposal.isRemote ? new ProposalRejectedError("the leader has an older version") : outdated,
       );
     if (this.isInstalling) return proposal.reject(this.installingError());
-    const bytes = this.proposals.bytes + this.forwarder.bytes;
-    // For a command from a follower, check only its size. The limits on pending proposals don't apply, because such a
-    // command is pending here for just one turn.
-    const error = proposal.isRemote
-      ? limitError(this.node.limits, proposal.payload.length, 0, 0)
-      : limitError(this.node.limits, proposal.payload.length, this.pendingCount, bytes);
-    if (error !== null) return proposal.reject(error);
     this.proposals.add(proposal);
     this.deadlines.watch(proposal.deadline);
   }
@@ -275,7 +268,8 @@ export class ClientCalls {
     if (first === undefined) return;
     const error = this.refusalError(first, outcome.refusal);
     if (error !== null) return refused.forEach((proposal) => proposal.reject(error));
-    for (const proposal of refused) this.forward(proposal);
+    for (const proposal of refused)
+      this.forwarder.forward(proposal, (index, term) => this.expect(proposal, index, term));
     const { core, loop } = this.node;
     const count = refused.filter(({ isDone }) => isDone).length;
     if (count > 0)
@@ -289,17 +283,6 @@ export class ClientCalls {
     if (refusal === "storageFull") return this.storageFullError(first);
     if (refusal === "stopping") return new StoppedError("stopping");
     return refusal === "transferring" ? new ProposalRejectedError("leadership is being transferred") : null;
-  }
-
-  private forward(proposal: Proposal): void {
-    try {
-      // A command that can't be decoded must not get into the log. The leader checks this too (`serve`), but a
-      // leader in a worker thread lacks the application's codec and accepts any bytes. So the follower checks first.
-      this.node.commandCodec.decode(proposal.payload);
-    } catch (error) {
-      return proposal.reject(error);
-    }
-    this.forwarder.forward(proposal, (index, term) => this.expect(proposal, index, term));
   }
 
   /**
@@ -363,6 +346,8 @@ export class ClientCalls {
     if (!isMember(core.configuration, from)) return refuse(new NotLeaderError(null, null));
     try {
       if (request.operation === "propose") {
+        // The limits on pending proposals don't apply, because a forwarded command is pending here for just one turn.
+        checkCommandSize(request.payload, this.node.limits);
         // Throws if the command can't be decoded. If such a command got into the log, it would stop every node.
         commandCodec.decode(request.payload);
         this.propose(new RemoteProposal(request.payload, arrivedAt, timeoutMs, reply));

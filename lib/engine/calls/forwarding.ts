@@ -106,8 +106,6 @@ export class ForwardedAdminCall extends ClientCall<Uint8Array> {
  * forwarded read is rejected, and the outcome of a forwarded proposal is indeterminate.
  */
 export class Forwarder {
-  /** The total size of the payloads that have no reply yet. */
-  bytes = 0;
   /** Peers whose connection is down, each with the reason. The transport would drop requests to them. */
   private readonly unreachable = new Map<NodeId, string>();
   private readonly pending = new SlotMap<ForwardedCall>();
@@ -142,7 +140,8 @@ export class Forwarder {
     const { leaderId } = core;
     if (call.isDone) return;
     if (leaderId === null || core.isLeader || call.isRemote) return call.reject(this.notLeaderError());
-    if (this.pending.size >= limits.maxPendingProposals)
+    // The node has counted proposals and reads against their limits already.
+    if (call.operation === "admin" && this.pending.size >= limits.maxPendingProposals)
       return call.reject(new OverloadedError("maxPendingProposals", limits.maxPendingProposals));
     const outage = this.unreachable.get(leaderId);
     if (outage !== undefined)
@@ -156,7 +155,6 @@ export class Forwarder {
     if (call instanceof Proposal) call.stage = "queued";
     const payload = call.operation === "read" ? EMPTY_PAYLOAD : call.payload;
     const slot = this.pending.add({ leaderId, call, payload, onReply, sentAt: null });
-    this.bytes += payload.length;
     call.whenDone(() => this.forget(slot, "unanswered"));
     if (call.operation === "read") return this.send(slot);
     this.unsent.push(slot);
@@ -242,7 +240,6 @@ export class Forwarder {
   private forget(slot: number, outcome: EventBodies["ProposalForwarded"]["outcome"]): void {
     const request = this.pending.get(slot);
     if (request === undefined) return;
-    this.bytes -= request.payload.length;
     this.pending.delete(slot);
     const { call, leaderId: to, sentAt } = request;
     if (sentAt === null) return;

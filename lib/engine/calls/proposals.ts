@@ -1,11 +1,6 @@
 import { type Applied, ClientCall, type InterruptReason } from "../../base/call.js";
-import {
-  CommandTooLargeError,
-  OverloadedError,
-  ProposalIndeterminateError,
-  ProposalRejectedError,
-} from "../../base/errors.js";
-import type { Entry, LogIndex, Term } from "../../core/entry.js";
+import { CommandTooLargeError, ProposalIndeterminateError, ProposalRejectedError } from "../../base/errors.js";
+import { EMPTY_PAYLOAD, type Entry, type LogIndex, type Term } from "../../core/entry.js";
 import { Queue } from "../../core/queue.js";
 import type { ProposalOutcome, ProposeInput } from "../../core/turn.js";
 import type { NodeLimits } from "../options.js";
@@ -25,7 +20,7 @@ export class Proposal extends ClientCall<Applied<unknown>> {
   traceparent: string | null = null;
 
   constructor(
-    readonly payload: Uint8Array,
+    public payload: Uint8Array,
     startedAt: number,
     timeoutMs: number,
   ) {
@@ -44,6 +39,12 @@ export class Proposal extends ClientCall<Applied<unknown>> {
   override errorFor(reason: InterruptReason, cause?: unknown, diagnosis?: string): unknown {
     if (this.stage === "queued") return super.errorFor(reason, cause, diagnosis);
     return new ProposalIndeterminateError(reason, cause === undefined ? { diagnosis } : { cause });
+  }
+
+  /** A table may hold an aborted proposal for a while. Its command must not take memory beyond `maxPendingBytes`. */
+  protected override finish(): void {
+    super.finish();
+    this.payload = EMPTY_PAYLOAD;
   }
 }
 
@@ -76,9 +77,8 @@ interface AppendedBatch {
  * every caller gets its result from the state machine of its own node.
  */
 export class ProposalTable {
-  /** The number of proposals in the table, and the total size of their commands. */
+  /** The number of proposals in the table. */
   count = 0;
-  bytes = 0;
   /** Batches that wait for the next turn, oldest first. */
   private readonly queued = new Queue<Proposal[]>();
   /**
@@ -112,7 +112,6 @@ export class ProposalTable {
    */
   add(proposal: Proposal): void {
     this.count += 1;
-    this.bytes += proposal.payload.length;
     if (this.openBatch?.[0]?.isRemote !== proposal.isRemote) {
       this.openBatch = [];
       this.queued.push(this.openBatch);
@@ -161,7 +160,6 @@ export class ProposalTable {
   /** Adds a proposal that this node has forwarded. The leader has appended it at the index `first` in `term`. */
   expect(proposal: Proposal, first: LogIndex, term: Term): void {
     this.count += 1;
-    this.bytes += proposal.payload.length;
     proposal.markAppended(first, term);
     // Insert in sorted order, because a transport may reorder the leader's replies.
     this.appended.insert({ first, term, proposals: [proposal] }, (a, b) => a.term - b.term || a.first - b.first);
@@ -251,20 +249,12 @@ export class ProposalTable {
 
   private release(proposals: readonly Proposal[]): void {
     this.count -= proposals.length;
-    for (const { payload } of proposals) this.bytes -= payload.length;
   }
 }
 
-/**
- * Returns an error if one more command of `length` bytes would exceed a limit, and null otherwise. `count` and `bytes`
- * describe the pending proposals.
- */
-export function limitError(limits: NodeLimits, length: number, count: number, bytes: number): Error | null {
-  const { maxCommandBytes, maxPendingProposals, maxPendingBytes } = limits;
-  if (length > maxCommandBytes) return new CommandTooLargeError(length, maxCommandBytes);
-  if (count >= maxPendingProposals) return new OverloadedError("maxPendingProposals", maxPendingProposals);
-  if (bytes > 0 && bytes + length > maxPendingBytes) return new OverloadedError("maxPendingBytes", maxPendingBytes);
-  return null;
+/** @throws {CommandTooLargeError} if the encoded command is longer than `maxCommandBytes`. */
+export function checkCommandSize({ length }: Uint8Array, { maxCommandBytes }: NodeLimits): void {
+  if (length > maxCommandBytes) throw new CommandTooLargeError(length, maxCommandBytes);
 }
 
 function isDone(proposal: Proposal): boolean {

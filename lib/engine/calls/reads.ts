@@ -26,7 +26,7 @@ export function readTimeoutOf(options: ReadOptions, defaultMs: number): number {
   return timeoutMs;
 }
 
-const READ_OPTIONS = [...CALL_OPTIONS, "consistency", "maxStalenessMs"];
+export const READ_OPTIONS = [...CALL_OPTIONS, "consistency", "maxStalenessMs"];
 const CONSISTENCIES = ["linearizable", "lease", "stale"] as const;
 
 /** One `read` call. */

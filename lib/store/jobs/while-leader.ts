@@ -18,7 +18,8 @@ import { MAX_TIMER_MS } from "../../base/call.js";
 import { unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, JobError, ProposalIndeterminateError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
-import { type ActiveLeadership, activeLeadership, type ObservedNode } from "../../events/operators.js";
+import { type ActiveLeadership, activeLeadership } from "../../events/leadership.js";
+import type { ObservedNode } from "../../events/operators.js";
 
 /** The argument of a job. */
 export interface JobContext extends ActiveLeadership {

@@ -9,10 +9,11 @@ import {
   StoppedError,
   TimeoutError,
 } from "../../base/errors.js";
+import { type Limits, limitsFrom, within } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { DEFAULT_LIMITS } from "../../engine/options.js";
 import { PendingBytes } from "../pending-bytes.js";
-import { type Limits, limitsFrom, type Persisted, RetryingProposer, type SessionNode, within } from "./retry.js";
+import { type Persisted, RetryingProposer, type SessionNode } from "./retry.js";
 import type { SessionId, SessionRefusal, SessionResult } from "./session-machine.js";
 
 /** `timeoutMs` and `signal` apply only to `openSession` itself, not to the commands of the session. */

@@ -1,5 +1,5 @@
 import type { Subscription } from "rxjs";
-import { type Applied, type CallOptions, Interruption, listen, timeoutOf } from "../../base/call.js";
+import { type Applied, type CallOptions, Interruption, listen } from "../../base/call.js";
 import {
   NotLeaderError,
   OverloadedError,
@@ -10,19 +10,19 @@ import {
   StorageFullError,
   TimeoutError,
 } from "../../base/errors.js";
-import type { CallSignal, Clock } from "../../base/ports.js";
+import { type Limits, limitsFrom, within } from "../../base/limits.js";
+import type { Clock } from "../../base/ports.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import type { ServerMetrics } from "../../events/metrics.js";
+import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { PendingBytes } from "../pending-bytes.js";
 import { type ClientSession, openSession, type OpenSessionOptions } from "./client-session.js";
 import type { SessionCommand, SessionResult } from "./session-machine.js";
 
 /** The part of a `RaftNode` that a session uses. The node's state machine must be created with `withSessions`. */
-export type SessionNode<C, R> = Pick<
-  RaftNode<SessionCommand<C>, SessionResult<R>>,
-  "propose" | "metrics" | "serverMetrics"
->;
+export type SessionNode<C, R> = Pick<RaftNode<SessionCommand<C>, SessionResult<R>>, "propose" | "serverMetrics"> &
+  Pick<ObservedNode, "metrics">;
 
 interface RetryingProposerParts<C, R> {
   readonly node: SessionNode<C, R>;
@@ -219,62 +219,6 @@ export class RetryingProposer<C, R> {
   private interruptAll(): void {
     for (const interrupt of [...this.interrupts]) interrupt();
   }
-}
-
-/** The time limit and the abort signal of a call. They apply to the whole call, with all its attempts and pauses. */
-export interface Limits {
-  /** The end of the time limit, in monotonic ms. */
-  readonly deadline: number;
-  readonly timeoutMs: number;
-  readonly signal: CallSignal | undefined;
-}
-
-/**
- * Returns the limits of a call that begins now.
- * @throws {ConfigError} if `timeoutMs` is not above 0.
- * @throws the signal's reason if the signal is aborted.
- */
-export function limitsFrom(
-  options: CallOptions,
-  defaultMs: number,
-  clock: Clock,
-  knownNames?: readonly string[],
-): Limits {
-  const timeoutMs = timeoutOf(options, defaultMs, knownNames);
-  const { signal } = options;
-  signal?.throwIfAborted();
-  return { deadline: clock.now() + timeoutMs, timeoutMs, signal };
-}
-
-/**
- * Waits for `work`, but gives up when the deadline passes or the signal aborts. The work itself is not cancelled.
- * @throws {TimeoutError} at the deadline.
- * @throws the signal's reason if the signal aborts.
- */
-export function within<T>(
-  work: Promise<T>,
-  { deadline, timeoutMs, signal }: Limits,
-  clock: Clock,
-  operation: string,
-  diagnose: () => string,
-): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => settle(() => reject(signal?.reason as Error));
-    const cancelTimer = clock.schedule(deadline - clock.now(), () =>
-      settle(() => reject(new TimeoutError(operation, timeoutMs, { diagnosis: diagnose() }))),
-    );
-    const settle = (how: () => void): void => {
-      cancelTimer();
-      stopListening();
-      how();
-    };
-    const stopListening = listen(signal, abort);
-    if (signal?.aborted === true) return abort();
-    work.then(
-      (value) => settle(() => resolve(value)),
-      (error: unknown) => settle(() => reject(error as Error)),
-    );
-  });
 }
 
 /**

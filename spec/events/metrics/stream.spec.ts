@@ -1,27 +1,17 @@
-import { config, Subscriber, take } from "rxjs";
-import type { RaftEventBody } from "../../../lib/core/events.js";
+import { Subscriber, take } from "rxjs";
 import type { RaftMetrics } from "../../../lib/events/metrics.js";
-import { MetricsStream } from "../../../lib/events/stream.js";
+import { viewsOf } from "../../../lib/events/views.js";
 import { body, deposedIn, electedIn } from "../../support/events.js";
+import { FakeNode } from "../../support/fake-node.js";
 import { unfrozenPaths } from "../../support/frozen.js";
 import { recorded } from "../../support/recorded.js";
 
-class Turns extends MetricsStream {
-  private seq = 0;
-
-  turn(...bodies: RaftEventBody[]): void {
-    this.apply(bodies, 10 * (this.seq + 1), this.seq + 1);
-    this.seq += bodies.length;
-    this.emitTurn();
-  }
-}
-
 const commit = (index: number) => body("CommitAdvanced", { from: index - 1, to: { index, term: 1 } });
 
-describe("MetricsStream", () => {
-  let stream: Turns;
+describe("the stream of metrics", () => {
+  let stream: FakeNode;
   beforeEach(() => {
-    stream = new Turns("a", "run-1");
+    stream = new FakeNode();
   });
 
   test("emits the current value first, then one value per turn", () => {
@@ -47,12 +37,18 @@ describe("MetricsStream", () => {
     expect(unfrozenPaths(value)).toEqual([]);
   });
 
-  test("the value is current as soon as the events are applied, before the turn is emitted", () => {
-    const { notes } = recorded(stream.metrics, (metrics) => metrics.seq);
-    stream.apply([commit(1)], 10, 1);
-    expect([stream.metrics.value.seq, notes]).toEqual([1, [0]]);
-    stream.emitTurn();
-    expect(notes).toEqual([0, 1]);
+  test("getValue() returns the value, also without its object", () => {
+    const { getValue } = stream.metrics;
+    stream.turn(commit(1));
+    expect(getValue()).toBe(stream.metrics.value);
+  });
+
+  test("no frozen metrics are built for a subscriber of events or of serverMetrics", () => {
+    const snapshot = jest.spyOn(stream.fold, "snapshot");
+    stream.events.subscribe();
+    viewsOf(stream).serverMetrics.subscribe();
+    stream.turn(body("NodeStarted"), ...electedIn(1));
+    expect(snapshot).not.toHaveBeenCalled();
   });
 
   test("a new subscriber gets the newest value first", () => {
@@ -72,10 +68,9 @@ describe("MetricsStream", () => {
     expect(inner).toEqual([1, 2]);
   });
 
-  test("S72 a subscriber that throws, even an instance of Subscriber, does not end the turn", async () => {
+  test("S72 a subscriber that throws, even an instance of Subscriber, does not end the turn", () => {
     const late: unknown[] = [];
-    const previous = config.onUnhandledError;
-    config.onUnhandledError = (error) => late.push(error);
+    stream = new FakeNode({ onUnhandledError: (error) => late.push(error) });
     class Bare extends Subscriber<RaftMetrics> {
       override next(metrics: RaftMetrics): void {
         if (metrics.seq > 0) throw new Error("bare");
@@ -90,25 +85,27 @@ describe("MetricsStream", () => {
     stream.turn(commit(1));
     stream.turn(commit(2));
     expect(notes).toEqual([0, 1, 2]);
-    await new Promise((resolve) => setTimeout(resolve, 0));
-    config.onUnhandledError = previous;
-    expect(late.map(String)).toEqual(["Error: handler", "Error: bare", "Error: handler", "Error: bare"]);
+    expect(late.map(String)).toEqual(["Error: handler", "Error: bare"]);
+    expect(stream.failures.take(1)).toMatchObject({ count: 4 });
   });
 
   test("completes once, and a later subscriber gets the last value and the completion", () => {
     const early = recorded(stream.metrics, (metrics) => metrics.seq);
     stream.turn(body("NodeStopped"));
-    stream.complete();
+    stream.end(null);
     expect(early.notes).toEqual([0, 1, "complete"]);
     expect(recorded(stream.metrics, (metrics) => metrics.runningState).notes).toEqual(["stopped", "complete"]);
-    expect(recorded(stream.serverMetrics, (metrics) => metrics.runningState).notes).toEqual(["stopped", "complete"]);
+    expect(recorded(viewsOf(stream).serverMetrics, (metrics) => metrics.runningState).notes).toEqual([
+      "stopped",
+      "complete",
+    ]);
     expect(stream.metrics.value.seq).toBe(1);
   });
 
   test("a fatal fault errors the stream and leaves the last value readable", () => {
     const early = recorded(stream.metrics, (metrics) => metrics.seq);
     stream.turn(body("FatalErrorRaised"));
-    stream.error(new Error("disk"));
+    stream.end(new Error("disk"));
     expect(early.notes).toEqual([0, 1, "error: disk"]);
     expect(recorded(stream.metrics, (metrics) => metrics.runningState).notes).toEqual(["failed", "error: disk"]);
     expect(stream.metrics.value.fatalError).toBe("append: disk is full");
@@ -117,11 +114,16 @@ describe("MetricsStream", () => {
 
 describe("the views of the metrics", () => {
   test("serverMetrics emits for a change of role or leader, not for log traffic", () => {
-    const stream = new Turns("a", "run-1");
+    const stream = new FakeNode();
     stream.turn(body("NodeStarted"), ...electedIn(1));
-    const server = recorded(stream.serverMetrics, (metrics) => `${metrics.role} ${metrics.leaderId ?? "none"}`);
-    const data = recorded(stream.dataMetrics, (metrics) => metrics.committed.index);
-    const replication = recorded(stream.replicationMetrics, (metrics) => Object.keys(metrics.replication).join());
+    const server = recorded(
+      viewsOf(stream).serverMetrics,
+      (metrics) => `${metrics.role} ${metrics.leaderId ?? "none"}`,
+    );
+    const data = recorded(viewsOf(stream).dataMetrics, (metrics) => metrics.committed.index);
+    const replication = recorded(viewsOf(stream).replicationMetrics, (metrics) =>
+      Object.keys(metrics.replication).join(),
+    );
     for (let index = 2; index < 6; index++) stream.turn(body("ProposalsAccepted"), commit(index), body("ReadServed"));
     stream.turn(body("ReplicationProgressed", { matched: 4 }));
     stream.turn(...deposedIn(1));
@@ -131,9 +133,9 @@ describe("the views of the metrics", () => {
   });
 
   test("an event that changes no field causes no emission", () => {
-    const stream = new Turns("a", "run-1");
+    const stream = new FakeNode();
     stream.turn(body("NodeStarted"), ...electedIn(1), body("ReplicationProgressed"));
-    const woken = [stream.serverMetrics, stream.dataMetrics, stream.replicationMetrics].map(
+    const woken = [viewsOf(stream).serverMetrics, viewsOf(stream).dataMetrics, viewsOf(stream).replicationMetrics].map(
       (view) => recorded<unknown>(view, () => "value").notes,
     );
     stream.turn(
@@ -147,8 +149,8 @@ describe("the views of the metrics", () => {
   });
 
   test("the views are frozen and have only their own fields", () => {
-    const stream = new Turns("a", "run-1");
-    stream.dataMetrics.subscribe((metrics) => {
+    const stream = new FakeNode();
+    viewsOf(stream).dataMetrics.subscribe((metrics) => {
       expect(Object.keys(metrics)).toEqual([
         "lastLog",
         "persisted",

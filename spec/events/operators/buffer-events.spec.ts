@@ -170,7 +170,7 @@ describe("bufferEvents", () => {
     node.stop();
     await turnsOfTheLoop(20);
     expect(notes.at(-1)).toBe("complete");
-    expect(seqsOf(seen)).toEqual(Array.from({ length: node.publisher.nextSeq - 1 }, (_, i) => i + 1));
+    expect(seqsOf(seen)).toEqual(Array.from({ length: node.metrics.value.seq }, (_, i) => i + 1));
     expect(seen.some(({ type }) => type === "EventsMissed")).toBe(true);
   });
 

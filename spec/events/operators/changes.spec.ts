@@ -1,9 +1,9 @@
 import type { Observable } from "rxjs";
 import { configurationOf } from "../../../lib/core/configuration.js";
 import type { RaftEventBody } from "../../../lib/core/events.js";
+import { CurrentValue } from "../../../lib/events/guard.js";
 import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js";
 import { leaderChanges, membershipChanges, type ObservedNode, roleChanges } from "../../../lib/events/operators.js";
-import { CurrentValue } from "../../../lib/events/stream.js";
 import { body, deposedIn, electedIn } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
 import { marbles } from "../../support/marbles.js";
@@ -85,10 +85,7 @@ describe.each<[string, (node: Pick<ObservedNode, "metrics">) => Observable<unkno
   const m = initialMetrics("a", "run-1");
   const over = (metrics: Observable<RaftMetrics>) =>
     operator({
-      metrics: new CurrentValue(
-        () => m,
-        (subscriber) => metrics.subscribe(subscriber),
-      ),
+      metrics: new CurrentValue(metrics, () => m, undefined),
     });
 
   test.each([

@@ -171,7 +171,7 @@ describe("recent", () => {
     const { notes } = recorded(history, writtenItem);
     history.close();
     expect(notes).toEqual(["=0", "complete"]);
-    expect(node.publisher.isObserved).toBe(false);
+    expect(node.isHeard.value).toBe(false);
   });
 
   test("unsubscribes from the node with its last subscriber, and tells a later subscriber of the gap", () => {
@@ -179,9 +179,9 @@ describe("recent", () => {
     const [first, second] = [history.subscribe(), history.since(0).subscribe()];
     node.turn(...commits(1));
     first.unsubscribe();
-    expect(node.publisher.isObserved).toBe(true);
+    expect(node.isHeard.value).toBe(true);
     second.unsubscribe();
-    expect(node.publisher.isObserved).toBe(false);
+    expect(node.isHeard.value).toBe(false);
     node.turn(...commits(2));
     const { notes } = recorded(history.since(1), writtenItem);
     node.turn(...commits(1));

@@ -1,8 +1,8 @@
-import { NEVER } from "rxjs";
+import { NEVER, type Subject } from "rxjs";
 import { ConfigError, StoppedError, TimeoutError } from "../../../lib/base/errors.js";
+import { CurrentValue } from "../../../lib/events/guard.js";
 import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js";
 import { waitFor } from "../../../lib/events/operators.js";
-import { CurrentValue } from "../../../lib/events/stream.js";
 import { body, electedIn } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
 
@@ -18,7 +18,7 @@ describe("waitFor", () => {
   });
   afterEach(() => {
     expect(jest.getTimerCount()).toBe(0);
-    expect(node.stream["subject"].observed).toBe(false);
+    expect((node.folds as Subject<unknown>).observed).toBe(false);
     jest.useRealTimers();
   });
 
@@ -117,10 +117,7 @@ describe("waitFor", () => {
 
   test("waits for ever without a limit", async () => {
     const silent = {
-      metrics: new CurrentValue(
-        () => initialMetrics(),
-        (subscriber) => NEVER.subscribe(subscriber),
-      ),
+      metrics: new CurrentValue(NEVER, () => initialMetrics(), undefined),
     };
     const outcome = jest.fn();
     void waitFor(silent, () => true).then(outcome, outcome);

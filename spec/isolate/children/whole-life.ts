@@ -1,8 +1,10 @@
+import type { Worker } from "node:worker_threads";
 import { waitFor } from "../../../lib/index.js";
 import { openReplicated } from "../../../lib/open.js";
 
 /** Opens and uses an isolated store, then stops it or lets its thread die. The process must exit by itself. */
 const [dataDir = "", how] = process.argv.slice(2);
+const worker = new Promise<Worker>((resolve) => process.once("worker", resolve));
 const store = await openReplicated<number, number>({
   node: { id: "a", peers: { a: "127.0.0.1:1" }, listen: "127.0.0.1:0", dataDir, isolate: true },
   reducer: (sum, by) => sum + by,
@@ -15,9 +17,7 @@ if (how === "stop") {
   await store.stop();
 } else {
   store.node.events.subscribe({ error: (error: Error) => console.log(`${error.name}: ${error.message}`) });
-  (store.node as unknown as { readonly thread: { readonly worker: { terminate(): Promise<number> } } }).thread.worker
-    .terminate()
-    .catch(console.error);
+  (await worker).terminate().catch(console.error);
   await waitFor(store.node, ({ runningState }) => runningState === "failed").catch((error: unknown) =>
     console.log((error as Error).name),
   );

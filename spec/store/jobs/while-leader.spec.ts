@@ -1,8 +1,9 @@
 import { EMPTY, merge, NEVER, Observable, of, retry, Subject, throwError } from "rxjs";
 import type { RaftEvent } from "../../../lib/core/events.js";
+import { CurrentValue } from "../../../lib/events/guard.js";
+import type { ActiveLeadership } from "../../../lib/events/leadership.js";
 import { initialMetrics } from "../../../lib/events/metrics.js";
-import type { ActiveLeadership, ObservedNode } from "../../../lib/events/operators.js";
-import { CurrentValue } from "../../../lib/events/stream.js";
+import type { ObservedNode } from "../../../lib/events/operators.js";
 import { whileLeader } from "../../../lib/index.js";
 import { body, deposedIn, electedIn as elected, event } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
@@ -231,10 +232,7 @@ describe("whileLeader in marbles", () => {
   };
   const over = (events: Observable<RaftEvent>): ObservedNode => ({
     events,
-    metrics: new CurrentValue(
-      () => initialMetrics("a", "run-1"),
-      () => undefined,
-    ),
+    metrics: new CurrentValue(NEVER, () => initialMetrics("a", "run-1"), undefined),
   });
 
   test.each([

@@ -1,11 +1,12 @@
-import { MetricsStream } from "../../lib/events/stream.js";
-import { RemoteLog } from "../../lib/isolate/application-side.js";
 import { ErrorCodec } from "../../lib/isolate/error-codec.js";
+import { realClock } from "../../lib/isolate/real-clock.js";
+import { RemoteLog } from "../../lib/isolate/remote-log.js";
 import { defined } from "../support/defined.js";
+import { FakeNode } from "../support/fake-node.js";
 
 function remoteLog(): { log: RemoteLog; asked: number[] } {
   const asked: number[] = [];
-  const log = new RemoteLog(new MetricsStream("a", "run").metrics, new ErrorCodec(true), (message) => {
+  const log = new RemoteLog(new FakeNode(), realClock, new ErrorCodec(true), (message) => {
     if (message.type === "readLog") asked.push(message.from);
   });
   return { log, asked };

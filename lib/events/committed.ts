@@ -1,10 +1,9 @@
 import { Observable } from "rxjs";
-import { checkSignal } from "../base/call.js";
+import { checkSignal, type CommittedOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
 import type { Codec, Committed } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
-import type { CommittedOptions } from "./raft-node.js";
 
 /** The applied part of a node's log. */
 export interface AppliedLog {
@@ -16,6 +15,8 @@ export interface AppliedLog {
    * first entry is larger.
    */
   readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]>;
+  /** Called after each entry. Returns a promise if subscribers have held the thread so long that they should pause. */
+  pause?(): Promise<void> | undefined;
 }
 
 /** The greatest size of one read from the log. A single entry may be larger. */
@@ -46,6 +47,8 @@ export function committedEntries<C>(
           if (isClosed(subscriber)) return;
           next = index + 1;
           if (kind === "command") subscriber.next({ index, term, command: codec.decode(payload) });
+          const pause = log.pause?.();
+          if (pause !== undefined) await pause;
         }
       }
     };

@@ -1,0 +1,59 @@
+import { type CallOptions, listen, timeoutOf } from "./call.js";
+import { TimeoutError } from "./errors.js";
+import type { CallSignal, Clock } from "./ports.js";
+
+/** The time limit and the abort signal of a call. They apply to the whole call, with all its attempts and pauses. */
+export interface Limits {
+  /** The end of the time limit, in monotonic ms. */
+  readonly deadline: number;
+  readonly timeoutMs: number;
+  readonly signal: CallSignal | undefined;
+}
+
+/**
+ * Returns the limits of a call that begins now.
+ * @throws {ConfigError} if `timeoutMs` is not above 0.
+ * @throws the signal's reason if the signal is aborted.
+ */
+export function limitsFrom(
+  options: CallOptions,
+  defaultMs: number,
+  clock: Clock,
+  knownNames?: readonly string[],
+): Limits {
+  const timeoutMs = timeoutOf(options, defaultMs, knownNames);
+  const { signal } = options;
+  signal?.throwIfAborted();
+  return { deadline: clock.now() + timeoutMs, timeoutMs, signal };
+}
+
+/**
+ * Waits for `work`, but gives up when the deadline passes or the signal aborts. The work itself is not cancelled.
+ * @throws {TimeoutError} at the deadline.
+ * @throws the signal's reason if the signal aborts.
+ */
+export function within<T>(
+  work: Promise<T>,
+  { deadline, timeoutMs, signal }: Limits,
+  clock: Clock,
+  operation: string,
+  diagnose: () => string,
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => settle(() => reject(signal?.reason as Error));
+    const cancelTimer = clock.schedule(deadline - clock.now(), () =>
+      settle(() => reject(new TimeoutError(operation, timeoutMs, { diagnosis: diagnose() }))),
+    );
+    const settle = (how: () => void): void => {
+      cancelTimer();
+      stopListening();
+      how();
+    };
+    const stopListening = listen(signal, abort);
+    if (signal?.aborted === true) return abort();
+    work.then(
+      (value) => settle(() => resolve(value)),
+      (error: unknown) => settle(() => reject(error as Error)),
+    );
+  });
+}

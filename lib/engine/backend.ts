@@ -1,0 +1,46 @@
+import type { CallSignal, ExportedSnapshot } from "../base/ports.js";
+import type { Term } from "../core/entry.js";
+import type { CampaignInput, CompactInput, PauseElectionsInput, StepDownInput } from "../core/turn.js";
+import type { AppliedLog } from "../events/committed.js";
+import type { Turn } from "../events/stream.js";
+import type { AdminRequest } from "./calls/admin-calls.js";
+import type { Proposal } from "./calls/proposals.js";
+import type { PendingRead } from "./calls/reads.js";
+
+/**
+ * Runs the engine for a node: in this thread (`LocalBackend`), or in another (`lib/isolate`). The node has checked
+ * every call already, and makes calls only while it is running. A backend settles each call that it gets, in time.
+ */
+export interface Backend {
+  /** Resolves after the first turn. If it rejects, the backend has ended. */
+  start(): Promise<void>;
+  /** Called once, after `start` has settled or instead of it. Resolves when transport and storage are closed. */
+  stop(): Promise<void>;
+
+  /** @param command the decoded payload. */
+  propose(proposal: Proposal, signal: CallSignal | undefined, command: unknown): void;
+  read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void;
+  /** Resolves with the result of `changeMembership`, `transferLeadership` or `takeSnapshot`. */
+  ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown>;
+  tell(order: Order): void;
+
+  readonly log: AppliedLog;
+  /** Opens the latest snapshot; null if there is none. */
+  readSnapshot(): Promise<ExportedSnapshot | null>;
+  /** See `RaftNode.stalenessMs`. */
+  readonly stalenessMs: number;
+  /** When the lease of `term` ends, in monotonic ms, as of now; -Infinity if this node holds no such lease. */
+  leaseDeadline(term: Term): number;
+}
+
+export type BackendRequest = AdminRequest | { readonly type: "snapshot" };
+
+/** An input of the core that has no answer. */
+export type Order = StepDownInput | CampaignInput | PauseElectionsInput | CompactInput;
+
+/** Receives what a backend does. */
+export interface TurnSink {
+  publish(turn: Turn): void;
+  /** Called once, after the turn with `NodeStopped`. `fault` is null unless the node has failed. */
+  end(fault: Error | null): void;
+}

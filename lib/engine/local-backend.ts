@@ -1,0 +1,199 @@
+import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
+import { CorruptLogError, FatalError, messageOf, type OutdatedError, StoppedError } from "../base/errors.js";
+import type {
+  CallSignal,
+  Clock,
+  ExportedSnapshot,
+  RecoveredState,
+  StateMachine,
+  Storage,
+  StorageIdentity,
+} from "../base/ports.js";
+import type { Configuration } from "../core/configuration.js";
+import type { NodeId, Term } from "../core/entry.js";
+import type { RaftEventBody } from "../core/events.js";
+import type { NewNode } from "../core/membership.js";
+import { RaftCore } from "../core/raft.js";
+import type { AppliedLog } from "../events/committed.js";
+import { restoreMachine } from "./applier.js";
+import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
+import type { Proposal } from "./calls/proposals.js";
+import type { PendingRead } from "./calls/reads.js";
+import { Engine } from "./engine.js";
+import { leave } from "./leave.js";
+import type { NodeOptions, ResolvedOptions } from "./options.js";
+import type { TurnObserver } from "./turn-loop.js";
+
+export interface LocalBackendParts extends Pick<
+  NodeOptions<unknown, unknown, unknown, unknown>,
+  "storage" | "transport" | "stateMachine" | "commandCodec"
+> {
+  readonly peers?: NodeOptions<unknown, unknown>["peers"];
+  readonly turnObserver?: TurnObserver | undefined;
+  readonly resolved: ResolvedOptions;
+  readonly clock: Clock;
+}
+
+/** Runs the engine in this thread. Opens storage and transport before the engine begins, and closes them at its end. */
+export class LocalBackend implements Backend {
+  /** Null until storage and transport are open. */
+  engine: Engine | null = null;
+  private state: "initial" | "open" | "stopped" | "failed" = "initial";
+  /** Resolves when transport and storage are closed after a fatal error. */
+  private failing: Promise<void> = Promise.resolve();
+
+  constructor(
+    private readonly parts: LocalBackendParts,
+    private readonly sink: TurnSink,
+  ) {}
+
+  async start(): Promise<void> {
+    const { parts } = this;
+    const { resolved, clock, peers } = parts;
+    this.state = "open";
+    try {
+      const identity = { clusterId: resolved.clusterId, nodeId: resolved.core.id };
+      const { state, outdated } = await recover(parts.storage, parts.stateMachine, identity, clock);
+      await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
+      this.engine = new Engine({
+        ...parts,
+        founders: peers === undefined ? null : configurationOfPeers(peers),
+        core: new RaftCore(resolved.core, state, clock.now()),
+        publish: (turn) => this.sink.publish(turn),
+        onFault: (operation, error) => this.fail(operation, error),
+      });
+      this.engine.begin(outdated);
+    } catch (error) {
+      this.fail("start", error);
+      await this.failing;
+      throw error;
+    }
+  }
+
+  async stop(): Promise<void> {
+    const { engine, state } = this;
+    const { clock, resolved, storage, transport } = this.parts;
+    if (state === "failed") return this.failing;
+    if (engine !== null) await leave(engine, clock, resolved.limits.drainTimeoutMs);
+    // A failed engine calls `fail` in a microtask. Wait for that microtask.
+    if (engine?.finishTurns() === false) await Promise.resolve();
+    if (this.state === "failed") return this.failing;
+    this.end(null, [{ type: "NodeStopped", term: this.term, reason: "requested" }]);
+    try {
+      await transport.stop();
+    } finally {
+      if (state !== "initial") await storage.close();
+    }
+  }
+
+  propose(proposal: Proposal, signal: CallSignal | undefined): void {
+    const { calls } = this.running();
+    if (signal !== undefined) calls.abortOn(signal, proposal);
+    calls.propose(proposal);
+  }
+
+  read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void {
+    const { calls } = this.running();
+    if (signal !== undefined) calls.abortOn(signal, read);
+    calls.read(read, maxStalenessMs);
+  }
+
+  ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown> {
+    const { admin, snapshots } = this.running();
+    if (request.type === "snapshot") return snapshots.take("manual");
+    if (request.type === "transfer") return admin.transferLeadership(request.to, request.timeoutMs, signal);
+    return admin.changeMembership(request.change, request, signal);
+  }
+
+  tell(order: Order): void {
+    this.engine?.enqueue(order);
+  }
+
+  /** After the node has stopped, only entries in memory can be read. */
+  get log(): AppliedLog {
+    return this.engine ?? this.running();
+  }
+
+  readSnapshot(): Promise<ExportedSnapshot | null> {
+    return this.parts.storage.readSnapshot();
+  }
+
+  get stalenessMs(): number {
+    return this.engine?.calls.stalenessMs ?? Infinity;
+  }
+
+  leaseDeadline(term: Term): number {
+    return this.engine?.core.term === term ? this.engine.core.leaseDeadline : -Infinity;
+  }
+
+  get term(): Term {
+    return this.engine?.core.term ?? 0;
+  }
+
+  /** @throws {StoppedError} if the engine has ended. A call from another thread may arrive that late. */
+  private running(): Engine {
+    if (this.state === "open" && this.engine !== null) return this.engine;
+    throw new StoppedError(this.state);
+  }
+
+  private fail(operation: string, cause: unknown): void {
+    if (this.state !== "open") return;
+    const { term } = this;
+    const events: RaftEventBody[] = [];
+    if (cause instanceof CorruptLogError) {
+      const action = operation === "start" ? "refusedToStart" : "stopped";
+      events.push({ type: "CorruptionDetected", term, where: cause.message, action });
+    }
+    events.push({ type: "FatalErrorRaised", term, operation, error: messageOf(cause) });
+    events.push({ type: "NodeStopped", term, reason: "fatalError" });
+    this.end(new FatalError(operation, { cause }), events);
+    this.failing = this.closeAdapters();
+  }
+
+  /** Rejects all pending calls, and publishes the last events. */
+  private end(fault: FatalError | null, events: readonly RaftEventBody[]): void {
+    this.state = fault === null ? "stopped" : "failed";
+    if (this.engine === null) this.sink.publish({ events, at: this.parts.clock.now() });
+    else this.engine.end(fault === null ? "stopped" : "fatalError", fault ?? undefined, events);
+    this.sink.end(fault);
+  }
+
+  private async closeAdapters(): Promise<void> {
+    const { transport, storage } = this.parts;
+    for (const close of [() => transport.stop(), () => storage.close()]) {
+      try {
+        await close();
+      } catch {
+        continue; // ignored: the error that made the node fail was already published
+      }
+    }
+  }
+}
+
+/**
+ * Opens the storage, and restores the state machine from the latest snapshot. `outdated` is null unless the snapshot
+ * needs a newer version of the state machine.
+ */
+async function recover<C, R, Q, A>(
+  storage: Storage,
+  stateMachine: StateMachine<C, R, Q, A>,
+  identity: StorageIdentity,
+  clock: Clock,
+): Promise<{ readonly state: RecoveredState; readonly outdated: OutdatedError | null }> {
+  const state = await storage.open(identity);
+  await stateMachine.reset();
+  const snapshot = state.snapshot === null ? null : await storage.readSnapshot();
+  if (snapshot === null) return { state, outdated: null };
+  return { state, outdated: await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES)) };
+}
+
+/** Returns the first configuration of a new cluster. */
+function configurationOfPeers(peers: Readonly<Record<NodeId, NewNode>>): Configuration {
+  const nodes = Object.entries(peers).map(([id, node]) => [id, typeof node === "string" ? { address: node } : node]);
+  return {
+    voters: Object.keys(peers).sort(),
+    votersOutgoing: [],
+    learners: [],
+    nodes: Object.fromEntries(nodes) as Configuration["nodes"],
+  };
+}

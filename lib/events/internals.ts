@@ -1,0 +1,31 @@
+import type { Observable } from "rxjs";
+import type { Clock } from "../base/ports.js";
+import type { ListenerFailures } from "./failures.js";
+import { guarded } from "./guard.js";
+import type { LeaseWatch } from "./leadership.js";
+
+/**
+ * What stores and jobs need of a real node beyond its public interface. It is attached to the node's `metrics`, so that
+ * it is also found through a store or a wrapper of the node. A recorded or fake node has none.
+ */
+export interface NodeInternals {
+  readonly clock: Clock;
+  readonly lease: Pick<LeaseWatch, "leadership" | "check">;
+  readonly failures: ListenerFailures;
+}
+
+/** A registered symbol, because a process may have several copies of rxraft. */
+const INTERNALS = Symbol.for("rxraft.internals");
+
+export function attachInternals(metrics: Observable<unknown>, internals: NodeInternals): void {
+  Object.defineProperty(metrics, INTERNALS, { value: internals });
+}
+
+export function internalsOf(metrics: Observable<unknown>): NodeInternals | undefined {
+  return (metrics as { readonly [INTERNALS]?: NodeInternals })[INTERNALS];
+}
+
+/** Guards `source` like the streams of the node that owns `metrics`. */
+export function guardedLike<T>(metrics: Observable<unknown>, source: Observable<T>): Observable<T> {
+  return guarded(source, internalsOf(metrics)?.failures);
+}

@@ -1,0 +1,153 @@
+import { deserialize, serialize } from "node:v8";
+import { packEvent, unpackEvent } from "./event-packing.js";
+import type { BatchReader, BatchWriter } from "./frames.js";
+import type { ApplyRun, Message } from "./messages.js";
+
+const ENTRY_KINDS = ["command", "noop", "configuration"] as const;
+
+const CONSISTENCIES = ["linearizable", "lease", "stale"] as const;
+
+/**
+ * The kinds of packed messages. Frequent messages are packed field by field. All others have the kind `other` and are
+ * packed with V8's `serialize`.
+ */
+const KIND = {
+  other: 0,
+  propose: 1,
+  read: 2,
+  applied: 3,
+  chunk: 4,
+  turn: 5,
+  readable: 6,
+  apply: 7,
+  entries: 8,
+  /** A W3C `traceparent` string, followed by the proposal that it traces. */
+  traced: 9,
+  abort: 10,
+} as const;
+
+export function pack(writer: BatchWriter, message: Message): void {
+  switch (message.type) {
+    case "propose":
+      if (typeof message.traceparent === "string") {
+        writer.byte(KIND.traced);
+        writer.text(message.traceparent);
+      }
+      begin(writer, KIND.propose, message.id, message.timeoutMs);
+      writer.byte(message.isAbortable ? 1 : 0);
+      return writer.data(message.payload);
+    case "read":
+      begin(writer, KIND.read, message.id, message.timeoutMs, message.maxStalenessMs);
+      writer.byte(message.isAbortable ? 1 : 0);
+      return writer.byte(CONSISTENCIES.indexOf(message.consistency));
+    case "abort":
+      return begin(writer, KIND.abort, message.id);
+    case "applied":
+      return begin(writer, KIND.applied, message.count, message.blockedMs);
+    case "chunk":
+      begin(writer, KIND.chunk, message.stream);
+      return writer.data(message.data);
+    case "turn":
+      begin(writer, KIND.turn, message.at, message.wallTime, message.events.length);
+      for (const event of message.events) packEvent(writer, event);
+      return;
+    case "readable":
+      return begin(writer, KIND.readable, message.id, message.freshAt);
+    case "apply":
+      begin(writer, KIND.apply, message.runs.length);
+      for (const run of message.runs) packRun(writer, run);
+      return;
+    case "entries":
+      begin(writer, KIND.entries, message.entries.length);
+      for (const { kind, index, term, payload } of message.entries) {
+        begin(writer, ENTRY_KINDS.indexOf(kind), index, term);
+        writer.data(payload);
+      }
+      return;
+    default: {
+      const cloned = serialize(message); // `serialize` may throw, so it runs before anything is written
+      writer.byte(KIND.other);
+      return writer.data(cloned);
+    }
+  }
+}
+
+export function unpack(reader: BatchReader): Message {
+  const kind = reader.byte();
+  switch (kind) {
+    case KIND.propose:
+      return {
+        type: "propose",
+        id: reader.number(),
+        timeoutMs: reader.number(),
+        isAbortable: reader.byte() === 1,
+        payload: reader.data(),
+      };
+    case KIND.traced:
+      return Object.assign({ traceparent: reader.text() }, unpack(reader));
+    case KIND.read:
+      return {
+        type: "read",
+        id: reader.number(),
+        timeoutMs: reader.number(),
+        maxStalenessMs: reader.number(),
+        isAbortable: reader.byte() === 1,
+        consistency: CONSISTENCIES[reader.byte()] ?? "linearizable",
+      };
+    case KIND.abort:
+      return { type: "abort", id: reader.number() };
+    case KIND.applied:
+      return { type: "applied", count: reader.number(), blockedMs: reader.number() };
+    case KIND.chunk:
+      return { type: "chunk", stream: reader.number(), data: reader.data() };
+    case KIND.turn:
+      return { type: "turn", at: reader.number(), wallTime: reader.number(), events: listOf(reader, unpackEvent) };
+    case KIND.readable:
+      return { type: "readable", id: reader.number(), freshAt: reader.number() };
+    case KIND.apply:
+      return { type: "apply", runs: listOf(reader, unpackRun) };
+    case KIND.entries:
+      return {
+        type: "entries",
+        entries: listOf(reader, () => ({
+          kind: ENTRY_KINDS[reader.byte()] ?? "noop",
+          index: reader.number(),
+          term: reader.number(),
+          payload: reader.data(),
+        })),
+      };
+    case KIND.other:
+      return deserialize(reader.data()) as Message;
+    default:
+      throw new Error(`a frame holds a message of the unknown kind ${kind}`);
+  }
+}
+
+function begin(writer: BatchWriter, kind: number, ...numbers: readonly number[]): void {
+  writer.byte(kind);
+  for (const number of numbers) writer.number(number);
+}
+
+function listOf<T>(reader: BatchReader, unpackItem: (reader: BatchReader) => T): T[] {
+  const items: T[] = [];
+  for (let left = reader.number(); left > 0; left -= 1) items.push(unpackItem(reader));
+  return items;
+}
+
+function packRun(writer: BatchWriter, run: ApplyRun): void {
+  writer.byte("command" in run ? 0 : 1);
+  writer.number(run.index);
+  writer.number(run.term);
+  if ("command" in run) return writer.data(run.command);
+  writer.number(run.id);
+  writer.number(run.count);
+}
+
+function unpackRun(reader: BatchReader): ApplyRun {
+  const isById = reader.byte() === 1;
+  const index = reader.number();
+  const term = reader.number();
+  return isById
+    ? { index, term, id: reader.number(), count: reader.number() }
+    : { index, term, command: reader.data() };
+}
