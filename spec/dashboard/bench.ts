@@ -5,7 +5,7 @@ import { chromium } from "playwright-core";
 /** Long enough to fill the history, so that the measurement includes the dropping of old events. */
 const DURATION_MS = 40_000;
 
-const body = execFileSync(process.execPath, [".ci/page.mjs", "bench", "spec/dashboard/scripted-page.ts"]);
+const body = execFileSync(process.execPath, ["scripts/page.mjs", "bench", "spec/dashboard/scripted-page.ts"]);
 const browser = await chromium.launch({ executablePath: process.env["CHROMIUM"] ?? "/usr/bin/chromium" });
 try {
   const page = await browser.newPage({ viewport: { width: 1280, height: 1300 } });

@@ -39,7 +39,7 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
   const installed = join(project, "node_modules/rxraft");
   mkdirSync(installed, { recursive: true });
   writeFileSync(join(installed, "package.json"), readFileSync(join(ROOT, "package.json")));
-  await run(process.execPath, [".ci/build.mjs", join(installed, "dist")], { cwd: ROOT });
+  await run(process.execPath, ["scripts/build.mjs", join(installed, "dist")], { cwd: ROOT });
   const rxraft = join(installed, "dist/cli/main.js");
 
   mkdirSync(join(project, "src"));

@@ -11,7 +11,7 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
   let url: string;
   beforeAll(() => {
     folder = mkdtempSync(join(tmpdir(), "rxraft-playground-"));
-    execFileSync(process.execPath, [".ci/playground.mjs", "--out", folder], { cwd: resolve(__dirname, "../..") });
+    execFileSync(process.execPath, ["scripts/playground.mjs", "--out", folder], { cwd: resolve(__dirname, "../..") });
     url = pathToFileURL(join(folder, "index.html")).href;
   });
   afterAll(() => rmSync(folder, { recursive: true }));

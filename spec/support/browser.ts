@@ -43,5 +43,5 @@ export function describeInBrowser(name: string, defineTests: (openTab: OpenTab) 
 /** Returns the HTML of a page. `files` are its script and its style sheets, as paths from the root of the project. */
 export function bundlePage(title: string, files: readonly string[]): string {
   const options = { cwd: resolve(__dirname, "../.."), encoding: "utf8", maxBuffer: Infinity } as const;
-  return execFileSync(process.execPath, [".ci/page.mjs", title, ...files], options);
+  return execFileSync(process.execPath, ["scripts/page.mjs", title, ...files], options);
 }

@@ -2,7 +2,7 @@ import { execFileSync } from "node:child_process";
 import { resolve } from "node:path";
 
 const PRINT_BUNDLE =
-  'import("./.ci/embedded-modules.mjs").then(({ bundleWorker }) => bundleWorker()).then(console.log)';
+  'import("./scripts/embedded-modules.mjs").then(({ bundleWorker }) => bundleWorker()).then(console.log)';
 
 /** Replaces `lib/isolate/worker-code.ts` in tests. The node's thread runs the same bundle as in the package. */
 export const workerCode = execFileSync(process.execPath, ["--eval", PRINT_BUNDLE], {

@@ -1,5 +1,5 @@
 // Puts the code of the node's thread and the dashboard into an unbundled build.
-// Usage: node .ci/embed.mjs <directory of the build>
+// Usage: node scripts/embed.mjs <directory of the build>
 import { writeFileSync } from "node:fs";
 import { embeddedModules } from "./embedded-modules.mjs";
 

@@ -1,5 +1,5 @@
 /**
- * Builds the package. Usage: node .ci/build.mjs [directory, default: dist]
+ * Builds the package. Usage: node scripts/build.mjs [directory, default: dist]
  *
  *     dist/       ES modules, for bundlers and for the `rxraft` command
  *     dist/cjs/   the same code as CommonJS, and the types

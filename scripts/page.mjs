@@ -1,4 +1,4 @@
-// Bundles a page into one HTML file. Usage: node .ci/page.mjs <title> <script> [style sheets…] > index.html
+// Bundles a page into one HTML file. Usage: node scripts/page.mjs <title> <script> [style sheets…] > index.html
 import { build } from "esbuild";
 import { readdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
