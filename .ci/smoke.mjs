@@ -13,7 +13,7 @@ import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 
 const MAX_FILES = 299;
-const MAX_TARBALL_KB = 600;
+const MAX_TARBALL_KB = 1200;
 /** For three replicated stores with RxJS, minified. */
 const MAX_BROWSER_KB = 300;
 /** Ends a program that does not end by itself, for example because of an open handle. */

@@ -18,11 +18,7 @@ export async function bundleWorker() {
     // Only the ES modules of RxJS let the bundler leave out the operators that are not used.
     resolve: { alias: { rxjs: resolve("node_modules/rxjs/dist/esm/index.js") } },
   });
-  // Functions and classes keep their names: stack traces must be readable.
-  const minify = { mangle: { keepNames: true }, compress: false };
-  const { output } = await build.generate({ format: "cjs", strict: true, comments: false, minify });
+  const { output } = await build.generate({ format: "cjs", strict: true, comments: false });
   await build.close();
-  const notice = "/*! Contains parts of RxJS (https://rxjs.dev), under the Apache License 2.0. */\n";
-  // Node.js prints the whole line of an uncaught error, so each function and class starts a line.
-  return notice + output[0].code.replaceAll(/(?<=[;}])(?=(async )?function\*? ?[\w$]+\(|var [\w$]+=class)/g, "\n");
+  return `/*! Contains parts of RxJS (https://rxjs.dev), under the Apache License 2.0. */\n${output[0].code}`;
 }

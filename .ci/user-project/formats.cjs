@@ -1,4 +1,4 @@
-// The build rewrites the CommonJS code after bundling. A simulation must give the same digest in both formats.
+// The build bundles each module format by itself. A simulation must give the same digest in both formats.
 const assert = require("node:assert/strict");
 const { dirname, join } = require("node:path");
 const { pathToFileURL } = require("node:url");
