@@ -1,40 +1,37 @@
 import type { Clock } from "../../lib/base/ports.js";
-
-interface Timer {
-  readonly at: number;
-  readonly order: number;
-  readonly callback: () => void;
-}
-
-/** Resolves after all pending callbacks of promises have run. */
-const microtasksDone = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+import { settled, VirtualClock } from "../../lib/testing/virtual-clock.js";
 
 /**
- * A clock that moves only when a test moves it. Timers fire in order, and all promises are settled between two timers.
+ * A `VirtualClock` that a test can block, and that counts its timers. Callbacks of `yield` run by themselves, so a test
+ * can await a node without moving the clock.
  */
-export class ManualClock implements Clock {
-  private nowMs = 1_000;
-  private order = 0;
-  private timers: Timer[] = [];
+export class ManualClock extends VirtualClock {
+  /** How far `advance` and `block` have moved the time. The base class has the time of the latest timer. */
+  private movedToMs = 1_000;
+  private readonly timers = new Set<() => void>();
   private pendingYields = 0;
 
-  now(): number {
-    return this.nowMs;
+  override now(): number {
+    return Math.max(super.now(), this.movedToMs);
   }
 
-  wallTime(): number {
-    return 1_700_000_000_000 + this.nowMs;
+  override wallTime(): number {
+    return 1_700_000_000_000 + this.now();
   }
 
-  schedule(delayMs: number, callback: () => void): () => void {
-    const timer: Timer = { at: this.nowMs + Math.max(0, delayMs), order: this.order++, callback };
-    this.timers.push(timer);
+  override schedule(delayMs: number, callback: () => void): () => void {
+    const cancel = super.schedule(this.now() - super.now() + Math.max(0, delayMs), () => {
+      this.timers.delete(cancel);
+      callback();
+    });
+    this.timers.add(cancel);
     return () => {
-      this.timers = this.timers.filter((other) => other !== timer);
+      this.timers.delete(cancel);
+      cancel();
     };
   }
 
-  yield(callback: () => void): void {
+  override yield(callback: () => void): void {
     this.pendingYields += 1;
     setImmediate(() => {
       this.pendingYields -= 1;
@@ -42,45 +39,28 @@ export class ManualClock implements Clock {
     });
   }
 
-  /** The number of timers that were not cancelled. */
+  /** The number of timers that have neither fired nor been cancelled. */
   get pendingTimers(): number {
-    return this.timers.length;
+    return this.timers.size;
   }
 
   /** Runs all callbacks that don't wait for a timer. */
   async settle(): Promise<void> {
-    do await microtasksDone();
+    do await settled();
     while (this.pendingYields > 0);
   }
 
-  /** Lets `ms` pass. */
-  async advance(ms: number): Promise<void> {
-    const until = this.nowMs + ms;
+  /** Lets `ms` pass, and settles before and after each timer. */
+  override async advance(ms: number): Promise<void> {
+    const endMs = this.now() + ms;
     await this.settle();
-    for (let next = this.nextDue(until); next !== null; next = this.nextDue(until)) {
-      this.nowMs = Math.max(this.nowMs, next.at);
-      this.timers = this.timers.filter((other) => other !== next);
-      next.callback();
-      await this.settle();
-    }
-    this.nowMs = Math.max(this.nowMs, until);
+    while (this.nextAt <= endMs && this.runNext()) await this.settle();
+    this.movedToMs = Math.max(this.now(), endMs);
   }
 
   /** Moves the time without firing timers, as if a callback blocked the thread. */
   block(ms: number): void {
-    this.nowMs += ms;
-  }
-
-  private nextDue(until: number): Timer | null {
-    let next: Timer | null = null;
-    for (const timer of this.timers) {
-      if (
-        timer.at <= until &&
-        (next === null || timer.at < next.at || (timer.at === next.at && timer.order < next.order))
-      )
-        next = timer;
-    }
-    return next;
+    this.movedToMs = this.now() + ms;
   }
 }
 

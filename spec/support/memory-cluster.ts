@@ -11,28 +11,32 @@ import { defined } from "./defined.js";
 import { ListMachine } from "./list-machine.js";
 import { ManualClock, ProcessClock } from "./manual-clock.js";
 
-export type ListNode = RaftNode<string, number, string, string[]>;
-export type ListNodeOptions = RaftNodeOptions<string, number, string, string[]>;
+export type ListNode<C = string, R = number> = RaftNode<C, R, string, string[]>;
+export type ListNodeOptions<C = string, R = number> = RaftNodeOptions<C, R, string, string[]>;
 
 /** The options of a node that a test may set. The cluster sets the others. */
-export type NodeSettings = Partial<Omit<ListNodeOptions, "id" | "storage" | "transport" | "clock" | "runId">>;
+export type NodeSettings<C = string, R = number> = Partial<
+  Omit<ListNodeOptions<C, R>, "id" | "storage" | "transport" | "clock" | "runId">
+>;
 
-export interface MemoryClusterOptions {
+export interface MemoryClusterOptions<C = string, R = number> {
   readonly ids?: readonly NodeId[];
   /** True if the nodes belong to a cluster from the start. False if they start with empty disks and found it. Default true. */
   readonly isFounded?: boolean;
-  readonly settings?: NodeSettings | ((id: NodeId) => NodeSettings);
+  readonly settings?: NodeSettings<C, R> | ((id: NodeId) => NodeSettings<C, R>);
+  /** Makes a node's state machine from its list. Needed if the commands and results are not those of the list. */
+  readonly wrap?: (list: ListMachine) => ListNodeOptions<C, R>["stateMachine"];
   /** Called with each node before it starts. */
-  readonly onCreated?: (node: ListNode, id: NodeId) => void;
+  readonly onCreated?: (node: ListNode<C, R>, id: NodeId) => void;
 }
 
 /** One run of a node, from its start to its end. */
-export interface NodeRun {
+export interface NodeRun<C = string, R = number> {
   readonly id: NodeId;
-  readonly node: ListNode;
+  readonly node: ListNode<C, R>;
   readonly machine: ListMachine;
   readonly clock: ProcessClock;
-  readonly options: ListNodeOptions;
+  readonly options: ListNodeOptions<C, R>;
   /** The storage's `full`. It only reports; `disk.holdSync()` makes the writes wait. */
   readonly full: BehaviorSubject<string | null>;
   /** Every event of this run. */
@@ -45,15 +49,15 @@ export interface NodeRun {
 }
 
 /** Real nodes in one process, with a network, disks and a clock that the test controls. */
-export class MemoryCluster {
+export class MemoryCluster<C = string, R = number> {
   readonly clock = new ManualClock();
   readonly network = new MemoryNetwork({ seed: 1, clock: this.clock });
   readonly disks = new Map<NodeId, MemoryDisk>();
   readonly ids: readonly NodeId[];
-  readonly runs: NodeRun[] = [];
-  private readonly subscriptions = new Map<NodeRun, Subscription>();
+  readonly runs: NodeRun<C, R>[] = [];
+  private readonly subscriptions = new Map<NodeRun<C, R>, Subscription>();
 
-  constructor(private readonly options: MemoryClusterOptions = {}) {
+  constructor(private readonly options: MemoryClusterOptions<C, R> = {}) {
     this.ids = options.ids ?? ["a", "b", "c"];
     const first = firstEntry(this.ids);
     for (const [place, id] of this.ids.entries()) {
@@ -72,17 +76,17 @@ export class MemoryCluster {
   }
 
   /** Creates a node without starting it. */
-  create(id: NodeId, overrides: NodeSettings = {}): NodeRun {
+  create(id: NodeId, overrides: NodeSettings<C, R> = {}): NodeRun<C, R> {
     const clock = new ProcessClock(this.clock);
     const { settings } = this.options;
     const count = this.runs.filter((run) => run.id === id).length;
     const machine = new ListMachine();
     const full = new BehaviorSubject<string | null>(null);
     const isFounder = this.ids.includes(id);
-    const options: ListNodeOptions = {
+    const options: ListNodeOptions<C, R> = {
       id,
       ...(isFounder ? { peers: Object.fromEntries(this.ids.map((each) => [each, `${each}:1`])) } : {}),
-      stateMachine: machine,
+      stateMachine: this.options.wrap?.(machine) ?? (machine as unknown as ListNodeOptions<C, R>["stateMachine"]),
       seed: (isFounder ? 1 + this.ids.indexOf(id) : id.charCodeAt(0)) + 100 * count,
       ...(typeof settings === "function" ? settings(id) : settings),
       ...overrides,
@@ -92,7 +96,7 @@ export class MemoryCluster {
       runId: `${id}-${count + 1}`,
     };
     const node = createRaftNode(options);
-    const run: NodeRun = {
+    const run: NodeRun<C, R> = {
       id,
       node,
       machine,
@@ -115,14 +119,14 @@ export class MemoryCluster {
     return run;
   }
 
-  async start(id: NodeId, overrides: NodeSettings = {}): Promise<NodeRun> {
+  async start(id: NodeId, overrides: NodeSettings<C, R> = {}): Promise<NodeRun<C, R>> {
     const run = this.create(id, overrides);
     await run.node.start();
     return run;
   }
 
   /** Starts a node that is not one of `ids`, with an empty store. The node waits until the cluster adds it. */
-  async join(id: NodeId, overrides: NodeSettings = {}): Promise<NodeRun> {
+  async join(id: NodeId, overrides: NodeSettings<C, R> = {}): Promise<NodeRun<C, R>> {
     this.disks.set(id, new MemoryDisk({ clock: this.clock }));
     return this.start(id, overrides);
   }
@@ -144,7 +148,7 @@ export class MemoryCluster {
     this.disks.set(id, new MemoryDisk({ clock: this.clock }));
   }
 
-  async restart(id: NodeId, overrides: NodeSettings = {}): Promise<NodeRun> {
+  async restart(id: NodeId, overrides: NodeSettings<C, R> = {}): Promise<NodeRun<C, R>> {
     if (this.run(id).isAlive) this.crash(id);
     return this.start(id, overrides);
   }
@@ -174,14 +178,14 @@ export class MemoryCluster {
   }
 
   /** The latest run of a node. */
-  run(id: NodeId): NodeRun {
+  run(id: NodeId): NodeRun<C, R> {
     return defined(
       this.runs.findLast((run) => run.id === id),
       `a run of ${id}`,
     );
   }
 
-  node(id: NodeId): ListNode {
+  node(id: NodeId): ListNode<C, R> {
     return this.run(id).node;
   }
 
@@ -217,15 +221,15 @@ export class MemoryCluster {
   }
 
   /** Waits until exactly one of `ids` is an established leader with a valid lease, and returns it. */
-  async leader(ids: readonly NodeId[] = this.ids): Promise<NodeRun> {
-    const leading = (): NodeRun[] =>
+  async leader(ids: readonly NodeId[] = this.ids): Promise<NodeRun<C, R>> {
+    const leading = (): NodeRun<C, R>[] =>
       ids.map((id) => this.run(id)).filter(({ isAlive, node }) => isAlive && isEstablished(node));
     await this.until(() => leading().length === 1, `a leader among ${ids.join(", ")}`);
     return defined(leading()[0], "the leader");
   }
 
   /** All members but the leader, in order. */
-  others(leader: NodeRun): NodeRun[] {
+  others(leader: NodeRun<C, R>): NodeRun<C, R>[] {
     return this.ids.filter((id) => id !== leader.id).map((id) => this.run(id));
   }
 
@@ -251,7 +255,7 @@ function firstEntry(ids: readonly NodeId[]): Entry {
   return { index: 1, term: 1, kind: "configuration", payload };
 }
 
-function isEstablished(node: ListNode): boolean {
+function isEstablished(node: Pick<ListNode, "metrics">): boolean {
   const { leadership } = node.metrics.value;
   return leadership !== null && leadership.established && leadership.leaseValid;
 }

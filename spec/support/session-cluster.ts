@@ -2,15 +2,15 @@ import { msgpackCodec } from "../../lib/codec/index.js";
 import type { NodeId } from "../../lib/core/entry.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import type { RaftNode } from "../../lib/node/raft-node.js";
-import { createRaftNode, type RaftNodeOptions } from "../../lib/open.js";
-import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
+import type { RaftNodeOptions } from "../../lib/open.js";
+import type { MemoryDisk } from "../../lib/storage/memory.js";
 import { type ClientSession, openSession, type OpenSessionOptions } from "../../lib/store/sessions/client-session.js";
 import { type SessionMachineOptions, withSessions } from "../../lib/store/sessions/session-machine.js";
-import { MemoryNetwork } from "../../lib/transport/memory.js";
+import type { MemoryNetwork } from "../../lib/transport/memory.js";
 import { defined } from "./defined.js";
-import { ListMachine } from "./list-machine.js";
-import { ManualClock, ProcessClock } from "./manual-clock.js";
-import { outcomeOf } from "./memory-cluster.js";
+import type { ListMachine } from "./list-machine.js";
+import type { ManualClock, ProcessClock } from "./manual-clock.js";
+import { MemoryCluster, outcomeOf } from "./memory-cluster.js";
 import type { WordCommand, WordResult } from "./session-entries.js";
 
 type WordNode = RaftNode<WordCommand, WordResult, string, string[]>;
@@ -34,20 +34,26 @@ export interface SessionClusterOptions {
   >;
 }
 
-/**
- * Real nodes in one process, whose state machine is a list of words with client sessions. The test controls the clock.
- */
+/** A `MemoryCluster` whose list of words has client sessions. The nodes start with empty disks. */
 export class SessionCluster {
-  readonly clock = new ManualClock();
-  readonly network = new MemoryNetwork({ seed: 1, clock: this.clock });
-  readonly disks = new Map<NodeId, MemoryDisk>();
-  readonly runs = new Map<NodeId, SessionRun>();
+  readonly clock: ManualClock;
+  readonly network: MemoryNetwork;
+  readonly disks: Map<NodeId, MemoryDisk>;
   readonly ids: readonly NodeId[];
-  private starts = 0;
+  /** The nodes that are running. */
+  readonly runs = new Map<NodeId, SessionRun>();
+  private readonly cluster: MemoryCluster<WordCommand, WordResult>;
 
-  constructor(private readonly options: SessionClusterOptions = {}) {
-    this.ids = options.ids ?? ["a", "b", "c"];
-    for (const id of this.ids) this.disks.set(id, new MemoryDisk({ clock: this.clock }));
+  constructor({ limits, ...options }: SessionClusterOptions = {}) {
+    this.cluster = new MemoryCluster<WordCommand, WordResult>({
+      ...options,
+      isFounded: false,
+      wrap: (list) => withSessions(list, { resultCodec: msgpackCodec<number>(), ...limits }),
+    });
+    this.clock = this.cluster.clock;
+    this.network = this.cluster.network;
+    this.disks = this.cluster.disks;
+    this.ids = this.cluster.ids;
   }
 
   static async started(options: SessionClusterOptions = {}): Promise<SessionCluster> {
@@ -57,22 +63,8 @@ export class SessionCluster {
   }
 
   async start(id: NodeId): Promise<SessionRun> {
-    const clock = new ProcessClock(this.clock);
-    const list = new ListMachine();
-    const node: WordNode = createRaftNode<WordCommand, WordResult, string, string[]>({
-      id,
-      peers: Object.fromEntries(this.ids.map((each) => [each, `${each}:1`])),
-      stateMachine: withSessions(list, { resultCodec: msgpackCodec<number>(), ...this.options.limits }),
-      storage: new MemoryStorage(defined(this.disks.get(id))),
-      transport: this.network.transport(),
-      seed: (this.starts += 1),
-      runId: `${id}-${this.starts}`,
-      clock,
-      ...this.options.settings,
-    });
-    const events: RaftEvent[] = [];
-    node.events.subscribe({ next: (event) => events.push(event), error: () => undefined });
-    const run: SessionRun = { id, node, list, clock, events };
+    const { node, machine, clock, events } = this.cluster.create(id);
+    const run: SessionRun = { id, node, list: machine, clock, events };
     this.runs.set(id, run);
     await node.start();
     return run;
@@ -80,9 +72,7 @@ export class SessionCluster {
 
   /** Crashes the process. Its unsynced writes are lost. */
   crash(id: NodeId): void {
-    this.run(id).clock.kill();
-    this.network.detach(id);
-    defined(this.disks.get(id)).crash();
+    this.cluster.crash(id);
     this.runs.delete(id);
   }
 
@@ -90,21 +80,12 @@ export class SessionCluster {
     return defined(this.runs.get(id), `a run of ${id}`);
   }
 
-  async until(holds: () => boolean, what: string): Promise<void> {
-    await this.clock.settle();
-    for (let waited = 0; !holds(); waited += 10) {
-      if (waited > 30_000) throw new Error(`waited 30 s of virtual time for ${what}, without success`);
-      await this.clock.advance(10);
-    }
+  until(holds: () => boolean, what: string): Promise<void> {
+    return this.cluster.until(holds, what);
   }
 
   async leader(): Promise<SessionRun> {
-    const leading = (): SessionRun[] =>
-      [...this.runs.values()].filter(
-        ({ node }) => node.metrics.value.leadership?.established === true && node.metrics.value.leadership.leaseValid,
-      );
-    await this.until(() => leading().length === 1, "a leader");
-    return defined(leading()[0]);
+    return this.run((await this.cluster.leader([...this.runs.keys()])).id);
   }
 
   async follower(): Promise<SessionRun> {
@@ -131,11 +112,8 @@ export class SessionCluster {
     return [...defined(lists[0])];
   }
 
-  async stop(): Promise<void> {
+  stop(): Promise<void> {
     this.network.intercept(null);
-    this.network.heal();
-    const stopped = Promise.all([...this.runs.values()].map(({ node }) => node.stop()));
-    await this.clock.advance(5_000);
-    await stopped;
+    return this.cluster.stop();
   }
 }
