@@ -1,7 +1,15 @@
+import { once } from "node:events";
+import type { Server } from "node:http";
+import type { Socket } from "node:net";
 import type { CallSignal } from "../../lib/base/ports.js";
-import { eventually, HttpFixture } from "../support/http-fixture.js";
+import { expectAfter, useFakeTimers } from "../support/fake-timers.js";
+import { eventually, HttpFixture, type RawClient } from "../support/http-fixture.js";
+import { nextAccepted } from "../transport/tcp/raw-peer.js";
 
 const MIB = 1024 * 1024;
+const DAY_MS = 86_400_000;
+/** With these limits, only the one that a test lowers can close a connection. */
+const PATIENT = { headersTimeoutMs: DAY_MS, bodyTimeoutMs: DAY_MS, keepAliveTimeoutMs: DAY_MS };
 
 /** Scenario 78: HTTP connections are limited in number and time, and leak no resource. */
 describe("slow, idle and abandoned HTTP connections", () => {
@@ -9,8 +17,19 @@ describe("slow, idle and abandoned HTTP connections", () => {
   const open = async (...limits: Parameters<typeof HttpFixture.open>): Promise<void> => {
     http = await HttpFixture.open(...limits);
   };
+  /**
+   * Sends `text`, and also returns the other end. Node.js times headers and idle connections on a clock that no test can
+   * move, and has defaults that would close them later. So those tests also check the limit that `server` has got.
+   */
+  const connect = async (text: string): Promise<{ client: RawClient; socket: Socket; server: Server }> => {
+    const accepted = nextAccepted();
+    const client = http.raw(text);
+    const socket = (await accepted) as Socket & { readonly server: Server };
+    return { client, socket, server: socket.server };
+  };
 
   afterEach(async () => {
+    jest.useRealTimers();
     expect(http.errors).toEqual([]);
     await http.close();
     await eventually(() => http.service.load.connections === 0);
@@ -19,33 +38,41 @@ describe("slow, idle and abandoned HTTP connections", () => {
   });
 
   it("S78 a connection without a request is closed", async () => {
-    await open({ headersTimeoutMs: 30 });
-    await http.raw("").closed();
+    await open({ ...PATIENT, headersTimeoutMs: 30 });
+    const { client, server } = await connect("");
+    expect(server).toMatchObject({ headersTimeout: 30, connectionsCheckingInterval: 30 });
+    expect(await client.closed()).toMatch(/^HTTP\/1.1 408 /);
   });
 
   it("S78 a connection whose headers arrive too slowly is closed", async () => {
-    await open({ headersTimeoutMs: 30 });
-    const client = http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: ");
-    const drip = (): void => {
-      if (!client.isClosed) client.socket.write("y", () => setImmediate(drip));
-    };
-    drip();
+    await open({ ...PATIENT, headersTimeoutMs: 30 });
+    const { client, server } = await connect("GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: ");
+    expect(server).toMatchObject({ headersTimeout: 30, connectionsCheckingInterval: 30 });
+    const drip = setInterval(() => client.socket.write("y"), 1);
+    const [error] = (await once(server, "clientError")) as [Error];
     await client.closed();
+    clearInterval(drip);
+    expect(error).toMatchObject({ code: "ERR_HTTP_REQUEST_TIMEOUT" }); // not the limit on the size of headers
   });
 
   it("S78 after a request, an idle connection is closed", async () => {
-    await open({ keepAliveTimeoutMs: 20 });
-    expect(await http.raw("GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").closed()).toMatch(/^HTTP\/1.1 200 /);
+    await open({ ...PATIENT, keepAliveTimeoutMs: 20 });
+    const { client, server } = await connect("GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n");
+    expect(server.keepAliveTimeout).toBe(20);
+    expect(await client.closed()).toMatch(/^HTTP\/1.1 200 /);
   });
 
-  it("S78 a GET request with an endless body is answered, then its connection is closed", async () => {
-    await open({ bodyTimeoutMs: 30 });
-    const client = http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
+  it("S78 a GET request with an endless body is answered, and its connection is closed 500 ms later", async () => {
+    useFakeTimers();
+    await open(PATIENT);
+    const { client, socket } = await connect("GET /kv/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
     const drip = (): void => {
       if (!client.isClosed) client.socket.write("1\r\ny\r\n", () => setImmediate(drip));
     };
     drip();
-    expect(await client.closed()).toContain("404 Not Found");
+    await client.saw("404 Not Found");
+    await expectAfter(500, () => socket.writableEnded);
+    await client.closed();
   });
 
   it.each([
@@ -175,14 +202,19 @@ describe("slow, idle and abandoned HTTP connections", () => {
   });
 
   it("S78 headers that never end are answered with 408", async () => {
-    await open({ headersTimeoutMs: 30 });
-    const answer = await http.raw("GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: ").closed();
-    expect(answer).toMatch(/^HTTP\/1.1 408 [^]*"slow_client"/);
+    await open({ ...PATIENT, headersTimeoutMs: 30 });
+    const { client, server } = await connect("GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: ");
+    expect(server.headersTimeout).toBe(30);
+    expect(await client.closed()).toMatch(/^HTTP\/1.1 408 [^]*"slow_client"/);
   });
 
   it("S78 a body that never ends is answered with 408, and the connection closes", async () => {
-    await open({ bodyTimeoutMs: 30 });
-    const answer = await http.raw("PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nabc").closed();
+    useFakeTimers();
+    await open({ ...PATIENT, bodyTimeoutMs: 30 });
+    const { client, socket } = await connect("PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nabc");
+    await eventually(() => http.service.load.bodyBytes === 10);
+    await expectAfter(30, () => socket.bytesWritten > 0);
+    const answer = await client.closed();
     expect(answer).toMatch(/^HTTP\/1.1 408 [^]*"slow_client"/);
     expect(answer.toLowerCase()).toContain("connection: close");
   });

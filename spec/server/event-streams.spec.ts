@@ -1,11 +1,16 @@
 import { once } from "node:events";
 import { get, type IncomingMessage } from "node:http";
 import { type SseMessage, SseParser } from "../../lib/cli/events-command.js";
+import { expectAfter, useFakeTimers } from "../support/fake-timers.js";
 import { eventually, HttpFixture, type RawClient } from "../support/http-fixture.js";
+import { nextAccepted } from "../transport/tcp/raw-peer.js";
 
 describe("/events", () => {
   let http: HttpFixture;
-  afterEach(() => http.close());
+  afterEach(() => {
+    jest.useRealTimers();
+    return http.close();
+  });
   const subscribe = (path = "/events", headers = ""): RawClient =>
     http.raw(`GET ${path} HTTP/1.1\r\nHost: x\r\n${headers}\r\n`);
   const resume = (id: string, path?: string): RawClient => subscribe(path, `Last-Event-ID: ${id}\r\n`);
@@ -92,9 +97,14 @@ describe("/events", () => {
   });
 
   it("a heartbeat keeps the stream open and moves Last-Event-ID past events that the filter left out", async () => {
+    useFakeTimers();
     http = await HttpFixture.open({ heartbeatMs: 5 });
+    const accepted = nextAccepted();
     const client = subscribe("/events?type=NewLeader&since=start");
     commit();
+    const [socket] = await Promise.all([accepted, client.saw("retry")]);
+    const { bytesWritten } = socket;
+    await expectAfter(5, () => socket.bytesWritten > bytesWritten);
     await client.saw(": heartbeat\nid: run-1:1\n\n");
     expect(eventsIn(client)).toEqual([]);
   });
@@ -125,8 +135,10 @@ describe("/events", () => {
 
   it("disconnects a client that stops reading", async () => {
     http = await HttpFixture.open({ heartbeatMs: 10, streamStallMs: 20 });
+    const accepted = nextAccepted();
     const client = subscribe();
-    await client.saw("retry");
+    const [socket] = await Promise.all([accepted, client.saw("retry")]);
+    expect(socket.timeout).toBe(30); // no test can move this timer, and the server's general limit would fire later
     client.socket.pause();
     const padding = "x".repeat(100_000);
     for (let i = 0; i < 400; i += 1) http.node.emit("MessageRejected", { from: null, reason: padding });

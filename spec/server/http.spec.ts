@@ -9,12 +9,16 @@ import {
 } from "../../lib/base/errors.js";
 import { HttpService } from "../../lib/server/http.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
+import { expectAfter, useFakeTimers } from "../support/fake-timers.js";
 import { eventually, HttpFixture, refusal } from "../support/http-fixture.js";
 
 describe("the HTTP service", () => {
   let http: HttpFixture;
   beforeEach(async () => (http = await HttpFixture.open()));
-  afterEach(() => http.close());
+  afterEach(() => {
+    jest.useRealTimers();
+    return http.close();
+  });
 
   describe("/kv/<key>", () => {
     it("Expect: 100-continue is answered with status 100", async () => {
@@ -248,7 +252,11 @@ describe("the HTTP service", () => {
     http.node.hangs = true;
     const reply = http.send("GET", "/kv/a");
     await eventually(() => http.node.pending === 1);
-    await Promise.all([expect(reply).rejects.toThrow(), http.service.close(1)]);
+    useFakeTimers();
+    const onClosed = jest.fn();
+    const ended = Promise.all([expect(reply).rejects.toThrow(), http.service.close(30).then(onClosed)]);
+    await expectAfter(30, () => onClosed.mock.calls.length > 0);
+    await ended;
     await eventually(() => http.node.pending === 0);
   });
 

@@ -1,18 +1,24 @@
-import { once } from "node:events";
 import { spawnSync } from "node:child_process";
+import { once } from "node:events";
 import type { Socket } from "node:net";
 import { TcpTransport, type TcpTransportOptions } from "../../../lib/transport/tcp.js";
 import { Authority } from "../../support/certificates.js";
 import { Child } from "../../support/child.js";
+import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
 import { transpile } from "../../support/transpile.js";
 import { dialRaw, first, nextAccepted } from "./raw-peer.js";
+import nodeTls from "node:tls";
 
 const WITHOUT_DESCRIPTORS = "spec/transport/tcp/children/without-descriptors.ts";
 const authority = new Authority("the cluster");
 
 describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
   const started: TcpTransport[] = [];
-  afterEach(() => Promise.all(started.splice(0).map((transport) => transport.stop())));
+  afterEach(() => {
+    jest.useRealTimers();
+    jest.restoreAllMocks();
+    return Promise.all(started.splice(0).map((transport) => transport.stop()));
+  });
 
   async function start(nodeId: string, options: Partial<TcpTransportOptions> = {}): Promise<TcpTransport> {
     const tls = protocol === "TLS" ? { tls: authority.node("test", nodeId) } : {};
@@ -40,13 +46,28 @@ describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
     expect(idle.flatMap((socket, i) => (socket.destroyed ? [] : i))).toEqual([7, 8, 9]);
   });
 
-  it.each<[string, number, (socket: Socket) => unknown]>([
-    ["stays silent", 20, () => undefined],
-    ["stalls after a byte", 20, (socket) => socket.write("\x16")],
-    ["closes its half", 3_600_000, (socket) => socket.end("\x16")],
-    ["resets after a byte", 3_600_000, (socket) => socket.write("\x16", () => socket.resetAndDestroy())],
-  ])("closes a connection whose client %s", async (_, handshakeTimeoutMs, act) => {
-    const a = await start("a", { handshakeTimeoutMs });
+  it.each([
+    ["stays silent", ""],
+    ["stalls after a byte", protocol === "TLS" ? "\x16" : "R"], // the first byte of a handshake or a greeting
+  ])("closes a connection whose client %s, after `handshakeTimeoutMs`", async (_, text) => {
+    useFakeTimers();
+    const createServer = jest.spyOn(nodeTls, "createServer");
+    const a = await start("a", { handshakeTimeoutMs: 20 });
+    const [accepted, client] = await Promise.all([nextAccepted(), dialRaw(a.address)]);
+    client.write(text);
+    // Node.js times a TLS handshake on a clock that no test can move, and its default would end the handshake later.
+    if (protocol === "TLS")
+      expect(createServer).toHaveBeenCalledWith(expect.objectContaining({ handshakeTimeout: 20 }));
+    else await expectAfter(20, () => accepted.destroyed);
+    if (!accepted.closed) await once(accepted, "close");
+    client.destroy();
+  });
+
+  it.each<[string, (socket: Socket) => unknown]>([
+    ["closes its half", (socket) => socket.end("\x16")],
+    ["resets after a byte", (socket) => socket.write("\x16", () => socket.resetAndDestroy())],
+  ])("closes a connection whose client %s", async (_, act) => {
+    const a = await start("a");
     const [accepted, client] = await Promise.all([nextAccepted(), dialRaw(a.address)]);
     act(client);
     if (!accepted.closed) await once(accepted, "close").catch(() => undefined); // a reset is an error

@@ -50,12 +50,21 @@ export function holdTimers(heldMs: number): () => void {
 
 /** Resolves with the socket of the next connection that this process accepts. */
 export function nextAccepted(): Promise<net.Socket> {
+  return nextSocket("net.server.socket");
+}
+
+/** Resolves with the socket of the next connection that this process opens. */
+export function nextDialed(): Promise<net.Socket> {
+  return nextSocket("net.client.socket");
+}
+
+function nextSocket(channel: string): Promise<net.Socket> {
   return new Promise((resolve) => {
     const take = (message: unknown): void => {
-      unsubscribe("net.server.socket", take);
+      unsubscribe(channel, take);
       resolve((message as { readonly socket: net.Socket }).socket);
     };
-    subscribe("net.server.socket", take);
+    subscribe(channel, take);
   });
 }
 

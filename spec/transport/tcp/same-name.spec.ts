@@ -1,7 +1,8 @@
 import { once } from "node:events";
 import type { ConnectionChange } from "../../../lib/base/ports.js";
 import { TcpTransport, type TcpTransportOptions } from "../../../lib/transport/tcp.js";
-import { first, greetRaw, heartbeat, messageFrame } from "./raw-peer.js";
+import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
+import { first, greetRaw, heartbeat, messageFrame, nextAccepted } from "./raw-peer.js";
 
 const started: TcpTransport[] = [];
 
@@ -13,16 +14,20 @@ async function start(id: string, options: Partial<TcpTransportOptions> = {}): Pr
 }
 
 afterEach(async () => {
+  jest.useRealTimers();
   for (const transport of started.splice(0)) await transport.stop();
 });
 
 describe("S79 a second connection with the same node id", () => {
   it("replaces a first connection that does not answer", async () => {
+    useFakeTimers();
     const a = await start("a", { pingIntervalMs: 20, maxSilentIntervals: 1000 });
-    const one = await greetRaw(a.address);
-    const gone = once(one.resume(), "close");
-    const two = await greetRaw(a.address);
-    await gone;
+    const [accepted, one] = await Promise.all([nextAccepted(), greetRaw(a.address)]);
+    const [probed, gone] = [once(one, "data"), once(one, "close")];
+    const greeted = greetRaw(a.address);
+    await probed;
+    await expectAfter(20, () => accepted.destroyed);
+    const [two] = await Promise.all([greeted, gone]);
     const arrival = first(a.messages);
     two.write(messageFrame(heartbeat(1)));
     expect((await arrival).from).toBe("peer");

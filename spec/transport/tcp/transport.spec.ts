@@ -3,7 +3,8 @@ import net from "node:net";
 import type { ConnectionChange, Inbound, Rejection } from "../../../lib/base/ports.js";
 import { appendOf, sampleEntries } from "../../../lib/testing/transport-suite.js";
 import { TcpTransport, type TcpTransportOptions } from "../../../lib/transport/tcp.js";
-import { dialRaw, first, greetRaw, heartbeat, messageFrame, RawServer } from "./raw-peer.js";
+import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
+import { dialRaw, first, greetRaw, heartbeat, messageFrame, nextDialed, RawServer } from "./raw-peer.js";
 
 const started: TcpTransport[] = [];
 const servers: RawServer[] = [];
@@ -24,6 +25,7 @@ async function serve(
 }
 
 afterEach(async () => {
+  jest.useRealTimers();
   for (const transport of started.splice(0)) await transport.stop();
   for (const server of servers.splice(0)) await server.close();
 });
@@ -115,13 +117,17 @@ describe("a TCP transport", () => {
   });
 
   it("notices a peer that has stopped answering", async () => {
+    useFakeTimers();
     const { address } = await serve("b", (socket) => {
       socket.resume();
     });
-    const a = await start("a", { pingIntervalMs: 2, maxSilentIntervals: 2 });
+    const a = await start("a", { pingIntervalMs: 20, maxSilentIntervals: 2 });
+    const dialed = nextDialed();
     a.setPeers(new Map([["b", address]]));
-    await first(a.connections, isUp);
-    expect(await first(a.connections, isDown)).toEqual({
+    const [socket] = await Promise.all([dialed, first(a.connections, isUp)]);
+    const down = first(a.connections, isDown);
+    await expectAfter(60, () => socket.destroyed); // the third ping finds two unanswered ones
+    expect(await down).toEqual({
       peer: "b",
       up: false,
       error: "the peer has stopped answering",
@@ -149,12 +155,16 @@ describe("a TCP transport", () => {
   });
 
   it("disconnects a peer that sends no greeting", async () => {
+    useFakeTimers();
     const server = net.createServer();
     server.listen(0, "127.0.0.1");
     await once(server, "listening");
     const a = await start("a", { handshakeTimeoutMs: 20 });
     const down = first(a.connections, isDown);
+    const dialed = nextDialed();
     a.setPeers(new Map([["b", `127.0.0.1:${(server.address() as net.AddressInfo).port}`]]));
+    const [socket] = await Promise.all([dialed, once(server, "connection")]);
+    await expectAfter(20, () => socket.destroyed);
     expect((await down).error).toBe("no greeting within 20 ms");
     await a.stop();
     server.close();
@@ -252,15 +262,19 @@ describe("a peer that does not read", () => {
     expect(rounds.at(-1)).toBe(65);
   });
 
-  it("does not delay `stop()`", async () => {
+  it("does not delay `stop()` by more than 500 ms", async () => {
+    useFakeTimers();
     const { address } = await serve("b", (socket) => {
       socket.pause();
     });
     const a = await start("a");
+    const dialed = nextDialed();
     a.setPeers(new Map([["b", address]]));
-    await first(a.connections, isUp);
+    const [socket] = await Promise.all([dialed, first(a.connections, isUp)]);
     for (let number = 1; number <= 20; number += 1) a.send("b", bulk(number));
-    await a.stop();
+    const stopped = a.stop();
+    await expectAfter(500, () => socket.destroyed);
+    await stopped;
   });
 });
 
