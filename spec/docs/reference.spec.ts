@@ -5,9 +5,10 @@ import { EXIT } from "../../lib/cli/terminal.js";
 import { DEFAULT_CORE_OPTIONS } from "../../lib/core/options.js";
 import * as errors from "../../lib/base/errors.js";
 import { DEFAULT_LIMITS, DEFAULT_SNAPSHOT_POLICY } from "../../lib/engine/options.js";
-import { ESSENTIAL_EVENTS } from "../../lib/events/text.js";
+import { ESSENTIAL_EVENTS, EVENT_TYPES } from "../../lib/events/text.js";
 import { HttpFixture } from "../support/http-fixture.js";
 import { optionsOf, wordsOf } from "./command-line.js";
+import { EVENT_REFERENCE, eventReference, WRITE_COMMAND } from "./event-reference.js";
 import { readDocuments, ROOT, rowsUnder } from "./markdown.js";
 
 const documents = readDocuments();
@@ -95,13 +96,28 @@ describe("the table of options", () => {
   });
 });
 
-describe("the reference", () => {
-  it("lists every type of event", () => {
-    const source = readFileSync(join(ROOT, "lib/core/events.ts"), "utf8");
-    const kinds = [...source.matchAll(/^ {2}([A-Z]\w+): \{/gm)].map((match) => match[1] ?? "");
-    expect(kinds.filter((kind) => !allText.includes(`\`${kind}\``))).toEqual([]);
+describe("the event reference", () => {
+  const page = readFileSync(join(ROOT, EVENT_REFERENCE), "utf8");
+
+  it(`is up to date; if not, run \`${WRITE_COMMAND}\``, () => {
+    expect(page).toBe(eventReference(ROOT));
   });
 
+  it(`has every kind that \`ofType\` accepts; if not, run \`${WRITE_COMMAND}\``, () => {
+    const kinds = page.slice(0, page.indexOf("## Types of fields")).matchAll(/^### `(\w+)`$/gm);
+    expect([...kinds].map(([, kind]) => kind).toSorted()).toEqual(EVENT_TYPES.toSorted());
+  });
+
+  it("shows a kind with its comment and its fields, and explains the types of the fields", () => {
+    expect(page).toMatch(
+      /^### `LogTruncated`\n\nUncommitted entries .+\n\n- `after`: `LogId`\n- `removed`: `number`$/m,
+    );
+    expect(page).toMatch(/^- `seq`: `number`\. The number of this event/m);
+    expect(page).toMatch(/^### `VoteRejection`\n\n.+\n\n- `staleTerm`: /m);
+  });
+});
+
+describe("the reference", () => {
   it("names every entry point", () => {
     const { exports } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as {
       readonly exports: Readonly<Record<string, unknown>>;
