@@ -1,6 +1,6 @@
 import { Subject } from "rxjs";
 import type { Action, Update } from "../dashboard/source.js";
-import { MemoryNetwork, type NodeId, type PeerMessage } from "../index.js";
+import { MemoryNetwork, type NodeId, type PeerMessage, type RaftEvent } from "../index.js";
 import { VirtualClock } from "../testing/virtual-clock.js";
 import {
   type Flight,
@@ -40,6 +40,8 @@ export class Cluster implements Surroundings {
   readonly clock = new VirtualClock({ wallTimeAtStart: Date.now() });
   readonly network = new MemoryNetwork({ clock: this.clock });
   readonly updates = new Subject<Update>();
+  /** The events of all nodes, across their restarts. */
+  readonly events = new Subject<RaftEvent>();
   readonly history = new SceneHistory();
   readonly founders: readonly NodeId[];
   readonly maxAppendBytes: number;

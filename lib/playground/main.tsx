@@ -33,6 +33,7 @@ function runPlayground(root: HTMLElement): void {
     const player = new Player(place);
     if (current !== undefined) player.set({ speed: current.player.settings.speed });
     else player.set({ isStopped: matchMedia("(prefers-reduced-motion: reduce)").matches });
+    if (current !== undefined) player.pipe.choose(current.player.pipe.kinds);
     current?.playing.unsubscribe();
     current = { player, playing: play(root, player, open) };
     document.getElementById(focusedId)?.focus();

@@ -1,7 +1,9 @@
 import { Subject } from "rxjs";
 import { messageOf } from "../base/errors.js";
 import type { Action, Source } from "../dashboard/source.js";
+import type { EventType } from "../index.js";
 import { Cluster, MAX_NODES, MIN_NODES } from "./cluster.js";
+import { Pipe } from "./pipe.js";
 import { type Step, STORIES, type Story } from "./stories.js";
 
 /** A story counts as stuck if one step takes more virtual time than this. */
@@ -32,6 +34,7 @@ interface Progress {
 export class Player implements Source {
   readonly cluster: Cluster;
   readonly updates: Source["updates"];
+  readonly pipe: Pipe;
   /** Emits when the UI needs to be redrawn. */
   readonly changes = new Subject<void>();
   /** Undefined in free play. */
@@ -63,6 +66,7 @@ export class Player implements Source {
     this.#firstStep = number(1, this.story?.steps.length ?? 1, 1);
     this.cluster = new Cluster(this.story ?? { size: name === "nodes" ? number(MIN_NODES, MAX_NODES, 5) : 5 });
     this.updates = this.cluster.updates;
+    this.pipe = new Pipe(this.cluster.events);
   }
 
   /** The current story and step (`figure-8/3`), or the size of the cluster in free play (`nodes/7`), for the URL. */
@@ -102,6 +106,13 @@ export class Player implements Source {
 
   set(settings: Partial<Player["settings"]>): void {
     this.settings = { ...this.settings, ...settings };
+    this.changes.next();
+  }
+
+  /** Adds a kind of event to the pipe, or removes it. This only observes the cluster, so a story goes on. */
+  chooseKind(kind: EventType, isChosen: boolean): void {
+    const others = this.pipe.kinds.filter((each) => each !== kind);
+    this.pipe.choose(isChosen ? [...others, kind] : others);
     this.changes.next();
   }
 

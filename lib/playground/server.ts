@@ -11,6 +11,7 @@ import {
   type NodeId,
   type ObservedTurn,
   type PeerMessage,
+  type RaftEvent,
   type RaftNode,
   type Reduced,
   replicatedMachine,
@@ -25,6 +26,7 @@ export interface Surroundings {
   readonly clock: Clock;
   readonly network: MemoryNetwork;
   readonly updates: Observer<Update>;
+  readonly events: Pick<Observer<RaftEvent>, "next">;
   readonly founders: readonly NodeId[];
   readonly maxAppendBytes: number;
   /** Returns a different seed on each call. The sequence is deterministic, so runs are repeatable. */
@@ -122,7 +124,7 @@ export class Server {
 
   #startNode(): PlaygroundNode {
     const { id } = this;
-    const { clock, network, updates, founders, maxAppendBytes } = this.surroundings;
+    const { clock, network, updates, events, founders, maxAppendBytes } = this.surroundings;
     const seed = this.surroundings.nextSeed();
     const isAlive = (): boolean => this.#isUp && this.node === node;
     const stateMachine = replicatedMachine(setKey, []);
@@ -150,6 +152,7 @@ export class Server {
     };
     node.events.pipe(takeUntil(this.#killed)).subscribe({
       next: (event) => {
+        events.next(event);
         updates.next({ type: "items", node: id, items: [event] });
         // Tell the dashboard of the connection only after the first event, as happens with a real node. If `connected`
         // came first after a restart, the dashboard would show the node as alive with its state from before the crash.

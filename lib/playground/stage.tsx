@@ -2,6 +2,7 @@ import type { JSX } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { type Cluster, MAX_NODES, MIN_NODES } from "./cluster.js";
 import { Logs } from "./logs.js";
+import { PipeView } from "./pipe-view.js";
 import type { Player } from "./player.js";
 import { Ring, RingLegend } from "./ring.js";
 import { describeScene, linkName, linkState, type NodeView, pairsOf, type Scene } from "./scene.js";
@@ -19,7 +20,7 @@ interface Props {
   readonly open: (place: string) => void;
 }
 
-/** The playground's panel: the story's text, the nodes drawn in a ring, their logs and the controls. */
+/** The playground's panel: the story's text, the nodes drawn in a ring, an RxJS pipe, the logs and the controls. */
 export function Stage(props: Props): JSX.Element {
   const { player, pastMs } = props;
   const [, setFrame] = useState(0);
@@ -48,7 +49,7 @@ export function Stage(props: Props): JSX.Element {
       </div>
       <Narration {...props} scene={scene} />
       <fieldset class="stage-scene" disabled={isPast} data-hidden={scene === undefined || !player.isReady}>
-        <div>
+        <div class="stage-ring">
           <Ring
             scene={drawn}
             timeMs={pastMs ?? present.timeMs}
@@ -67,6 +68,7 @@ export function Stage(props: Props): JSX.Element {
             {isPast ? "" : player.answer || player.backgroundFailure}
           </p>
         </div>
+        <PipeView player={player} pastMs={pastMs} />
       </fieldset>
     </section>
   );

@@ -45,6 +45,32 @@ describeInBrowser("the playground, opened from a file", (openTab) => {
     expect(new Set(await page.locator(".ticks span").allTextContents()).size).toBe(5);
   });
 
+  it.each([360, 1440])("shows the pipe for the kinds that are chosen by keyboard, at %i px", async (width) => {
+    const page = await openTab({ viewport: { width, height: 900 }, reducedMotion: "reduce" });
+    await page.goto(`${url}#nodes/3`);
+    const code = page.getByRole("group", { name: "Code of the pipe" });
+    const lines = page.getByRole("group", { name: "Output of the pipe" }).getByRole("listitem");
+    const toggle = (name: string): Promise<void> => page.getByRole("checkbox", { name, exact: true }).press("Space");
+    await lines.filter({ hasText: "ProposalsCommitted" }).first().waitFor();
+    await page.getByText(/^\d+ more kinds$/).press("Enter");
+    for (const kind of ["ElectionStarted", "ProposalsCommitted", "NodeStarted"]) await toggle(kind);
+    await code.getByText('ofType("NewLeader", "NodeStarted")').waitFor();
+    expect(await lines.locator(".pipe-kind").allTextContents()).toEqual(["NewLeader", "NewLeader", "NewLeader"]);
+
+    await page.getByRole("button", { name: "Kill B" }).press("Enter");
+    await page.getByRole("button", { name: "Restart B" }).press("Enter");
+    await page.getByRole("button", { name: "Stop clock" }).press("Enter");
+    await lines.filter({ hasText: "B #1 NodeStarted" }).waitFor();
+    expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(width);
+
+    await page.getByRole("slider", { name: "Time" }).press("Home");
+    await lines.filter({ hasText: "B #1 NodeStarted" }).waitFor({ state: "detached" });
+
+    await page.getByRole("button", { name: "Election", exact: true }).press("Enter");
+    await lines.filter({ hasText: "E #1 NodeStarted" }).waitFor();
+    expect(await code.textContent()).toContain('ofType("NewLeader", "NodeStarted")');
+  });
+
   it("replaces a killed leader and shows it again in the past, by keyboard at 360 px", async () => {
     const page = await openTab({ viewport: { width: 360, height: 740 } });
     // Only the test moves the clock. Otherwise a slow test could let A's leadership drop out of the history.
