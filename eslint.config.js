@@ -75,6 +75,8 @@ function importRules(part, row) {
 
 export default defineConfig(
   globalIgnores(["dist/", "coverage/", "node_modules/", ".rxraft/", ".build/", "site/", ".ci/user-project/"]),
+  // The files of a release are frozen, so no later rule can apply to them.
+  globalIgnores(["spec/releases/*/"]),
   { linterOptions: { reportUnusedDisableDirectives: "error" } },
   js.configs.recommended,
   {

@@ -1,0 +1,135 @@
+// What a release stored still opens, and holds all that was acknowledged. Each check works on a copy of a fixture.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { basename, join } from "node:path";
+import { describe, test } from "node:test";
+import { firstValueFrom, skip, timeout } from "rxjs";
+import { initialMetrics, openRaftNode, reduceMetrics, waitFor } from "rxraft";
+import { restoreBackup } from "rxraft/recovery";
+import { APPS, openStore, show, tickets } from "./apps.mjs";
+import { withDashboard } from "./browser.mjs";
+import {
+  allKeys,
+  call,
+  cliOf,
+  FinalError,
+  finish,
+  freePorts,
+  PATIENCE_MS,
+  reserveFixturePorts,
+  ROOT,
+  scratch,
+  serve,
+  until,
+} from "./common.mjs";
+import { pathIn, releases } from "./releases.mjs";
+
+const CHECKS = { store: checkStore, machine: checkMachine, kv: checkService, recording: checkRecording };
+const PATIENT = { timeoutMs: PATIENCE_MS };
+
+await reserveFixturePorts();
+
+// The fixtures of one release have different ports, and mostly wait for elections.
+for (const release of releases())
+  describe(`the data of ${release}`, { concurrency: 3 }, () => {
+    for (const file of readdirSync(pathIn(release, "fixtures")))
+      test(`${basename(file, ".tar.gz")} opens whole`, { timeout: 5 * PATIENCE_MS }, async (t) => {
+        const folder = scratch();
+        execFileSync("tar", ["-xzf", pathIn(release, "fixtures", file), "--no-same-owner", "-C", folder]);
+        const expected = JSON.parse(readFileSync(join(folder, "expected.json"), "utf8"));
+        const running = [];
+        t.after(() => stopAll(running));
+        await CHECKS[expected.kind](folder, expected, running);
+      });
+  });
+
+/** Compares the state of every node, writes once more, restarts the nodes, and compares again. */
+async function checkStore(folder, { app, peers, ids, joined = {}, state, actions, schedules = {} }, stores) {
+  const backup = join(folder, "backup");
+  if (existsSync(backup)) await restoreBackup(backup, { id: "a", peers, dataDir: join(folder, "a") });
+  const open = async (id) => {
+    const role = id in joined ? { listen: joined[id] } : { peers };
+    stores.push(await openStore(app, { id, ...role, dataDir: join(folder, id) }));
+  };
+
+  await Promise.all(ids.map(open));
+  for (const store of stores) assert.equal(show(await read(store)), state, `the state of ${store.node.id}`);
+  const [first] = stores;
+  if (actions !== undefined)
+    await firstValueFrom(first.actions({ from: actions.from }).pipe(skip(actions.count - 1), timeout(PATIENCE_MS)));
+  for (const [name, slot] of Object.entries(schedules)) {
+    const { value } = await first.node.propose({ type: "openSchedule", name, slot: 1 });
+    assert.equal(value.slot, slot, `the slot of ${name}`);
+  }
+
+  const { reducer, next } = APPS[app];
+  const nextState = show(reducer(await read(first), next));
+  await stores.at(-1).dispatch(next, PATIENT);
+  await stopAll(stores);
+  await Promise.all(ids.map(open));
+  for (const store of stores)
+    assert.equal(show(await read(store)), nextState, `the state of ${store.node.id} after a write and a restart`);
+}
+
+async function read({ node }) {
+  const { state } = await until(`a read on ${node.id}`, async () => {
+    const { fatalError } = node.metrics.value;
+    if (fatalError) throw new FinalError(`${node.id} has failed: ${show(fatalError)}`);
+    return { state: await node.read() };
+  });
+  return state;
+}
+
+/** A repeated command must get its stored result, and must not be applied again. */
+async function checkMachine(folder, { peers, retries, state }, running) {
+  const node = await openRaftNode({ id: "a", peers, dataDir: join(folder, "a"), stateMachine: tickets() });
+  running.push(node);
+  await waitFor(node, ({ leadership }) => leadership?.established === true, PATIENT);
+  for (const [i, command] of retries.entries()) assert.equal((await node.propose(command)).value.value, i + 1);
+  assert.deepEqual(await node.read(), state);
+}
+
+/** Like `checkStore`, for `rxraft serve`. */
+async function checkService(folder, { nodes, peers, ids, keys }, runs) {
+  const backup = join(folder, "backup");
+  if (existsSync(backup)) {
+    const flags = ["--id", "a", "--peers", `a=127.0.0.1:${nodes.a.join("/")}`, "--data", join(folder, "a"), "--yes"];
+    const { code, err } = await finish([cliOf(ROOT), "restore", backup, ...flags]);
+    assert.equal(code, 0, err);
+  }
+  for (let round = 0; round < 2; round++) {
+    runs.push(...ids.map((id) => serve(ROOT, id, nodes, join(folder, id), { peers })));
+    await Promise.all(runs.map((run) => run.ready()));
+    for (const { port } of runs) assert.deepEqual(await until("the keys", () => allKeys(port)), keys);
+    const { json } = await until("a write", () => call(runs[0].port, "PUT", "/kv/later", "x"));
+    keys.later = [Buffer.from("x").toString("base64"), json.revision];
+    await stopAll(runs);
+  }
+}
+
+/** The events still fold into metrics, and the dashboard plays them without a complaint. */
+async function checkRecording(folder, { leader, foldsTo }, running) {
+  const file = join(folder, "file.jsonl");
+  if (foldsTo !== undefined) {
+    const lines = readFileSync(file, "utf8").trim().split("\n");
+    const metrics = lines.map((line) => JSON.parse(line)).reduce(reduceMetrics, initialMetrics(leader));
+    assert.deepEqual(metrics.committed, foldsTo.committed);
+  }
+  const viewer = serve(ROOT, "viewer", { viewer: await freePorts(2) }, join(folder, "viewer"));
+  running.push(viewer);
+  await viewer.ready();
+  await withDashboard(viewer.port, async (page) => {
+    await page.setInputFiles("input[type=file]", file);
+    await page
+      .getByText(new RegExp(`\\b${leader} leads|Can't open`))
+      .first()
+      .waitFor();
+    assert.doesNotMatch(await page.locator("body").innerText(), /Can't open|skipped|broken|cut off/i);
+  });
+}
+
+/** Stops the nodes, stores or processes, and empties the list. */
+async function stopAll(running) {
+  await Promise.all(running.splice(0).map((each) => each.stop()));
+}

@@ -1,0 +1,28 @@
+// The programs that were written for a release still run, and its TypeScript still compiles.
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { describe, test } from "node:test";
+import ts from "typescript";
+import { finish, ROOT } from "./common.mjs";
+import { compile } from "./compiler.mjs";
+import { pathIn, releases } from "./releases.mjs";
+
+const FORMAT = { getCurrentDirectory: () => ROOT, getCanonicalFileName: (name) => name, getNewLine: () => "\n" };
+
+for (const release of releases()) {
+  const { default: programs } = await import(`./${release}/programs.mjs`);
+
+  describe(`the programs of ${release}`, () => {
+    for (const name of Object.keys(programs))
+      test(name, async () => {
+        const { code, out, err } = await finish([join(import.meta.dirname, "run-program.mjs"), release, name]);
+        assert.equal(code, 0, `the program ended with ${code}:\n${err}`);
+        assert.match(out, /^done$/m);
+      });
+
+    test("the TypeScript compiles", () => {
+      const errors = ts.getPreEmitDiagnostics(compile([pathIn(release, "types.ts")]));
+      assert.equal(ts.formatDiagnostics(errors, FORMAT), "");
+    });
+  });
+}

@@ -1,0 +1,44 @@
+// Records the build as a release, and freezes its folder. Usage: node spec/releases/record.mjs <release>
+import { execFileSync } from "node:child_process";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { reserveFixturePorts, scratch } from "./common.mjs";
+import { publicNames } from "./names.mjs";
+import { CHECKSUMS, checksumsOf, pathIn } from "./releases.mjs";
+import { SERVICE_FIXTURES } from "./service-fixtures.mjs";
+import { STORE_FIXTURES } from "./store-fixtures.mjs";
+
+const [release] = process.argv.slice(2);
+if (release === undefined) refuse("usage: node spec/releases/record.mjs <release>");
+if (existsSync(pathIn(release, CHECKSUMS))) refuse(`${release} is recorded and frozen; name a new release`);
+for (const file of ["programs.mjs", "types.ts"])
+  if (!existsSync(pathIn(release, file))) refuse(`write ${pathIn(release, file)} first, because recording freezes it`);
+
+writeFileSync(pathIn(release, "names.json"), `${JSON.stringify(await publicNames({ isBrief: true }), null, 2)}\n`);
+
+await reserveFixturePorts();
+mkdirSync(pathIn(release, "fixtures"), { recursive: true });
+for (const [name, make] of Object.entries({ ...STORE_FIXTURES, ...SERVICE_FIXTURES })) {
+  const folder = scratch();
+  writeFileSync(join(folder, "expected.json"), JSON.stringify(await make(folder), null, 2));
+  const file = pathIn(release, "fixtures", `${name}.tar.gz`);
+  execFileSync("tar", [
+    "-czf",
+    file,
+    "--owner=0",
+    "--group=0",
+    "--numeric-owner",
+    "--exclude=lock-*",
+    "-C",
+    folder,
+    ".",
+  ]);
+  console.log(`Wrote ${file}`);
+}
+
+writeFileSync(pathIn(release, CHECKSUMS), checksumsOf(release));
+
+function refuse(message) {
+  console.error(message);
+  process.exit(2);
+}

@@ -1,0 +1,197 @@
+// Makes the fixtures of the library. Each function fills a folder, and returns what data.check.mjs must find there.
+// The expected values come from what was acknowledged, never from reading the data back.
+import assert from "node:assert/strict";
+import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { ActionRefusedError, openRaftNode, systemClock, waitFor } from "rxraft";
+import { recoverAddresses, saveBackup } from "rxraft/recovery";
+import { APPS, openStore, show, tickets } from "./apps.mjs";
+import { PATIENCE_MS, scratch, until } from "./common.mjs";
+
+const CALM = { electionTimeoutMinMs: 1500, electionTimeoutMaxMs: 3000, requestTimeoutMs: PATIENCE_MS };
+const PATIENT = { timeoutMs: PATIENCE_MS };
+
+/** Actions of the ledger with every kind of value that the default codec has. */
+const RICH = [
+  { note: "text", value: "Grüße, 世界 🙂" },
+  { note: "numbers", value: [0, -1, 127, 128, -129, 65536, 2 ** 32, -(2 ** 40), 2 ** 53 - 1, 0.1, 1e300] },
+  { note: "dates", value: [0, 1_700_000_000_123, -1_000_000_000_001, 2 ** 42 + 7].map((ms) => new Date(ms)) },
+  { note: "bigints", value: [5n, -5n, 2n ** 63n - 1n, 2n ** 64n - 1n] },
+  { note: "bytes", value: Uint8Array.of(0, 255, 7) },
+  { note: "empty", value: { nothing: null, missing: undefined, list: [], flag: false } },
+  { refuse: true },
+];
+
+export const STORE_FIXTURES = {
+  async "store-one-log"(folder) {
+    const { stores, put, save } = await openCluster("ledger", peersAt(20900, "a"));
+    for (const action of RICH) await put(stores.a, action);
+    return { ...(await save(folder)), actions: { from: 1, count: RICH.length } };
+  },
+
+  async "store-one-snapshot-segments"(folder) {
+    const snapshotPolicy = { entries: 50, keepEntries: 45 };
+    const { stores, put, save } = await openCluster("ledger", peersAt(20901, "a"), { snapshotPolicy });
+    for (const action of RICH) await put(stores.a, action);
+    for (let i = 0; i < 60; i++) await put(stores.a, plain(i, 16_000));
+    await waitFor(stores.a.node, ({ compacted }) => compacted.index > 0, PATIENT);
+    const { index } = await put(stores.a, plain(60));
+    // The log begins before the last entry of the snapshot.
+    const from = stores.a.node.metrics.value.compacted.index + 1;
+    return { ...(await save(folder)), actions: { from, count: index - from + 1 } };
+  },
+
+  async "store-one-torn-tail"(folder) {
+    const { stores, put, save } = await openCluster("ledger", peersAt(20902, "a"));
+    for (let i = 0; i < 5; i++) await put(stores.a, plain(i));
+    // This action is not expected: a power cut loses two sectors of its write.
+    await stores.a.dispatch({ note: "torn", value: "T".repeat(3000) });
+    const expected = await save(folder);
+    const file = join(folder, "a/log-0000000001");
+    const bytes = readFileSync(file);
+    const sector = Math.ceil(bytes.indexOf("TTTTTTTT") / 512) * 512;
+    writeFileSync(file, bytes.fill(0, sector, sector + 1024));
+    return expected;
+  },
+
+  async "store-three-one-behind-a-snapshot"(folder) {
+    const { stores, put, save } = await openCluster("ledger", peersAt(20903, "abc"));
+    const { a, b, c } = stores;
+    for (const action of RICH) await put(c, action);
+    await a.node.read();
+    await a.stop();
+    for (let i = 0; i < 10; i++) await put(i % 2 ? b : c, plain(i));
+    for (const { node } of [b, c]) await node.compactLog((await node.takeSnapshot()).last.index);
+    for (let i = 10; i < 15; i++) await put(i % 2 ? b : c, plain(i));
+    return save(folder);
+  },
+
+  async "store-three-members-changed"(folder) {
+    const { stores, open, put, save } = await openCluster("ledger", peersAt(20906, "abc"));
+    const { a, b, c } = stores;
+    const joined = peersAt(20909, "d");
+    await put(a, plain(0));
+    const d = await open("d", { listen: joined.d });
+    await (await leaderOf([a, b, c])).node.changeMembership({ add: joined });
+    await hasVoters(b, "abcd");
+    await put(d, plain(1));
+    await c.stop(); // c never hears that a has left
+    await (await leaderOf([a, b, d])).node.changeMembership({ remove: ["a"] });
+    await hasVoters(b, "bcd");
+    await a.node.stop();
+    for (let i = 2; i < 6; i++) await put(b, plain(i));
+    return { ...(await save(folder, ["b", "c", "d"])), joined };
+  },
+
+  async "store-own-binary-codec"(folder) {
+    const { stores, put, save } = await openCluster("floats", peersAt(20910, "a"));
+    for (const amount of [5, 0, 2.5, 100]) await put(stores.a, amount);
+    return save(folder);
+  },
+
+  async "store-long-idle-session"(folder) {
+    let behindMs = 3_000_000;
+    const clock = { ...systemClock, wallTime: () => Date.now() - behindMs };
+    const { stores, put, save } = await openCluster("patient", peersAt(20911, "a"), { clock });
+    for (const amount of [1, 10, 100]) {
+      await put(stores.a, amount);
+      behindMs -= 600_000;
+    }
+    return save(folder);
+  },
+
+  async "store-version-schedule-moved"(folder) {
+    const { stores, put, save } = await openCluster("versioned", peersAt(20940, "a"));
+    const { node } = stores.a;
+    const schedules = { nightly: 1234, weekly: 5678 };
+    await put(stores.a, 40);
+    await node.propose({ type: "openSchedule", name: "nightly", slot: schedules.nightly });
+    await node.takeSnapshot();
+    await put(stores.a, 2);
+    await node.propose({ type: "openSchedule", name: "weekly", slot: schedules.weekly });
+    const expected = await save(folder);
+    const peers = peersAt(20941, "a");
+    await recoverAddresses(join(folder, "a"), peers);
+    return { ...expected, schedules, peers };
+  },
+
+  async "backup-of-store"(folder) {
+    const { stores, put, save } = await openCluster("ledger", peersAt(20942, "a"));
+    for (const action of RICH) await put(stores.a, action);
+    await saveBackup(stores.a.node, join(folder, "backup"));
+    const expected = await save(folder);
+    rmSync(join(folder, "a"), { recursive: true });
+    return expected;
+  },
+
+  async "machine-with-sessions"(folder) {
+    const peers = peersAt(20913, "a");
+    const node = await openRaftNode({ id: "a", peers, dataDir: join(folder, "a"), stateMachine: tickets() });
+    await leaderOf([{ node }]);
+    const wallTime = Date.now();
+    const { session } = (await node.propose({ type: "openSession", wallTime })).value;
+    const state = ["ann", "bob"];
+    const retries = state.map((command, i) => ({
+      type: "command",
+      session,
+      sequence: i + 1,
+      ackedThrough: 0,
+      wallTime,
+      command,
+    }));
+    await node.propose(retries[0]);
+    await node.takeSnapshot();
+    await node.propose(retries[1]);
+    await node.stop();
+    return { kind: "machine", peers, retries, state };
+  },
+};
+
+/** Opens a store for each peer, and follows the state that the acknowledged actions must give. */
+async function openCluster(app, peers, options = {}) {
+  const live = scratch();
+  const stores = {};
+  let state = APPS[app].initial;
+
+  async function open(id, role) {
+    stores[id] = await openStore(app, { id, ...CALM, ...role, ...options, dataDir: join(live, id) });
+    return stores[id];
+  }
+
+  async function put(store, action) {
+    if (action.refuse) return assert.rejects(store.dispatch(action), ActionRefusedError);
+    const result = await store.dispatch(action);
+    state = APPS[app].reducer(state, action);
+    return result;
+  }
+
+  /** Copies what `kill -9` would leave of the idle nodes, and stops them. */
+  async function save(folder, ids = Object.keys(peers)) {
+    await sleep(500); // nothing reports that the writes in the background are over
+    const filter = (path) => !/lock-|\.tmp/.test(basename(path));
+    for (const id of ids) cpSync(join(live, id), join(folder, id), { recursive: true, filter });
+    await Promise.all(Object.values(stores).map((store) => store.stop()));
+    return { kind: "store", app, peers, ids, state: show(state) };
+  }
+
+  await Promise.all(Object.keys(peers).map((id) => open(id, { peers })));
+  return { stores, open, put, save };
+}
+
+function peersAt(firstPort, ids) {
+  return Object.fromEntries([...ids].map((id, i) => [id, `127.0.0.1:${firstPort + i}`]));
+}
+
+function plain(number, length = 10) {
+  return { note: "", value: String(number).padEnd(length, ".") };
+}
+
+function leaderOf(stores) {
+  return until("a leader", () => stores.find(({ node }) => node.metrics.value.leadership?.established));
+}
+
+function hasVoters({ node }, ids) {
+  const isSettled = ({ voters, votersOutgoing }) => voters.join("") === ids && votersOutgoing.length === 0;
+  return waitFor(node, ({ membership }) => isSettled(membership.committed), PATIENT);
+}
