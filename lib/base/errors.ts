@@ -1,7 +1,10 @@
 import type { Configuration } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 
-/** The base class of all error classes that `rxraft` exports. */
+/**
+ * The base class of all error classes that `rxraft` exports. `instanceof` also recognises the errors of another copy of
+ * the package, such as the copy in another bundle of a Next.js application.
+ */
 export abstract class RaftError extends Error {
   /** Each class sets its name as a string literal, because a minifier renames classes. */
   abstract override readonly name: string;
@@ -360,6 +363,47 @@ export class FatalError extends RaftError {
   ) {
     const { cause } = options;
     super(`${operation} failed: ${messageOf(cause)}. The node has stopped and acknowledges nothing more`, options);
+  }
+}
+
+recogniseAcrossCopies({
+  RaftError,
+  NotLeaderError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  SessionExpiredError,
+  ActionRefusedError,
+  JobError,
+  OutdatedError,
+  OverloadedError,
+  CommandTooLargeError,
+  TimeoutError,
+  StoppedError,
+  StorageError,
+  StorageFullError,
+  CorruptLogError,
+  TransportError,
+  EncodingError,
+  ConfigError,
+  MembershipChangeError,
+  TransferError,
+  FatalError,
+});
+
+/**
+ * Marks each class with a symbol that all copies of the package share, and lets `instanceof` look for this mark. An
+ * application's subclass inherits the test but has no mark of its own, so it gets the ordinary `instanceof`.
+ */
+function recogniseAcrossCopies(classes: Readonly<Record<string, { readonly prototype: object }>>): void {
+  for (const [name, type] of Object.entries(classes)) {
+    const mark = Symbol.for(`rxraft.${name}`);
+    Object.defineProperty(type.prototype, mark, { value: true });
+    Object.defineProperty(type, Symbol.hasInstance, {
+      value(this: unknown, value: unknown): boolean {
+        if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value);
+        return typeof value === "object" && value !== null && mark in value;
+      },
+    });
   }
 }
 

@@ -157,7 +157,7 @@ export function traceProposals<C, R>(node: TracedNode<C, R>, options: TracePropo
   return subscription;
 }
 
-const IS_TRACED = Symbol("isTraced");
+const IS_TRACED = Symbol.for("rxraft.isTraced");
 
 /**
  * A span stays open until its entry is committed. To limit memory use, at most this many spans are open at once. Any

@@ -63,7 +63,7 @@ const OWN_LABELS = ["node_id", "peer", "role", "le"];
  * `SharedMetrics` through the metric `rxraft_running`. A separate map from registry to `SharedMetrics` would go stale
  * after `registry.clear()`.
  */
-const OWNER = Symbol("owner");
+const OWNER = Symbol.for("rxraft.sharedMetrics");
 
 interface Member {
   readonly node: MeasuredNode;

@@ -7,7 +7,7 @@ import type { ReadOutcome } from "../../core/turn.js";
 import type { NodeContext } from "../context.js";
 
 /** A placeholder query: the read waits for up-to-date state as usual, but does not query the state machine. */
-export const NO_QUERY = Symbol("no query");
+export const NO_QUERY = Symbol.for("rxraft.noQuery");
 
 /** The error for a read if the state machine has no `query` method. */
 export function missingQueryError(): ConfigError {
