@@ -34,10 +34,25 @@ export function refuseWithout(property: string, option: string, value: unknown, 
   if (!(property in Object(value))) throw new ConfigError([{ option, value, allowed }]);
 }
 
-/** @throws {ConfigError} if `node` lacks `property`, for example because the user passed a store or a promise. */
-export function refuseNonNode(node: unknown, property: string): void {
-  const allowed = "a Raft node; await the call that opens it, and for a replicated store, pass `store.node`";
-  refuseWithout(property, "node", node, allowed);
+/** A node, or the replicated store that has it. */
+export type NodeOrStore<N> = N | { readonly node: N };
+
+/**
+ * Returns the node of a store, or the node itself. A store is unwrapped even if it has `member` too, such as `events`.
+ * @throws {ConfigError} if the node lacks `member`, for example because the user passed a promise.
+ */
+export function nodeOf<N>(source: NodeOrStore<N>, member: keyof N & string): N {
+  const isNode = member in Object(source) && !isStore(source);
+  const node = isNode ? source : (source as { readonly node?: N } | null | undefined)?.node;
+  if (member in Object(node)) return node as N;
+  throw new ConfigError([
+    { option: "node", value: source, allowed: "a node or a store; await the call that opens it" },
+  ]);
+}
+
+/** True for a replicated store. Not `instanceof`, because the store may come from another copy of the package. */
+export function isStore(value: unknown): boolean {
+  return "dispatch" in Object(value) && "node" in Object(value);
 }
 
 /** Runs `check`. If it throws a ConfigError, adds the error's problems to `problems` and returns null. */

@@ -18,7 +18,7 @@ import {
   timer,
 } from "rxjs";
 import { checkSignal, MAX_TIMER_MS } from "../base/call.js";
-import { collectProblems, nearestName, refuseNonNode, unknownOptions } from "../base/check.js";
+import { collectProblems, nearestName, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
 import { ConfigError, StoppedError, TimeoutError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
@@ -74,9 +74,8 @@ export interface KnownLeader {
  *   error: console.error,
  * });
  */
-export function leaderChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownLeader> {
-  refuseNonNode(node, "metrics");
-  return node.metrics.pipe(
+export function leaderChanges(node: NodeOrStore<Pick<ObservedNode, "metrics">>): Observable<KnownLeader> {
+  return nodeOf(node, "metrics").metrics.pipe(
     distinctUntilChanged((a, b) => a.leaderId === b.leaderId && a.term === b.term),
     map(({ leaderId, term }) => ({ leaderId, term })),
   );
@@ -100,9 +99,8 @@ export interface KnownRole {
  *   error: console.error,
  * });
  */
-export function roleChanges(node: Pick<ObservedNode, "metrics">): Observable<KnownRole> {
-  refuseNonNode(node, "metrics");
-  return node.metrics.pipe(
+export function roleChanges(node: NodeOrStore<Pick<ObservedNode, "metrics">>): Observable<KnownRole> {
+  return nodeOf(node, "metrics").metrics.pipe(
     distinctUntilChanged(isSameRole),
     map(({ role, term }) => ({ role, term })),
   );
@@ -123,9 +121,8 @@ function isSameRole(a: RaftMetrics, b: RaftMetrics): boolean {
  *   error: console.error,
  * });
  */
-export function membershipChanges(node: Pick<ObservedNode, "metrics">): Observable<MembershipMetrics> {
-  refuseNonNode(node, "metrics");
-  return node.metrics.pipe(
+export function membershipChanges(node: NodeOrStore<Pick<ObservedNode, "metrics">>): Observable<MembershipMetrics> {
+  return nodeOf(node, "metrics").metrics.pipe(
     map(({ membership }) => membership),
     distinctUntilChanged(),
   );
@@ -152,16 +149,16 @@ export interface WaitOptions {
  * await waitFor(node, ({ leaderId }) => leaderId !== null, { timeoutMs: 5000 });
  */
 export function waitFor(
-  node: Pick<ObservedNode, "metrics">,
+  source: NodeOrStore<Pick<ObservedNode, "metrics">>,
   predicate: (metrics: RaftMetrics) => boolean,
   options: WaitOptions = {},
 ): Promise<RaftMetrics> {
   const problems = unknownOptions(options, ["timeoutMs", "signal"]);
-  collectProblems(problems, () => refuseNonNode(node, "metrics"));
+  const node = collectProblems(problems, () => nodeOf(source, "metrics"));
   collectProblems(problems, () => checkSignal((options as WaitOptions | null)?.signal));
   if (typeof predicate !== "function")
     problems.push({ option: "predicate", value: predicate, allowed: "a function (metrics) => boolean" });
-  if (problems.length > 0) return Promise.reject(new ConfigError(problems));
+  if (node === null || problems.length > 0) return Promise.reject(new ConfigError(problems));
   const { timeoutMs, signal } = options;
   if (timeoutMs !== undefined && !(timeoutMs >= 0 && timeoutMs <= MAX_TIMER_MS))
     return Promise.reject(

@@ -1,5 +1,5 @@
 import { filter, Observable, Subject, type Subscriber, type Subscription } from "rxjs";
-import { refuseNonNode, refuseUnknownOptions } from "../base/check.js";
+import { nodeOf, type NodeOrStore, refuseUnknownOptions } from "../base/check.js";
 import { Ring } from "../base/ring.js";
 import type { EventType, RaftEvent } from "../core/events.js";
 import { checkedCapacity, type StreamItem } from "./buffer.js";
@@ -24,8 +24,8 @@ import type { ObservedNode } from "./operators.js";
  * });
  * response.writeEvents(history.since(lastEventId)); // resumes a stream of server-sent events
  */
-export function recent(node: ObservedNode, capacity: number, options: RecentOptions = {}): RecentEvents {
-  refuseNonNode(node, "events");
+export function recent(source: NodeOrStore<ObservedNode>, capacity: number, options: RecentOptions = {}): RecentEvents {
+  const node = nodeOf(source, "events");
   const limits = ["maxBytes", "maxSummaryBytes"] as const;
   refuseUnknownOptions(options, limits);
   for (const name of limits) if (options[name] !== undefined) checkedCapacity(options[name], name);

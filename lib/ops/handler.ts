@@ -1,4 +1,4 @@
-import { collectProblems, refuseNonNode, unknownOptions } from "../base/check.js";
+import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
 import { ConfigError, textOf } from "../base/errors.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
@@ -67,20 +67,21 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
  * createServer(ops).listen(8101);
  */
 export function opsHandler<Request extends OpsRequest = OpsRequest>(
-  node: OpsNode,
+  node: NodeOrStore<OpsNode>,
   options: OpsOptions<Request> = {},
 ): OpsHandler<Request> {
   checkOptions(node, options);
+  const limits = resolveLimits(DEFAULT_OPS_LIMITS, options.limits);
   // The cast is safe: `authorize` is only called with the `Request` objects that are passed to the handler below.
-  const service = new OpsService(node, resolveLimits(DEFAULT_OPS_LIMITS, options.limits), options as OpsOptions);
+  const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions);
   return Object.assign((request: Request, response: OpsResponse) => service.serve(request, response), {
     close: () => service.close(),
   });
 }
 
-function checkOptions(node: unknown, options: unknown): void {
+function checkOptions(node: NodeOrStore<OpsNode>, options: unknown): void {
   const problems = unknownOptions(options, ["authorize", "allowedHosts", "basePath", "registry", "limits", "onError"]);
-  collectProblems(problems, () => refuseNonNode(node, "takeSnapshot"));
+  collectProblems(problems, () => nodeOf(node, "takeSnapshot"));
   const check = (option: keyof OpsOptions, allowed: string, isAllowed: (value: unknown) => boolean): void => {
     const value = (options as OpsOptions | null)?.[option];
     if (value !== undefined && !isAllowed(value)) problems.push({ option, value, allowed });

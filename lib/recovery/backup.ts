@@ -4,7 +4,7 @@ import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
 import type { ReadOptions } from "../base/call.js";
-import { refuseNonNode } from "../base/check.js";
+import { nodeOf, type NodeOrStore } from "../base/check.js";
 import { messageOf, StorageError } from "../base/errors.js";
 import type { LogId } from "../core/entry.js";
 import type { ExportedSnapshot, RaftNode } from "../node/raft-node.js";
@@ -40,11 +40,11 @@ export interface BackupInfo {
  * @throws {StorageError} if the file can't be written.
  */
 export async function saveBackup(
-  node: Pick<RaftNode<never, unknown>, "exportSnapshot">,
+  source: NodeOrStore<Pick<RaftNode<never, unknown>, "exportSnapshot">>,
   file: string,
   options: ReadOptions = {},
 ): Promise<BackupInfo> {
-  refuseNonNode(node, "exportSnapshot");
+  const node = nodeOf(source, "exportSnapshot");
   return writeBackup(file, async () => encodeBackup(await node.exportSnapshot(options))).catch((error: unknown) => {
     throw fileError(error, `can't write ${file}; check its directory, the permissions and the free space`);
   });

@@ -1,6 +1,6 @@
 import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
-import type { Applied } from "../base/call.js";
-import { refuseNonNode, refuseUnknownOptions } from "../base/check.js";
+import type { Applied, CallOptions } from "../base/call.js";
+import { isStore, nodeOf, refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem, OverloadedError } from "../base/errors.js";
 import { Queue } from "../core/queue.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
@@ -9,6 +9,12 @@ import { PendingBytes } from "./pending-bytes.js";
 
 /** A node or a client session. Use a session if each command must take effect exactly once. */
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
+
+/** A replicated store. Its `dispatch` resolves with a `D`. */
+interface Dispatcher<A, D> {
+  readonly node: unknown;
+  dispatch(action: A, options?: CallOptions): Promise<D>;
+}
 
 export interface ProposeToOptions {
   /** The maximum number of commands in flight. A command counts until its result is emitted. Default 64. */
@@ -24,8 +30,8 @@ export interface ProposeToOptions {
    */
   readonly maxQueuedBytes?: number;
   /**
-   * The time limit of each proposal, ms. The time in the queue does not count. Default: the time limit that the node or
-   * session uses.
+   * The time limit of each proposal, ms. The time in the queue does not count. Default: the time limit that the node,
+   * session or store uses.
    */
   readonly timeoutMs?: number;
   /**
@@ -35,13 +41,14 @@ export interface ProposeToOptions {
   readonly onError?: "throw" | "emit";
 }
 
-/** The outcome of one command, with `onError: 'emit'`. */
-export type Proposed<C, R> =
-  | { readonly ok: true; readonly command: C; readonly applied: Applied<R> }
+/** The outcome of one command, with `onError: 'emit'`. For a store, `D` is what its `dispatch` resolves with. */
+export type Proposed<C, R, D = Applied<R>> =
+  | { readonly ok: true; readonly command: C; readonly applied: D }
   | { readonly ok: false; readonly command: C; readonly error: unknown };
 
 /**
- * Proposes every command of the source and emits the results in the order of the commands.
+ * Proposes every command of the source and emits the results in the order of the commands. With a replicated store,
+ * the commands are actions, and each is dispatched.
  *
  *     source        ─a─b─c────────────
  *     proposeTo     ─────A─B─C────────
@@ -66,11 +73,19 @@ export function proposeTo<C, R>(
   proposer: Proposer<C, R>,
   options?: ProposeToOptions & { readonly onError?: "throw" },
 ): OperatorFunction<C, Applied<R>>;
+export function proposeTo<A, D>(
+  store: Dispatcher<A, D>,
+  options: ProposeToOptions & { readonly onError: "emit" },
+): OperatorFunction<A, Proposed<A, never, D>>;
+export function proposeTo<A, D>(
+  store: Dispatcher<A, D>,
+  options?: ProposeToOptions & { readonly onError?: "throw" },
+): OperatorFunction<A, D>;
 export function proposeTo<C, R>(
-  proposer: Proposer<C, R>,
+  target: Proposer<C, R> | Dispatcher<C, Applied<R>>,
   options: ProposeToOptions = {},
 ): OperatorFunction<C, Proposed<C, R> | Applied<R>> {
-  refuseNonNode(proposer, "propose");
+  const proposer = proposerOf(target);
   refuseUnknownOptions(options, ["concurrency", "maxQueued", "maxQueuedBytes", "timeoutMs", "onError"]);
   const settings = checked(options);
   return (source) =>
@@ -85,6 +100,11 @@ export function proposeTo<C, R>(
         }),
       );
     });
+}
+
+function proposerOf<C, R>(target: Proposer<C, R> | Dispatcher<C, Applied<R>>): Proposer<C, R> {
+  if (!isStore(target)) return nodeOf(target as Proposer<C, R>, "propose");
+  return { propose: (action, options) => (target as Dispatcher<C, Applied<R>>).dispatch(action, options) };
 }
 
 type Settings = Readonly<Required<Omit<ProposeToOptions, "timeoutMs">>> & Pick<ProposeToOptions, "timeoutMs">;

@@ -15,8 +15,9 @@ import { type Clock, type Codec, type Committed, type StateMachine, systemClock 
 import { decodeFrozen, encodeInSlices } from "../codec/index.js";
 import { freezeState } from "../codec/plain-data.js";
 import type { LogIndex, Term } from "../core/entry.js";
+import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS, type NodeLimits } from "../engine/options.js";
-import type { ObservableValue } from "../events/metrics.js";
+import type { ObservableValue, RaftMetrics } from "../events/metrics.js";
 import { CurrentValue } from "../events/stream.js";
 import type { CommittedOptions, RaftNode } from "../node/raft-node.js";
 import { ReopeningSession, RetryingProposer } from "./sessions/retry.js";
@@ -59,7 +60,7 @@ export type ActionsOptions = CommittedOptions;
  * await counter.dispatch(1);
  */
 export class ReplicatedStore<S, A> {
-  /** The store's node. Use it for events, metrics and membership. `node.read` waits for a leader, like `store.read`. */
+  /** The store's node. Use it for membership and leadership. `node.read` waits for a leader, like `store.read`. */
   readonly node: ReplicatedNode<S, A>;
   /**
    * The state after all actions that this node has applied. Emits the current state at once, then the new state after
@@ -67,6 +68,10 @@ export class ReplicatedStore<S, A> {
    * state of its latest snapshot, then applies the later actions again.
    */
   readonly state: ObservableValue<S>;
+  /** The events of the store's node. To get those of its start too, use the option `reporter` or `onCreated`. */
+  readonly events: Observable<RaftEvent>;
+  /** The metrics of the store's node. */
+  readonly metrics: ObservableValue<RaftMetrics>;
 
   private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
   private readonly session: ReopeningSession<A, Reduced>;
@@ -85,6 +90,8 @@ export class ReplicatedStore<S, A> {
   }: ReplicatedStoreParts<S, A>) {
     node.read = waitingRead(node, clock, { requestTimeoutMs, maxPendingReads });
     this.node = node;
+    this.events = node.events;
+    this.metrics = node.metrics;
     this.machine = machine;
     this.actionCodec = actionCodec;
     this.session = new ReopeningSession(node, { clock, requestTimeoutMs, maxPendingBytes });
@@ -96,10 +103,10 @@ export class ReplicatedStore<S, A> {
     this.state = new CurrentValue(
       () => shown.value.state,
       (subscriber) => {
-        // If the node has stopped, `node.events` ends the subscription at once. Subscribe to `shown` first, so that the
+        // If the node has stopped, `serverMetrics` ends the subscription at once. Subscribe to `shown` first, so that the
         // subscriber still gets the last state.
         subscriber.add(shown.subscribe(({ state }) => subscriber.next(state)));
-        return node.events.subscribe({
+        return node.serverMetrics.subscribe({
           error: (error: unknown) => subscriber.error(error),
           complete: () => subscriber.complete(),
         });

@@ -20,7 +20,7 @@ import {
   ValueType,
 } from "@opentelemetry/api";
 import { Subscription } from "rxjs";
-import { refuseNonNode, refuseUnknownOptions, refuseWithout } from "../base/check.js";
+import { nodeOf, type NodeOrStore, refuseUnknownOptions, refuseWithout } from "../base/check.js";
 import { ConfigError, RaftError, textOf } from "../base/errors.js";
 import type { EventOf, RaftEvent } from "../core/events.js";
 import { Queue } from "../core/queue.js";
@@ -44,8 +44,8 @@ export interface RecordMetricsOptions {
  * @returns a subscription that ends the reports when you unsubscribe.
  * @throws {ConfigError} if an option is unknown.
  */
-export function recordMetrics(node: MeasuredNode, options: RecordMetricsOptions = {}): Subscription {
-  refuseNonNode(node, "events");
+export function recordMetrics(source: NodeOrStore<MeasuredNode>, options: RecordMetricsOptions = {}): Subscription {
+  const node = nodeOf(source, "events");
   refuseUnknownOptions(options, ["meterProvider", "attributes"]);
   const provider = options.meterProvider ?? metrics;
   refuseWithout("getMeter", "meterProvider", provider, "a MeterProvider of OpenTelemetry");
@@ -119,8 +119,11 @@ export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" 
  * @returns a subscription that ends the tracing when you unsubscribe.
  * @throws {ConfigError} if an option is unknown, or if the node is traced already.
  */
-export function traceProposals<C, R>(node: TracedNode<C, R>, options: TraceProposalsOptions = {}): Subscription {
-  refuseNonNode(node, "propose");
+export function traceProposals<C, R>(
+  source: NodeOrStore<TracedNode<C, R>>,
+  options: TraceProposalsOptions = {},
+): Subscription {
+  const node = nodeOf(source, "propose");
   refuseUnknownOptions(options, ["tracerProvider", "attributes"]);
   if (IS_TRACED in node.propose)
     throw new ConfigError([{ option: "node", value: node.id, allowed: "a node that is not traced yet" }]);

@@ -5,7 +5,7 @@
  */
 import { Counter, Gauge, Histogram, register, type Registry, type RegistryContentType } from "prom-client";
 import { Subscription } from "rxjs";
-import { refuseNonNode, refuseUnknownOptions, refuseWithout } from "../base/check.js";
+import { nodeOf, type NodeOrStore, refuseUnknownOptions, refuseWithout } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
 import {
   BUCKET_SECONDS,
@@ -38,10 +38,10 @@ export interface PrometheusOptions {
  * @returns a subscription that removes the node's series when you unsubscribe.
  * @throws {ConfigError} if an option is wrong, or if the registry already has a live node with the same id and labels.
  * @example
- * registerMetrics(store.node, { registry });
+ * registerMetrics(store, { registry });
  */
-export function registerMetrics(node: MeasuredNode, options: PrometheusOptions = {}): Subscription {
-  refuseNonNode(node, "events");
+export function registerMetrics(source: NodeOrStore<MeasuredNode>, options: PrometheusOptions = {}): Subscription {
+  const node = nodeOf(source, "events");
   if ("registerMetric" in Object(options)) refuse("options", "a registry", "an object such as { registry }");
   refuseUnknownOptions(options, ["registry", "labels"]);
   const { registry = register, labels = {} } = options;

@@ -109,8 +109,7 @@ export async function openTestStores<S, A>(
   return MemoryCluster.open(options, (wiring) => openReplicated<S, A>({ ...store, node: { ...node, ...wiring } }));
 }
 
-type HasMetrics = Pick<RaftNode<never, never>, "metrics">;
-type Member = (HasMetrics | { readonly node: HasMetrics }) & { stop(): Promise<void> };
+type Member = Pick<RaftNode<never, never>, "metrics" | "stop">;
 
 /** A wait fails after this many election timeouts. */
 const MAX_TIMEOUTS = 30;
@@ -171,7 +170,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   async caughtUp(): Promise<void> {
-    const leader = metricsOf(await this.leader());
+    const leader = (await this.leader()).metrics.value;
     const { index } = leader.committed;
     const behind = (): NodeId[] =>
       this.#connectedTo(leader).flatMap(({ nodeId, applied }) => (applied.index < index ? [nodeId] : []));
@@ -268,16 +267,12 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   #running(): RaftMetrics[] {
-    return this.members.map(metricsOf).filter(({ runningState }) => runningState === "running");
+    return this.members.map(({ metrics }) => metrics.value).filter(({ runningState }) => runningState === "running");
   }
 
   #checkId(id: NodeId): void {
     if (!this.ids.includes(id)) throw new ConfigError([{ option: "id", value: id, allowed: this.ids.join(", ") }]);
   }
-}
-
-function metricsOf(member: Member): RaftMetrics {
-  return ("node" in member ? member.node : member).metrics.value;
 }
 
 function isListOfIds(ids: unknown): boolean {

@@ -13,6 +13,7 @@ import {
   MemoryNetwork,
   MemoryStorage,
   ofType,
+  onSchedule,
   openReplicated,
   openSession,
   proposeTo,
@@ -22,6 +23,7 @@ import {
   waitFor,
   whileLeader,
 } from "../../lib/index.js";
+import { opsHandler } from "../../lib/ops/index.js";
 import { checkBackup, saveBackup } from "../../lib/recovery/index.js";
 import { FileStorage } from "../../lib/storage/file.js";
 import { recordMetrics, traceProposals } from "../../lib/telemetry/opentelemetry.js";
@@ -152,17 +154,20 @@ describe("wrong arguments", () => {
   it.each<[string, (node: never) => unknown]>([
     ["registerMetrics", (node) => registerMetrics(node, { registry: new Registry() })],
     ["recordMetrics", recordMetrics],
-    ["traceProposals", traceProposals],
+    ["traceProposals", (node) => traceProposals(node).unsubscribe()],
     ["waitFor", (node) => waitFor(node, () => true)],
     ["leaderChanges", leaderChanges],
     ["roleChanges", roleChanges],
     ["membershipChanges", membershipChanges],
     ["recent", (node) => recent(node, 1)],
-    ["openSession", openSession],
+    ["openSession", async (node) => (await openSession(node)).close()],
     ["proposeTo", proposeTo],
     ["saveBackup", (node) => saveBackup(node, join(directory, "backup"))],
-  ])("%s refuses a store or a promise in place of the node", async (_name, call) => {
-    await expectError(() => call(cluster.member("a") as never), "RAFT_CONFIG", "pass `store.node`");
+    ["opsHandler", (node) => opsHandler(node).close()],
+    ["whileLeader", (node) => whileLeader(node, () => []).stop()],
+    ["onSchedule", (node) => onSchedule(node, "0 3 * * *", () => undefined).stop()],
+  ])("%s takes a store, but refuses a promise in place of the node", async (_name, call) => {
+    await call(cluster.member("a") as never);
     await expectError(() => call(cluster.leader() as never), "RAFT_CONFIG", "await the call");
   });
 

@@ -1,6 +1,6 @@
 import { firstValueFrom, isObservable, lastValueFrom, Observable, takeUntil } from "rxjs";
 import { type Applied, type CallOptions, MAX_TIMER_MS } from "../../base/call.js";
-import { unknownOptions } from "../../base/check.js";
+import { nodeOf, type NodeOrStore, unknownOptions } from "../../base/check.js";
 import {
   ConfigError,
   JobError,
@@ -30,7 +30,6 @@ import {
   JobRunner,
   type JobSettings,
   jobSettings,
-  nodeOf,
   outOfRange,
 } from "./while-leader.js";
 
@@ -92,7 +91,7 @@ const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs",
  * onSchedule(store, '0 3 * * *', ({ slot, signal }) => sendReport(slot, signal), { name: 'report' });
  */
 export function onSchedule(
-  node: ScheduleNode | { readonly node: ScheduleNode },
+  source: NodeOrStore<ScheduleNode>,
   expression: string,
   job: (context: SlotContext) => unknown,
   options: ScheduleOptions = {},
@@ -101,7 +100,7 @@ export function onSchedule(
   const slots = new Slots(expression, timeZone);
   const problems = [
     ...unknownOptions(options, OPTIONS),
-    ...jobProblems(node, job, options),
+    ...jobProblems(source, job, options),
     ...outOfRange("maxAttempts", maxAttempts, 1, Infinity),
     ...outOfRange("catchUpMs", catchUpMs, 0, Infinity),
     ...outOfRange("handoverMs", handoverMs, 0, MAX_TIMER_MS),
@@ -109,10 +108,11 @@ export function onSchedule(
   ];
   if (problems.length > 0) throw new ConfigError(problems);
 
-  const releaseName = reserveName(nodeOf(node), name);
+  const node = nodeOf(source, "events");
+  const releaseName = reserveName(node, name);
   const settings = { ...jobSettings(`the schedule "${name}"`, options), name, maxAttempts, catchUpMs, handoverMs };
-  const schedule = new Schedule(nodeOf(node), slots, job, settings);
-  const runner = new JobRunner(nodeOf(node), (context) => schedule.lead(context), settings);
+  const schedule = new Schedule(node, slots, job, settings);
+  const runner = new JobRunner(node, (context) => schedule.lead(context), settings);
   let stopped: Promise<void> | undefined;
   return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
 }

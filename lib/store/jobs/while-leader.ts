@@ -15,7 +15,7 @@ import {
   takeUntil,
 } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
-import { unknownOptions } from "../../base/check.js";
+import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, JobError, ProposalIndeterminateError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { type ActiveLeadership, activeLeadership, type ObservedNode } from "../../events/operators.js";
@@ -86,13 +86,13 @@ export interface Job {
  * @see `onSchedule` for a job that runs at fixed times.
  */
 export function whileLeader<T>(
-  node: ObservedNode | { readonly node: ObservedNode },
+  node: NodeOrStore<ObservedNode>,
   job: (context: JobContext) => ObservableInput<T>,
   options: JobOptions = {},
 ): Observable<T> & Job {
   const problems = [...unknownOptions(options, JOB_OPTIONS), ...jobProblems(node, job, options)];
   if (problems.length > 0) throw new ConfigError(problems);
-  const runner = new JobRunner(nodeOf(node), job, jobSettings("the job of whileLeader", options));
+  const runner = new JobRunner(nodeOf(node, "events"), job, jobSettings("the job of whileLeader", options));
   return Object.assign(runner.values, { stop: () => runner.stop() });
 }
 
@@ -279,10 +279,9 @@ export function jobSettings(title: string, options: JobOptions): JobSettings {
 export const JOB_OPTIONS = ["onError", "retryDelayMs", "maxRetryDelayMs", "clock"] as const;
 
 /** Checks the arguments that `whileLeader` and `onSchedule` have in common. */
-export function jobProblems(node: unknown, job: unknown, options: JobOptions): ConfigProblem[] {
+export function jobProblems(node: NodeOrStore<ObservedNode>, job: unknown, options: JobOptions): ConfigProblem[] {
   const problems: ConfigProblem[] = [];
-  if (!("events" in Object(nodeOf(Object(node) as object))))
-    problems.push({ option: "node", value: node, allowed: "a node or a store; await the call that opens it" });
+  collectProblems(problems, () => nodeOf(node, "events"));
   if (typeof job !== "function") problems.push({ option: "job", value: job, allowed: "a function" });
   if (options.onError !== undefined && typeof options.onError !== "function")
     problems.push({ option: "onError", value: options.onError, allowed: "a function" });
@@ -298,9 +297,4 @@ export function jobProblems(node: unknown, job: unknown, options: JobOptions): C
 export function outOfRange(option: string, value: unknown, min: number, max: number): ConfigProblem[] {
   const isInRange = typeof value === "number" && Math.floor(value) === value && value >= min && value <= max;
   return value === undefined || isInRange ? [] : [{ option, value, allowed: `a whole number from ${min} to ${max}` }];
-}
-
-/** Returns the node of a store, or the node itself. */
-export function nodeOf<N extends object>(source: N | { readonly node: N }): N {
-  return "events" in source ? (source as N) : (source as { readonly node: N }).node;
 }

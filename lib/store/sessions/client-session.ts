@@ -1,5 +1,5 @@
 import { type Applied, CALL_OPTIONS, type CallOptions } from "../../base/call.js";
-import { refuseNonNode } from "../../base/check.js";
+import { nodeOf, type NodeOrStore } from "../../base/check.js";
 import {
   ConfigError,
   OverloadedError,
@@ -57,10 +57,10 @@ export interface OpenSessionOptions extends CallOptions {
  * await session.close();
  */
 export async function openSession<C, R>(
-  node: SessionNode<C, R>,
+  source: NodeOrStore<SessionNode<C, R>>,
   options: OpenSessionOptions = {},
 ): Promise<ClientSession<C, R>> {
-  refuseNonNode(node, "propose");
+  const node = nodeOf(source, "propose");
   const {
     clock = systemClock,
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,

@@ -1,0 +1,65 @@
+import { expectTypeOf } from "expect-type";
+import { firstValueFrom, lastValueFrom, type Observable, of, toArray } from "rxjs";
+import { leaderChanges, ofType, openSession, proposeTo, recent, waitFor } from "../../lib/index.js";
+import { opsHandler } from "../../lib/ops/index.js";
+import { saveBackup } from "../../lib/recovery/index.js";
+import { recordMetrics, traceProposals } from "../../lib/telemetry/opentelemetry.js";
+import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import { openTestStores } from "../../lib/testing/index.js";
+
+function add(sum: number, by: number): number {
+  if (sum + by < 0) throw new RangeError("below zero");
+  return sum + by;
+}
+
+describe("a store in the place of its node", () => {
+  const openCluster = () => openTestStores({ ids: ["a"], reducer: add, initial: 0 });
+  let cluster: Awaited<ReturnType<typeof openCluster>>;
+  beforeEach(async () => (cluster = await openCluster()));
+  afterEach(() => cluster.close());
+
+  test("has the events and metrics of its node", async () => {
+    const store = cluster.member("a");
+    const committed = firstValueFrom(store.events.pipe(ofType("CommitAdvanced")));
+    await store.dispatch(1);
+    expect([(await committed).nodeId, store.metrics.value.role]).toEqual(["a", "leader"]);
+  });
+
+  test("does not listen to the events of its node itself", async () => {
+    const store = cluster.member("a");
+    const subscribe = jest.spyOn(store.node.events, "subscribe");
+    store.state.subscribe();
+    await store.dispatch(1);
+    await store.read();
+    expect(subscribe).not.toHaveBeenCalled();
+  });
+
+  test("takes a stream of actions from proposeTo", async () => {
+    const store = cluster.member("a");
+    const dispatched = of(1, 2, 3).pipe(proposeTo(store));
+    expectTypeOf(dispatched).toEqualTypeOf<Observable<Awaited<ReturnType<typeof store.dispatch>>>>();
+    const indexes = (await lastValueFrom(dispatched.pipe(toArray()))).map(({ index }) => index);
+    expect([new Set(indexes).size, store.state.value]).toEqual([3, 6]);
+  });
+
+  test("lets proposeTo emit a refused action as a failure", async () => {
+    const outcomes = of(-1, 2).pipe(proposeTo(cluster.member("a"), { onError: "emit" }), toArray());
+    expect(await lastValueFrom(outcomes)).toMatchObject([
+      { ok: false, command: -1, error: { name: "ActionRefusedError" } },
+      { ok: true, command: 2, applied: { term: cluster.member("a").metrics.value.term } },
+    ]);
+  });
+
+  test("satisfies the compiler", () => {
+    const store = cluster.member("a");
+    void (async () => {
+      expectTypeOf((await openSession(store)).propose)
+        .parameter(0)
+        .toEqualTypeOf<number>();
+      void [waitFor(store, () => true), leaderChanges(store), recent(store, 1), saveBackup(store, "file")];
+      void [opsHandler(store), registerMetrics(store), recordMetrics(store), traceProposals(store)];
+      // @ts-expect-error -- the actions are numbers
+      of("text").pipe(proposeTo(store));
+    });
+  });
+});
