@@ -123,8 +123,12 @@ export {
   type ReplicatedNode,
   ReplicatedStore,
 } from "./store/store.js";
-export { ClientSession, openSession, type OpenSessionOptions } from "./store/sessions/client-session.js";
-export type { SessionNode } from "./store/sessions/retry.js";
+export {
+  ClientSession,
+  openSession,
+  type OpenSessionOptions,
+  type SessionNode,
+} from "./store/sessions/client-session.js";
 export type { ScheduleCommand, ScheduleProgress } from "./store/sessions/schedule-table.js";
 export {
   DEFAULT_SESSION_LIMITS,

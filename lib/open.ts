@@ -166,7 +166,13 @@ export async function openReplicated<S, A>(
   const { reducer, initial, version = 0, stateCodec } = options;
   const reduced = replicatedMachine(reducer, initial, stateCodec);
   const machine = withSessions(reduced, { ...options.sessions, version, resultCodec: msgpackCodec<Reduced>() });
-  const { clock, requestTimeoutMs, maxPendingReads, commandCodec = msgpackCodec<A>() } = options.node;
+  const {
+    clock,
+    requestTimeoutMs,
+    maxPendingProposals,
+    maxPendingReads,
+    commandCodec = msgpackCodec<A>(),
+  } = options.node;
   const nodeOptions = { ...options.node, stateMachine: machine, commandCodec: sessionCodec(commandCodec, version) };
   const announce = (created: ReplicatedNode<S, A>): void => {
     options.onCreated?.(created);
@@ -177,6 +183,6 @@ export async function openReplicated<S, A>(
     ? started(createRaftNode(nodeOptions), announce)
     : openRaftNode(nodeOptions, announce));
   const { maxPendingBytes } = memoryShares(options.node);
-  const limits = { requestTimeoutMs, maxPendingBytes, maxPendingReads };
+  const limits = { requestTimeoutMs, maxPendingBytes, maxPendingProposals, maxPendingReads };
   return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, clock, ...limits });
 }

@@ -1,5 +1,70 @@
 import { ConfigError, type ConfigProblem } from "./errors.js";
 
+/** The allowed values of an option, and its default. */
+export interface Rule<T> {
+  /** Completes the text "allowed: …" of the ConfigError. */
+  readonly allowed: string;
+  readonly accepts: (value: unknown) => boolean;
+  readonly default: T;
+}
+
+/**
+ * Checks options against a table of rules, and returns them with their defaults.
+ * @param otherProblems problems of the other arguments, to be reported in the same error.
+ * @throws {ConfigError} that lists every unknown name and every wrong value.
+ * @example
+ * const { concurrency, onError } = checked(options, {
+ *   concurrency: whole({ min: 1 }, 64),
+ *   onError: oneOf(["throw", "emit"], "throw"),
+ * });
+ */
+export function checked<T extends object>(
+  options: unknown,
+  rules: { readonly [K in keyof T]: Rule<T[K]> },
+  otherProblems: readonly ConfigProblem[] = [],
+): T {
+  const problems = [...unknownOptions(options, Object.keys(rules)), ...otherProblems];
+  const settings: Record<string, unknown> = {};
+  for (const [option, { allowed, accepts, default: fallback }] of Object.entries<Rule<unknown>>(rules)) {
+    const value = (options as Readonly<Record<string, unknown>> | null)?.[option];
+    if (value !== undefined && !accepts(value)) problems.push({ option, value, allowed });
+    settings[option] = value === undefined ? fallback : value;
+  }
+  if (problems.length > 0) throw new ConfigError(problems);
+  return settings as T;
+}
+
+export function rule<T>(allowed: string, accepts: (value: unknown) => boolean, fallback: T): Rule<T> {
+  return { allowed, accepts, default: fallback };
+}
+
+/** For an option that is checked where it is used. */
+export function anything<T>(fallback: T): Rule<T> {
+  return rule("anything", () => true, fallback);
+}
+
+/** Without `max`, the number must be a safe integer. With `max: Infinity`, it may be Infinity. */
+export function whole<T extends number | undefined>(
+  { min, max }: { readonly min: number; readonly max?: number },
+  fallback: T,
+): Rule<number | T> {
+  const isInRange = (value: number): boolean => value >= min && value <= (max ?? Number.MAX_SAFE_INTEGER);
+  return rule(
+    max === undefined ? `a whole number of at least ${min}` : `a whole number from ${min} to ${max}`,
+    (value) => typeof value === "number" && Math.floor(value) === value && isInRange(value),
+    fallback,
+  );
+}
+
+export function positive(fallback: number): Rule<number> {
+  return rule("a number above 0", (value) => typeof value === "number" && value > 0, fallback);
+}
+
+export function oneOf<T extends string>(values: readonly T[], fallback: T): Rule<T> {
+  const allowed = values.map((value) => `"${value}"`).join(" or ");
+  return rule(allowed, (value) => values.includes(value as T), fallback);
+}
+
 /**
  * Returns a problem for each key of `options` that is not in `knownNames`. Each problem suggests a similar known name,
  * if there is one. Also returns a problem if `options` is not an object.

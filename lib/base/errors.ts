@@ -50,10 +50,14 @@ export class ProposalIndeterminateError extends RaftError {
       | "leadershipLost"
       | "sessionExpired"
       | "resultLost",
-    { diagnosis, ...options }: ErrorOptions & { readonly diagnosis?: string | undefined } = {},
+    {
+      diagnosis,
+      advice = "look at the state before you retry, or use a session",
+      ...options
+    }: ErrorOptions & { readonly diagnosis?: string | undefined; readonly advice?: string } = {},
   ) {
     super(
-      `the proposal may or may not take effect (${reason}); look at the state before you retry, or use a session${diagnosis === undefined ? "" : `. Cause: ${diagnosis}`}`,
+      `the proposal may or may not take effect (${reason}); ${advice}${diagnosis === undefined ? "" : `. Cause: ${diagnosis}`}`,
       options,
     );
     this.diagnosis = diagnosis ?? null;
@@ -65,8 +69,11 @@ export class ProposalRejectedError extends RaftError {
   override readonly name = "ProposalRejectedError";
   readonly code = "RAFT_PROPOSAL_REJECTED";
 
-  constructor(readonly reason: string) {
-    super(`the proposal did not take effect (${reason}); it is safe to retry`);
+  constructor(
+    readonly reason: string,
+    advice = "it is safe to retry",
+  ) {
+    super(`the proposal did not take effect (${reason}); ${advice}`);
   }
 }
 
@@ -78,10 +85,9 @@ export class SessionExpiredError extends RaftError {
   constructor(
     readonly session: LogIndex,
     readonly reason: "expired" | "closed" = "expired",
+    message = `session ${session} ${reason === "closed" ? "is closed" : "has expired"}, so the command did not take effect; open a new session and propose it there`,
   ) {
-    super(
-      `session ${session} ${reason === "closed" ? "is closed" : "has expired"}, so the command did not take effect; open a new session and propose it there`,
-    );
+    super(message);
   }
 }
 

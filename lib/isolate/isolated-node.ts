@@ -87,12 +87,6 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
-  /**
-   * The names of this node's schedules. `onSchedule` (jobs/on-schedule.ts) uses the set to refuse a duplicate name.
-   * Schedules need client sessions, so this is null if the state machine has none. A state machine counts as having
-   * sessions if it has a `notices` property, which `withSessions` adds.
-   */
-  readonly scheduleNames: Set<string> | null;
 
   private readonly resolved: ResolvedOptions;
   private readonly setup: WorkerSetup;
@@ -118,7 +112,7 @@ export class IsolatedNode<C, R, Q = never, A = never> implements RaftNode<C, R, 
     const { commandCodec, stateMachine: machine, reporter, onUnhandledError = reportUnhandled } = options;
     const { post, errors, streams } = this;
     this.id = options.id;
-    this.scheduleNames = machine.notices === undefined ? null : new Set();
+    Object.assign(this, { [Symbol.for("rxraft.hasSessions")]: machine.notices !== undefined });
     this.resolved = resolved;
     this.setup = setup;
     this.relay = new EventRelay({

@@ -67,12 +67,6 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
-  /**
-   * The names of this node's schedules. `onSchedule` (jobs/on-schedule.ts) uses the set to refuse a duplicate name.
-   * Null if the state machine has no client sessions, because schedules need sessions. A state machine counts as having
-   * sessions if it has a `notices` stream.
-   */
-  readonly scheduleNames: Set<string> | null;
 
   private readonly clock: Clock;
   private readonly nodeEvents: NodeEvents;
@@ -90,7 +84,7 @@ class LifecycleNode<C, R, Q, A> implements LocalNode<C, R, Q, A> {
   ) {
     const { id, clock = defaultClock(), reporter, onUnhandledError = reportUnhandled } = options;
     this.id = id;
-    this.scheduleNames = options.stateMachine.notices === undefined ? null : new Set();
+    Object.assign(this, { [Symbol.for("rxraft.hasSessions")]: options.stateMachine.notices !== undefined });
     this.clock = clock;
     this.nodeEvents = new NodeEvents({ nodeId: id, runId: resolved.runId, reporter, onUnhandledError }, clock, sink);
     const { events, metrics } = this.nodeEvents;

@@ -15,19 +15,18 @@ export class PendingBytes {
   ) {}
 
   /**
-   * Reserves space for the command, and returns a function that releases the space.
+   * Reserves space for a command, and returns a function that releases the space.
    * @throws {OverloadedError} if the command doesn't fit.
    */
-  reserve(command: unknown): () => void {
-    const bytes = estimateBytes(command);
+  reserve(bytes: number): () => void {
     if (this.bytes > 0 && this.bytes + bytes > this.limit) throw new OverloadedError(this.option, this.limit);
     this.bytes += bytes;
     return () => void (this.bytes -= bytes);
   }
 }
 
-/** A waiting command is not encoded yet, so its size can only be estimated. */
-function estimateBytes(command: unknown): number {
+/** Estimates the encoded length of a command, for `openSession` and `proposeTo`, which have no codec. */
+export function estimateBytes(command: unknown): number {
   const objects = new Set<object>();
   let bytes = 0;
   const count = (value: unknown): void => {

@@ -1,11 +1,11 @@
 import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
 import type { Applied, CallOptions } from "../base/call.js";
-import { isStore, nodeOf, refuseUnknownOptions } from "../base/check.js";
-import { ConfigError, type ConfigProblem, OverloadedError } from "../base/errors.js";
+import { anything, checked, isStore, nodeOf, oneOf, type Rule, rule, whole } from "../base/check.js";
+import { OverloadedError } from "../base/errors.js";
 import { Queue } from "../core/queue.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
-import { PendingBytes } from "./pending-bytes.js";
+import { estimateBytes, PendingBytes } from "./pending-bytes.js";
 
 /** A node or a client session. Use a session if each command must take effect exactly once. */
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
@@ -86,8 +86,7 @@ export function proposeTo<C, R>(
   options: ProposeToOptions = {},
 ): OperatorFunction<C, Proposed<C, R> | Applied<R>> {
   const proposer = proposerOf(target);
-  refuseUnknownOptions(options, ["concurrency", "maxQueued", "maxQueuedBytes", "timeoutMs", "onError"]);
-  const settings = checked(options);
+  const settings = settingsOf(options);
   return (source) =>
     new Observable((subscriber) => {
       const line = new ProposalLine(proposer, settings, subscriber);
@@ -107,7 +106,7 @@ function proposerOf<C, R>(target: Proposer<C, R> | Dispatcher<C, Applied<R>>): P
   return { propose: (action, options) => (target as Dispatcher<C, Applied<R>>).dispatch(action, options) };
 }
 
-type Settings = Readonly<Required<Omit<ProposeToOptions, "timeoutMs">>> & Pick<ProposeToOptions, "timeoutMs">;
+type Settings = Readonly<Required<Omit<ProposeToOptions, "timeoutMs">>> & { readonly timeoutMs: number | undefined };
 
 /** A proposed command whose outcome was not emitted yet. */
 interface Slot<C, R> {
@@ -141,7 +140,7 @@ class ProposalLine<C, R> {
     if (this.outstanding.length + this.queue.length >= concurrency + maxQueued)
       return this.subscriber.error(new OverloadedError("the queue of proposeTo", maxQueued));
     try {
-      this.queue.push({ command, release: this.queuedBytes.reserve(command) });
+      this.queue.push({ command, release: this.queuedBytes.reserve(estimateBytes(command)) });
     } catch (error) {
       return this.subscriber.error(error);
     }
@@ -221,17 +220,19 @@ class ProposalLine<C, R> {
   }
 }
 
-function checked(options: ProposeToOptions): Settings {
-  const { concurrency = 64, maxQueued = 100_000, onError = "throw", timeoutMs } = options;
-  const { maxQueuedBytes = maxQueued === Infinity ? Infinity : DEFAULT_LIMITS.maxPendingBytes } = options;
-  const problems: ConfigProblem[] = [];
-  if (!(Number.isSafeInteger(concurrency) && concurrency >= 1))
-    problems.push({ option: "concurrency", value: concurrency, allowed: "a whole number of at least 1" });
-  for (const [option, value] of Object.entries({ maxQueued, maxQueuedBytes }))
-    if (!(value === Infinity || (Number.isSafeInteger(value) && value >= 0)))
-      problems.push({ option, value, allowed: "a whole number of at least 0, or Infinity" });
-  if (!["throw", "emit"].includes(onError))
-    problems.push({ option: "onError", value: onError, allowed: '"throw" or "emit"' });
-  if (problems.length > 0) throw new ConfigError(problems);
-  return { concurrency, maxQueued, maxQueuedBytes, onError, ...(timeoutMs === undefined ? {} : { timeoutMs }) };
+function settingsOf(options: ProposeToOptions): Settings {
+  const { maxQueuedBytes, ...settings } = checked(options, {
+    concurrency: whole({ min: 1 }, 64),
+    maxQueued: countOrInfinity(100_000),
+    maxQueuedBytes: countOrInfinity(undefined),
+    timeoutMs: anything<number | undefined>(undefined), // each call checks it
+    onError: oneOf(["throw", "emit"], "throw"),
+  });
+  const defaultBytes = settings.maxQueued === Infinity ? Infinity : DEFAULT_LIMITS.maxPendingBytes;
+  return { ...settings, maxQueuedBytes: maxQueuedBytes ?? defaultBytes };
+}
+
+function countOrInfinity<T extends number | undefined>(fallback: T): Rule<number | T> {
+  const { allowed, accepts } = whole({ min: 0 }, fallback);
+  return rule(`${allowed}, or Infinity`, (value) => value === Infinity || accepts(value), fallback);
 }

@@ -2,26 +2,26 @@ import { BehaviorSubject, defer, filter, map, type Observable } from "rxjs";
 import type { Applied, CallOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ByteReader, concatBytes } from "../base/chunks.js";
+import { ActionRefusedError, messageOf, StorageError } from "../base/errors.js";
 import {
-  ActionRefusedError,
-  ConfigError,
-  messageOf,
-  NotLeaderError,
-  OverloadedError,
-  StoppedError,
-  StorageError,
-} from "../base/errors.js";
-import { type Clock, type Codec, type Committed, type StateMachine, systemClock } from "../base/ports.js";
+  type Clock,
+  type Codec,
+  type Committed,
+  encodeToBytes,
+  type StateMachine,
+  systemClock,
+} from "../base/ports.js";
 import { decodeFrozen, encodeInSlices } from "../codec/index.js";
 import { freezeState } from "../codec/plain-data.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
-import { DEFAULT_LIMITS, type NodeLimits } from "../engine/options.js";
+import { DEFAULT_LIMITS } from "../engine/options.js";
 import type { ObservableValue, RaftMetrics } from "../events/metrics.js";
 import { CurrentValue } from "../events/stream.js";
 import type { CommittedOptions, RaftNode } from "../node/raft-node.js";
-import { ReopeningSession, RetryingProposer } from "./sessions/retry.js";
+import { StoreSession } from "./sessions/client-session.js";
 import type { SessionCommand, SessionMachine, SessionResult } from "./sessions/session-machine.js";
+import { waitingRead } from "./waiting-read.js";
 
 /** The node of a replicated store. */
 export type ReplicatedNode<S, A> = RaftNode<SessionCommand<A>, SessionResult<Reduced>, void, S>;
@@ -37,6 +37,7 @@ interface ReplicatedStoreParts<S, A> {
   readonly clock?: Clock | undefined;
   readonly requestTimeoutMs?: number | undefined;
   readonly maxPendingBytes: number;
+  readonly maxPendingProposals?: number | undefined;
   readonly maxPendingReads?: number | undefined;
 }
 
@@ -74,7 +75,7 @@ export class ReplicatedStore<S, A> {
   readonly metrics: ObservableValue<RaftMetrics>;
 
   private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
-  private readonly session: ReopeningSession<A, Reduced>;
+  private readonly session: StoreSession<A, Reduced>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
   private readonly actionCodec: Codec<A>;
 
@@ -86,15 +87,16 @@ export class ReplicatedStore<S, A> {
     clock = systemClock,
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,
     maxPendingBytes,
+    maxPendingProposals = DEFAULT_LIMITS.maxPendingProposals,
     maxPendingReads = DEFAULT_LIMITS.maxPendingReads,
   }: ReplicatedStoreParts<S, A>) {
-    node.read = waitingRead(node, clock, { requestTimeoutMs, maxPendingReads });
+    node.read = waitingRead(node, node.read.bind(node), { clock, requestTimeoutMs, maxPendingReads });
     this.node = node;
     this.events = node.events;
     this.metrics = node.metrics;
     this.machine = machine;
     this.actionCodec = actionCodec;
-    this.session = new ReopeningSession(node, { clock, requestTimeoutMs, maxPendingBytes });
+    this.session = new StoreSession(node, { clock, requestTimeoutMs, maxPendingBytes, maxPendingProposals });
     const shown = new BehaviorSubject(reduced.current.value);
     // The node resets the state machine before it restores a snapshot. The reset emits the initial state with index 0.
     // The filter drops this emission, because subscribers must never see an older state.
@@ -132,8 +134,8 @@ export class ReplicatedStore<S, A> {
   async dispatch(action: A, options: CallOptions = {}): Promise<Omit<Applied<void>, "value">> {
     // Copy the action, because the session encodes it later, and again for each retry. The caller may have changed the
     // original by then.
-    const copy = this.actionCodec.decode(this.actionCodec.encode(action));
-    const { index, term, value } = await this.session.propose(copy, options);
+    const bytes = encodeToBytes(this.actionCodec, action);
+    const { index, term, value } = await this.session.dispatch(this.actionCodec.decode(bytes), bytes.length, options);
     if (!value.ok) throw new ActionRefusedError(value.message);
     return { index, term };
   }
@@ -200,50 +202,6 @@ export class ReplicatedStore<S, A> {
   }
 }
 
-/** Returns a `read` that waits and tries again if the node's own `read` finds no leader. */
-function waitingRead<S, A>(
-  node: ReplicatedNode<S, A>,
-  clock: Clock,
-  { requestTimeoutMs, maxPendingReads }: Pick<NodeLimits, "requestTimeoutMs" | "maxPendingReads">,
-): ReplicatedNode<S, A>["read"] {
-  const readOnce = node.read.bind(node);
-  let waiting = 0;
-  /** Null unless reads are waiting, because a `RetryingProposer` stays subscribed to the metrics until closed. */
-  let retrier: RetryingProposer<A, Reduced> | null = null;
-  return async (query, options = {}) => {
-    const value: unknown = query;
-    if (typeof value === "object" && value !== null)
-      throw new ConfigError([
-        {
-          option: "query",
-          value,
-          allowed: "undefined, because a store has no queries; pass options to store.read(options)",
-        },
-      ]);
-    const startedAt = clock.now();
-    try {
-      return await readOnce(query, options);
-    } catch (error) {
-      // A StoppedError is worth a retry too: it may mean that the leader has stopped, rather than this node.
-      if (!(error instanceof NotLeaderError || error instanceof StoppedError)) throw error;
-    }
-    if (waiting >= maxPendingReads) throw new OverloadedError("maxPendingReads", maxPendingReads);
-    const { timeoutMs = requestTimeoutMs, signal } = options;
-    const limits = { deadline: startedAt + timeoutMs, timeoutMs, signal };
-    retrier ??= new RetryingProposer({ node, clock, attemptTimeoutMs: Infinity, onEnded: () => undefined });
-    waiting += 1;
-    try {
-      return (await retrier.retry("read", (attempt) => readOnce(query, { ...options, ...attempt }), limits)).result;
-    } finally {
-      waiting -= 1;
-      if (waiting === 0) {
-        retrier.close();
-        retrier = null;
-      }
-    }
-  };
-}
-
 /** The longest time that `stop` waits for the session to close. */
 const CLOSE_TIMEOUT_MS = 500;
 
@@ -293,7 +251,7 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
     snapshot() {
       const { state, index } = current.value;
       // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
-      return withIndex(index, codec === undefined ? encodeInSlices(state) : [codec.encode(state)]);
+      return withIndex(index, codec === undefined ? encodeInSlices(state) : [encodeToBytes(codec, state)]);
     },
     async restore(chunks: AsyncIterable<Uint8Array>) {
       const reader = new ByteReader(chunks);

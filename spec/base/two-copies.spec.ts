@@ -1,4 +1,5 @@
 import { Registry } from "prom-client";
+import { onSchedule } from "../../lib/store/jobs/on-schedule.js";
 import { traceProposals } from "../../lib/telemetry/opentelemetry.js";
 import { registerMetrics } from "../../lib/telemetry/prometheus.js";
 import { openTestStores } from "../../lib/testing/index.js";
@@ -54,6 +55,13 @@ describe("a node of another copy of the package", () => {
     registerMetrics(cluster.member("a").node, { registry });
     other.registerMetrics(cluster.member("b").node, { registry });
     expect(await registry.getSingleMetricAsString("rxraft_running")).toMatch(/node_id="a".*node_id="b"/s);
+  });
+
+  test("refuses a second schedule of the same name", async () => {
+    const other = copyOf<{ onSchedule: typeof onSchedule }>("store/jobs/on-schedule");
+    const job = onSchedule(cluster.member("a"), "0 3 * * *", () => undefined);
+    expect(() => other.onSchedule(cluster.member("a"), "0 3 * * *", () => undefined)).toThrow("no other schedule");
+    await job.stop();
   });
 
   test("is not traced twice", () => {

@@ -1,17 +1,10 @@
-import { firstValueFrom, isObservable, lastValueFrom, Observable, takeUntil } from "rxjs";
+import { concat, isObservable, lastValueFrom, Observable, takeUntil } from "rxjs";
 import { type Applied, type CallOptions, MAX_TIMER_MS } from "../../base/call.js";
 import { nodeOf, type NodeOrStore, unknownOptions } from "../../base/check.js";
-import {
-  ConfigError,
-  JobError,
-  NotLeaderError,
-  OverloadedError,
-  ProposalIndeterminateError,
-  ProposalRejectedError,
-  StoppedError,
-  TimeoutError,
-} from "../../base/errors.js";
+import { ConfigError, JobError } from "../../base/errors.js";
+import type { ServerMetrics } from "../../events/metrics.js";
 import { aborted, type ObservedNode } from "../../events/operators.js";
+import { type Limits, Retrier } from "../retry.js";
 import {
   isScheduleName,
   MAX_NAME_LENGTH,
@@ -36,8 +29,10 @@ import {
 /** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
 export interface ScheduleNode extends ObservedNode {
   readonly propose: (command: ScheduleCommand, options?: CallOptions) => Promise<Applied<SessionResult<unknown>>>;
+  /** Tells a schedule of a new leader. Default: `metrics`. */
+  readonly serverMetrics?: Observable<ServerMetrics>;
   /**
-   * The names of this node's schedules; null if its state machine was not created with `withSessions`.
+   * The names of this node's schedules, if the node keeps them itself; null if its state machine has no sessions.
    * @internal
    */
   readonly scheduleNames?: Set<string> | null;
@@ -117,12 +112,20 @@ export function onSchedule(
   return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
 }
 
+/** True on a node whose state machine was created with `withSessions`. */
+const HAS_SESSIONS = Symbol.for("rxraft.hasSessions");
+/** The names of a node's schedules are kept on the node, where every copy of the package finds them. */
+const NAMES = Symbol.for("rxraft.scheduleNames");
+
 /**
  * Reserves a name on this node, and returns a function that releases it. Names must be unique, or two schedules would
  * share one progress record and both run each slot.
  */
-function reserveName(node: ScheduleNode, name: string): () => void {
-  const names = node.scheduleNames ?? null;
+function reserveName(
+  node: ScheduleNode & { [HAS_SESSIONS]?: boolean; [NAMES]?: Set<string> },
+  name: string,
+): () => void {
+  const names = node[HAS_SESSIONS] === true ? (node[NAMES] ??= new Set()) : (node.scheduleNames ?? null);
   if (names === null) throw noSessionsError(node);
   if (names.has(name))
     throw new ConfigError([{ option: "name", value: name, allowed: "a name that no other schedule of this node has" }]);
@@ -141,23 +144,17 @@ type Settings = JobSettings & Required<Pick<ScheduleOptions, "name" | "maxAttemp
 const CLOCK_CHECK_MS = 10_000;
 /** If the last finished slot is more than this far in the future, the schedule reports that a clock is wrong. */
 const MAX_CLOCK_DIFFERENCE_MS = 60_000;
-/** The pause before a command is proposed again. */
-const REPEAT_MS = 100;
+/** The first pause before a new leader looks again whether the former leader has finished its slot. */
+const LOOK_AGAIN_MS = 100;
+/** The time limit of the first attempt to record a command. */
+const ATTEMPT_MS = 5_000;
 /** A node that has lost its leadership gives up recording a slot as finished after trying for this long. */
 const FINISH_MS = 5_000;
-/** Errors after which a retry may succeed, on this node or on the next leader. */
-const TEMPORARY_ERRORS = [
-  NotLeaderError,
-  OverloadedError,
-  ProposalIndeterminateError,
-  ProposalRejectedError,
-  StoppedError,
-  TimeoutError,
-];
 
 /** One schedule on one node. */
 class Schedule {
   private readonly createdAt: number;
+  private readonly retrier: Retrier;
   /** The last slot whose job has returned on this node. The cluster may not have recorded it as finished yet. */
   private completedSlot: number | null = null;
 
@@ -167,6 +164,8 @@ class Schedule {
     private readonly job: (context: SlotContext) => unknown,
     private readonly settings: Settings,
   ) {
+    const { metrics, serverMetrics = metrics } = node;
+    this.retrier = new Retrier({ metrics, serverMetrics }, settings.clock, ATTEMPT_MS);
     this.createdAt = Math.floor(settings.clock.wallTime());
   }
 
@@ -196,7 +195,7 @@ class Schedule {
   private async takeOver(signal: AbortSignal): Promise<ScheduleProgress> {
     const { clock, name, handoverMs } = this.settings;
     const deadline = clock.now() + handoverMs;
-    for (let pauseMs = REPEAT_MS; ; pauseMs *= 2) {
+    for (let pauseMs = LOOK_AGAIN_MS; ; pauseMs *= 2) {
       const progress = await this.record({ type: "openSchedule", name, slot: this.createdAt }, signal);
       if (progress.attempt === 0 || progress.slot === this.completedSlot || clock.now() >= deadline) return progress;
       await this.pause(Math.min(pauseMs, deadline - clock.now()), signal);
@@ -266,44 +265,36 @@ class Schedule {
    * repeat the slot.
    */
   private async finish(slot: number, signal: AbortSignal): Promise<ScheduleProgress> {
-    const { clock, name } = this.settings;
-    const deadline = clock.now() + FINISH_MS;
-    do {
-      const progress = await this.propose({ type: "finishSlot", name, slot }, { timeoutMs: FINISH_MS });
-      if (progress !== null) return progress;
-      await this.pause(REPEAT_MS);
-    } while (!signal.aborted || (clock.now() < deadline && this.node.metrics.value.runningState === "running"));
-    const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
-    throw new JobError("unrecorded", message);
-  }
-
-  /** Proposes a command until it is applied. @throws the signal's reason. */
-  private async record(command: ScheduleCommand, signal: AbortSignal): Promise<ScheduleProgress> {
-    for (;;) {
-      const progress = await this.propose(command, { signal });
-      if (progress !== null) return progress;
-      await this.pause(REPEAT_MS, signal);
-    }
-  }
-
-  /** Returns null after a temporary error. */
-  private async propose(command: ScheduleCommand, options: CallOptions): Promise<ScheduleProgress | null> {
+    const { name } = this.settings;
+    const givingUp = new AbortController();
+    const watch = concat(this.delay(FINISH_MS), aborted(signal)).subscribe({ error: () => givingUp.abort() });
     try {
-      const { value } = await this.node.propose(command, options);
-      if (value?.type === "schedule") return value;
+      return await this.record({ type: "finishSlot", name, slot }, givingUp.signal);
     } catch (error) {
-      if (TEMPORARY_ERRORS.some((kind) => error instanceof kind)) return null;
-      throw error;
+      if (!givingUp.signal.aborted && this.node.metrics.value.runningState === "running") throw error;
+      const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
+      throw new JobError("unrecorded", message);
+    } finally {
+      watch.unsubscribe();
     }
-    throw noSessionsError(this.node);
+  }
+
+  /** Proposes a command until it is applied, or the signal aborts. */
+  private async record(command: ScheduleCommand, signal: AbortSignal): Promise<ScheduleProgress> {
+    const limits: Limits = { operation: "schedule", deadline: Infinity, timeoutMs: Infinity, signal };
+    const { result } = await this.retrier.retry((attempt) => this.node.propose(command, attempt), limits);
+    if (result.value?.type !== "schedule") throw noSessionsError(this.node);
+    return result.value;
   }
 
   /** @throws the signal's reason. */
-  private pause(delayMs: number, signal?: AbortSignal): Promise<void> {
-    const elapsed = new Observable<void>((subscriber) =>
-      this.settings.clock.schedule(delayMs, () => subscriber.next()),
-    );
-    return firstValueFrom(elapsed.pipe(takeUntil(aborted(signal))));
+  private pause(delayMs: number, signal: AbortSignal): Promise<void> {
+    return lastValueFrom(this.delay(delayMs).pipe(takeUntil(aborted(signal))), { defaultValue: undefined });
+  }
+
+  /** Completes after `delayMs`. */
+  private delay(delayMs: number): Observable<never> {
+    return new Observable((subscriber) => this.settings.clock.schedule(delayMs, () => subscriber.complete()));
   }
 
   private report(reason: JobError["reason"], text: string): void {

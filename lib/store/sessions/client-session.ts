@@ -1,7 +1,6 @@
-import { type Applied, CALL_OPTIONS, type CallOptions } from "../../base/call.js";
-import { nodeOf, type NodeOrStore } from "../../base/check.js";
+import type { Applied, CallOptions } from "../../base/call.js";
+import { anything, checked, nodeOf, type NodeOrStore, positive, rule } from "../../base/check.js";
 import {
-  ConfigError,
   OverloadedError,
   ProposalIndeterminateError,
   ProposalRejectedError,
@@ -10,10 +9,20 @@ import {
   TimeoutError,
 } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
-import { DEFAULT_LIMITS } from "../../engine/options.js";
-import { PendingBytes } from "../pending-bytes.js";
-import { type Limits, limitsFrom, type Persisted, RetryingProposer, type SessionNode, within } from "./retry.js";
-import type { SessionId, SessionRefusal, SessionResult } from "./session-machine.js";
+import { DEFAULT_LIMITS, type NodeLimits } from "../../engine/options.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import { estimateBytes, PendingBytes } from "../pending-bytes.js";
+import { indeterminate, type Limits, limitsOf, type Retried, Retrier } from "../retry.js";
+import { KeepAlive } from "./keep-alive.js";
+import { SequenceWindow } from "./sequence-window.js";
+import type { SessionCommand, SessionId, SessionResult } from "./session-machine.js";
+import { WaitingLine } from "./waiting-line.js";
+
+/** The part of a `RaftNode` that a session uses. The node's state machine must be created with `withSessions`. */
+export type SessionNode<C, R> = Pick<
+  RaftNode<SessionCommand<C>, SessionResult<R>>,
+  "propose" | "metrics" | "serverMetrics"
+>;
 
 /** `timeoutMs` and `signal` apply only to `openSession` itself, not to the commands of the session. */
 export interface OpenSessionOptions extends CallOptions {
@@ -61,72 +70,66 @@ export async function openSession<C, R>(
   options: OpenSessionOptions = {},
 ): Promise<ClientSession<C, R>> {
   const node = nodeOf(source, "propose");
-  const {
-    clock = systemClock,
-    requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,
-    attemptTimeoutMs = 1_000,
-    maxWaiting = 100_000,
-    maxPendingBytes = DEFAULT_LIMITS.maxPendingBytes,
-  } = options;
-  const numbers = { requestTimeoutMs, attemptTimeoutMs, maxWaiting, maxPendingBytes };
-  checkOptions(numbers);
-  const limits = limitsFrom(options, requestTimeoutMs, clock, [...CALL_OPTIONS, "clock", ...Object.keys(numbers)]);
-  let handleNodeEnd = (): void => undefined;
-  const proposer = new RetryingProposer<C, R>({ node, clock, attemptTimeoutMs, onEnded: () => handleNodeEnd() });
+  const { clock, requestTimeoutMs, attemptTimeoutMs, maxWaiting, maxPendingBytes } = checked(options, SESSION_OPTIONS);
+  const limits = limitsOf("openSession", options, requestTimeoutMs, clock, Object.keys(SESSION_OPTIONS));
+  const settings = { clock, requestTimeoutMs, maxWaiting, maxPendingBytes };
+  const retrier = new Retrier(node, clock, attemptTimeoutMs);
+  return open(node, retrier, { ...settings, maxWaitingOption: "the session's maxWaiting" }, limits);
+}
+
+const SESSION_OPTIONS = {
+  timeoutMs: anything(undefined), // `limitsOf` checks the options of a call
+  signal: anything(undefined),
+  traceparent: anything(undefined),
+  clock: anything(systemClock),
+  requestTimeoutMs: positive(DEFAULT_LIMITS.requestTimeoutMs),
+  attemptTimeoutMs: positive(1_000),
+  maxWaiting: rule("a number of at least 0", (value) => typeof value === "number" && value >= 0, 100_000),
+  maxPendingBytes: positive(DEFAULT_LIMITS.maxPendingBytes),
+};
+
+interface SessionSettings {
+  readonly clock: Clock;
+  readonly requestTimeoutMs: number;
+  readonly maxPendingBytes: number;
+  readonly maxWaiting: number;
+  /** The option that raises `maxWaiting`, for the OverloadedError. */
+  readonly maxWaitingOption: string;
+}
+
+async function open<C, R>(
+  node: SessionNode<C, R>,
+  retrier: Retrier,
+  settings: SessionSettings,
+  limits: Limits,
+): Promise<ClientSession<C, R>> {
   try {
-    const persisted = await proposer.propose(() => ({ type: "openSession", wallTime: clock.wallTime() }), limits);
-    const result = persisted.result.value;
-    if (result.type !== "opened")
-      throw new ProposalRejectedError(
-        `openSession was answered with '${result.type}'; was the state machine created with withSessions?`,
-      );
-    const { session: id, sessionTimeoutMs, maxResultsPerSession } = result;
-    const session = new ClientSession<C, R>({
-      id,
-      sessionTimeoutMs,
-      maxResultsPerSession,
-      maxWaiting,
-      pendingBytes: new PendingBytes(maxPendingBytes),
-      requestTimeoutMs,
-      clock,
-      proposer,
-    });
-    handleNodeEnd = () => session.handleNodeEnd();
-    if (proposer.hasEnded) handleNodeEnd();
-    return session;
+    const { result } = await retrier.retry(
+      (attempt) => node.propose({ type: "openSession", wallTime: settings.clock.wallTime() }, attempt),
+      limits,
+    );
+    const opened = result.value;
+    if (opened.type === "opened") return new ClientSession({ ...settings, ...opened, node, retrier });
+    throw new ProposalRejectedError(`openSession was answered with '${opened.type}'`, NEEDS_SESSIONS);
   } catch (error) {
-    proposer.close();
+    if (!(error instanceof ProposalIndeterminateError)) throw error;
     // The caller doesn't need to know whether the cluster opened a session, because an unused session simply expires.
-    // So replace a ProposalIndeterminateError with the abort reason, a TimeoutError or a StoppedError.
-    if (error instanceof ProposalIndeterminateError && error.reason === "aborted") throw error.cause as Error;
-    if (error instanceof ProposalIndeterminateError && error.reason === "timeout")
-      throw new TimeoutError("openSession", limits.timeoutMs, { cause: error, diagnosis: proposer.diagnose(error) });
-    // The node has stopped or failed after an attempt whose outcome is unknown.
-    if (error instanceof ProposalIndeterminateError) throw new StoppedError(node.metrics.value.runningState);
-    throw error;
+    if (error.reason === "aborted") throw error.cause as Error;
+    if (error.reason !== "timeout") throw new StoppedError(node.metrics.value.runningState);
+    throw new TimeoutError("openSession", limits.timeoutMs, { diagnosis: retrier.diagnose(error) });
   }
 }
 
-function checkOptions(options: Readonly<Record<string, number>>): void {
-  const problems = Object.entries(options)
-    .filter(([option, value]) => typeof value !== "number" || !(option === "maxWaiting" ? value >= 0 : value > 0))
-    .map(([option, value]) => ({
-      option,
-      value,
-      allowed: option === "maxWaiting" ? "a number of at least 0" : "a number above 0",
-    }));
-  if (problems.length > 0) throw new ConfigError(problems);
-}
+const FIX_CODEC =
+  "don't repeat it: it was applied, but resultCodec must encode every result as a Uint8Array and decode it again";
+const NEEDS_SESSIONS = "create the state machine of every node with withSessions";
 
-interface ClientSessionParts<C, R> {
-  readonly id: SessionId;
+interface ClientSessionParts<C, R> extends SessionSettings {
+  readonly session: SessionId;
   readonly sessionTimeoutMs: number;
   readonly maxResultsPerSession: number;
-  readonly maxWaiting: number;
-  readonly pendingBytes: PendingBytes;
-  readonly requestTimeoutMs: number;
-  readonly clock: Clock;
-  readonly proposer: RetryingProposer<C, R>;
+  readonly node: SessionNode<C, R>;
+  readonly retrier: Retrier;
 }
 
 /**
@@ -140,18 +143,21 @@ export class ClientSession<C, R> {
   private currentState: "open" | "expired" | "closed" = "open";
   private readonly window: SequenceWindow;
   private readonly keepAlive: KeepAlive;
+  private readonly pendingBytes: PendingBytes;
+  private readonly stopFollowing: () => void;
   private closing: Promise<void> | null = null;
-  private hasNodeEnded = false;
 
   constructor(private readonly parts: ClientSessionParts<C, R>) {
-    const { clock, sessionTimeoutMs, maxResultsPerSession, maxWaiting } = parts;
-    this.window = new SequenceWindow(maxResultsPerSession, maxWaiting);
+    const { clock, retrier, sessionTimeoutMs, maxResultsPerSession, maxPendingBytes } = parts;
+    this.window = new SequenceWindow(maxResultsPerSession, clock, () => retrier.diagnose());
     this.keepAlive = new KeepAlive({ clock, sessionTimeoutMs, send: (limits) => this.sendKeepAlive(limits) });
+    this.pendingBytes = new PendingBytes(maxPendingBytes);
+    this.stopFollowing = retrier.follow(() => this.handleNodeEnd());
   }
 
   /** The log index of the entry that opened the session. */
   get id(): SessionId {
-    return this.parts.id;
+    return this.parts.session;
   }
 
   /**
@@ -174,29 +180,35 @@ export class ClientSession<C, R> {
    * @throws {TimeoutError | OverloadedError | StoppedError} or the signal's reason: the command has no effect.
    */
   async propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
-    const { id, clock, proposer } = this.parts;
-    const limits = limitsFrom(options, this.parts.requestTimeoutMs, clock);
-    if (this.currentState !== "open") throw new SessionExpiredError(id, this.currentState);
-    const release = this.parts.pendingBytes.reserve(command);
-    const sequence = this.window.take() ?? (await this.waitForSequence(limits, release));
-    let builtAt = clock.now();
+    const limits = limitsOf("propose", options, this.parts.requestTimeoutMs, this.parts.clock);
+    const release = this.pendingBytes.reserve(estimateBytes(command));
     try {
-      const persisted = await proposer.propose(() => {
+      return await this.send(command, limits);
+    } finally {
+      release();
+    }
+  }
+
+  /**
+   * Like `propose`, for a caller that has set the limits and counted the bytes.
+   * @internal
+   */
+  async send(command: C, limits: Limits): Promise<Applied<R>> {
+    const { session, clock, node, retrier } = this.parts;
+    if (this.currentState !== "open") throw new SessionExpiredError(session, this.currentState);
+    const sequence = this.window.take() ?? (await this.waitForSequence(limits));
+    let builtAt = 0;
+    try {
+      const retried = await retrier.retry((attempt) => {
         builtAt = clock.now();
-        return {
-          type: "command",
-          session: id,
-          sequence,
-          ackedThrough: this.window.ackedThrough,
-          wallTime: clock.wallTime(),
-          command,
-        };
+        const { ackedThrough } = this.window;
+        const wallTime = clock.wallTime();
+        return node.propose({ type: "command", session, sequence, ackedThrough, wallTime, command }, attempt);
       }, limits);
-      const applied = this.appliedFrom(persisted);
+      const applied = this.appliedFrom(retried, limits);
       this.keepAlive.noteActive(builtAt);
       return applied;
     } finally {
-      release();
       this.window.settle(sequence);
     }
   }
@@ -212,7 +224,7 @@ export class ClientSession<C, R> {
   close(options: CallOptions = {}): Promise<void> {
     if (this.closing !== null) return this.closing;
     try {
-      this.closing = this.finish(limitsFrom(options, this.parts.requestTimeoutMs, this.parts.clock));
+      this.closing = this.finish(limitsOf("close", options, this.parts.requestTimeoutMs, this.parts.clock));
       return this.closing;
     } catch (error) {
       return Promise.reject(error as Error);
@@ -221,236 +233,157 @@ export class ClientSession<C, R> {
 
   /** Called when the node has stopped or failed. The session then sends no more keep-alives. */
   handleNodeEnd(): void {
-    this.hasNodeEnded = true;
     this.keepAlive.stop();
   }
 
   private async finish(limits: Limits): Promise<void> {
-    const { id, clock, proposer } = this.parts;
+    const { session, clock, node, retrier } = this.parts;
     const wasOpen = this.currentState === "open";
     if (wasOpen) this.currentState = "closed";
     try {
-      await within(this.window.whenIdle(), limits, clock, "close", () => proposer.diagnose());
-      if (wasOpen && !this.hasNodeEnded)
-        await proposer.propose(() => ({ type: "closeSession", session: id, wallTime: clock.wallTime() }), limits);
+      await this.window.whenIdle(limits);
+      if (!wasOpen || retrier.hasEnded) return;
+      await retrier.retry(
+        (attempt) => node.propose({ type: "closeSession", session, wallTime: clock.wallTime() }, attempt),
+        limits,
+      );
     } finally {
       this.keepAlive.stop();
-      // After a timeout, commands may still be pending. They need the proposer until they have ended.
-      void this.window.whenIdle().then(() => proposer.close());
+      this.stopFollowing();
     }
   }
 
-  /** @param release frees the command's share of `maxPendingBytes`. This method calls it only if the wait fails. */
-  private async waitForSequence(limits: Limits, release: () => void): Promise<number> {
-    let waiting: ReturnType<SequenceWindow["wait"]> | undefined;
-    try {
-      waiting = this.window.wait();
-      return await within(waiting.sequence, limits, this.parts.clock, "propose", () => this.parts.proposer.diagnose());
-    } catch (error) {
-      waiting?.cancel();
-      release();
-      throw error;
-    }
+  private waitForSequence(limits: Limits): Promise<number> {
+    const { maxWaiting, maxWaitingOption } = this.parts;
+    if (this.window.waiting.length >= maxWaiting) throw new OverloadedError(maxWaitingOption, maxWaiting);
+    return this.window.waiting.wait(limits);
   }
 
   private async sendKeepAlive(limits: Limits): Promise<void> {
-    const { id, clock, proposer } = this.parts;
-    const { result } = await proposer.propose(
-      () => ({ type: "keepAlive", session: id, ackedThrough: this.window.ackedThrough, wallTime: clock.wallTime() }),
+    const { session, clock, node, retrier } = this.parts;
+    // Don't trace keep-alives. Their timer inherits the async context of `openSession`, so they would all show up in
+    // the trace of the request that opened the session.
+    const { result } = await retrier.retry(
+      (attempt) =>
+        node.propose(
+          { type: "keepAlive", session, ackedThrough: this.window.ackedThrough, wallTime: clock.wallTime() },
+          { ...attempt, traceparent: null },
+        ),
       limits,
     );
     if (result.value.type === "refused") this.expire();
   }
 
-  private appliedFrom({ result: { value: result }, isUncertain }: Persisted<Applied<SessionResult<R>>>): Applied<R> {
-    if (result.type === "applied") return { index: result.index, term: result.term, value: result.value };
-    if (result.type !== "refused") throw new ProposalRejectedError(`the command was answered with '${result.type}'`);
-    throw this.errorOf(result.reason, isUncertain);
-  }
-
-  /** @param isUncertain true if an earlier attempt may have taken effect, although the last one was refused. */
-  private errorOf(reason: SessionRefusal, isUncertain: boolean): Error {
-    if (reason === "resultLost") return new ProposalIndeterminateError("resultLost");
-    if (reason !== "noSession") return new ProposalRejectedError(reason);
+  private appliedFrom(
+    { result: { value }, isUncertain }: Retried<Applied<SessionResult<R>>>,
+    limits: Limits,
+  ): Applied<R> {
+    if (value.type === "applied") return { index: value.index, term: value.term, value: value.value };
+    if (value.type !== "refused")
+      throw new ProposalRejectedError(`the command was answered with '${value.type}'`, NEEDS_SESSIONS);
+    if (value.reason === "resultLost") throw new ProposalIndeterminateError("resultLost", { advice: FIX_CODEC });
+    if (value.reason !== "noSession") throw new ProposalRejectedError(value.reason);
     this.expire();
-    const error = new SessionExpiredError(this.id);
-    return isUncertain ? new ProposalIndeterminateError("sessionExpired", { cause: error }) : error;
+    if (!isUncertain) throw new SessionExpiredError(this.id);
+    const message = `session ${this.id} has expired, so the cluster no longer knows whether it has applied the command`;
+    throw indeterminate(limits, "sessionExpired", { cause: new SessionExpiredError(this.id, "expired", message) });
   }
 
   private expire(): void {
     if (this.currentState === "open") this.currentState = "expired";
     this.keepAlive.stop();
-    this.window.refuseAll(new SessionExpiredError(this.id));
-    if (this.closing === null) void this.window.whenIdle().then(() => this.parts.proposer.close());
+    this.window.waiting.refuseAll(new SessionExpiredError(this.id));
+    this.stopFollowing();
   }
 }
 
-/** A command that waits for a sequence number. */
-interface WaitingSequence {
-  readonly grant: (sequence: number) => void;
-  readonly refuse: (error: Error) => void;
+/** The node's options that concern the session of a store. */
+interface StoreSessionSettings extends Pick<
+  NodeLimits,
+  "requestTimeoutMs" | "maxPendingBytes" | "maxPendingProposals"
+> {
+  readonly clock: Clock;
 }
 
 /**
- * Assigns sequence numbers to a session's commands from a sliding window. The window ends at `ackedThrough + size`,
- * because the cluster stores at most `size` results per session. A command is "settled" once its `propose` call has
- * resolved or rejected. `ackedThrough` advances as the oldest commands settle. When the window is full, new commands
- * wait for `ackedThrough` to advance.
- *
- *     1 … ackedThrough │ ackedThrough + 1 … next − 1 │ next …
- *       all settled    │     pending or settled      │ not in use yet
+ * The session of a replicated store. It opens on first use, and again whenever it has expired. An action that the
+ * cluster refuses because of the expiry moves to the new session, unless an earlier attempt may have taken effect: the
+ * new session could then apply the action a second time.
  */
-class SequenceWindow {
-  /** All commands up to and including this sequence number are settled, so the cluster may delete their results. */
-  ackedThrough = 0;
-  private next = 1;
-  /** Settled sequence numbers above `ackedThrough`. */
-  private readonly settled = new Set<number>();
-  private readonly waiting = new Set<WaitingSequence>();
-  /**
-   * Yields the oldest element of `waiting`. The iterator is reused, because a new iterator must first scan past the
-   * set's deleted elements. With 100,000 waiting commands, that scan doubles the cost of a command.
-   *
-   * Until the iterator advances, it can keep deleted elements in memory. `cancel` and `refuseAll` delete elements
-   * without advancing the iterator, so they set this field to null.
-   */
-  private oldest: Iterator<WaitingSequence> | null = null;
-  private onIdle: (() => void) | null = null;
+export class StoreSession<C, R> {
+  private current: ClientSession<C, R> | null = null;
+  /** The retrier of the session that is being opened; null if none is. */
+  private opener: Retrier | null = null;
+  /** The calls that wait for a session to open. */
+  private readonly waiting: WaitingLine<ClientSession<C, R>>;
+  private readonly pendingBytes: PendingBytes;
+  private readonly settings: SessionSettings;
 
   constructor(
-    private readonly size: number,
-    private readonly maxWaiting: number,
-  ) {}
-
-  /** Returns the next sequence number, or null if no number is free or other commands are already waiting. */
-  take(): number | null {
-    return this.waiting.size === 0 && this.isFree ? this.next++ : null;
+    private readonly node: SessionNode<C, R>,
+    { maxPendingProposals, ...settings }: StoreSessionSettings,
+  ) {
+    const maxWaiting = Math.max(maxPendingProposals, SESSION_OPTIONS.maxWaiting.default);
+    this.settings = { ...settings, maxWaiting, maxWaitingOption: "maxPendingProposals" };
+    this.waiting = new WaitingLine(settings.clock, () => this.opener?.diagnose());
+    this.pendingBytes = new PendingBytes(settings.maxPendingBytes);
   }
 
   /**
-   * Waits for a free sequence number. `cancel` ends the wait.
-   * @throws {OverloadedError} if `maxWaiting` commands are already waiting.
+   * Replicates an action, which takes effect exactly once.
+   * @param bytes the length of the encoded action.
+   * @throws the errors of `ClientSession.propose`, except SessionExpiredError.
    */
-  wait(): { readonly sequence: Promise<number>; readonly cancel: () => void } {
-    if (this.waiting.size >= this.maxWaiting) throw new OverloadedError("the session's maxWaiting", this.maxWaiting);
-    let place: WaitingSequence | null = null;
-    const sequence = new Promise<number>((grant, refuse) => {
-      place = { grant, refuse };
-      this.waiting.add(place);
-    });
-    const cancel = (): void => {
-      this.oldest = null;
-      if (place === null || this.waiting.delete(place)) return this.notifyIdle();
-      // The wait has already ended. If the command got a sequence number, settle this number: `ackedThrough` could
-      // never advance past a number that stays unsettled.
-      void sequence.then(
-        (granted) => this.settle(granted),
-        () => undefined,
-      );
-    };
-    return { sequence, cancel };
-  }
-
-  /** Called when the command with this sequence number has ended. Gives free numbers to waiting commands. */
-  settle(sequence: number): void {
-    this.settled.add(sequence);
-    while (this.settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
-    // Call `oldest.next()` only if a command waits. Once an iterator has reported `done`, it never yields again, even
-    // if the set gets new elements.
-    while (this.isFree && this.waiting.size > 0) {
-      this.oldest ??= this.waiting.values();
-      const place = this.oldest.next().value as WaitingSequence;
-      this.waiting.delete(place);
-      place.grant(this.next++);
+  async dispatch(action: C, bytes: number, options: CallOptions): Promise<Applied<R>> {
+    const limits = limitsOf("dispatch", options, this.settings.requestTimeoutMs, this.settings.clock);
+    const release = this.pendingBytes.reserve(bytes);
+    try {
+      for (;;) {
+        const session = this.current?.state === "open" ? this.current : await this.whenOpen(limits);
+        try {
+          return await session.send(action, limits);
+        } catch (error) {
+          if (!(error instanceof SessionExpiredError)) throw error;
+        }
+      }
+    } finally {
+      release();
     }
-    this.notifyIdle();
   }
 
-  /** Rejects every command that waits. */
-  refuseAll(error: Error): void {
-    for (const place of this.waiting) place.refuse(error);
-    this.waiting.clear();
-    this.oldest = null;
-    this.notifyIdle();
+  /** Closes the session. `timeoutMs` includes the wait for a session that is still opening. */
+  async close(timeoutMs: number): Promise<void> {
+    const { clock } = this.settings;
+    const limits = limitsOf("close", {}, timeoutMs, clock);
+    const session = this.opener === null ? this.current : await this.waiting.wait(limits);
+    await session?.close({ timeoutMs: Math.max(1, limits.deadline - clock.now()) });
   }
 
-  /** Resolves once no command is pending or waiting. */
-  whenIdle(): Promise<void> {
-    return new Promise((resolve) => {
-      this.onIdle = resolve;
-      this.notifyIdle();
-    });
+  private whenOpen(limits: Limits): Promise<ClientSession<C, R>> {
+    const session = this.waiting.wait(limits);
+    if (this.opener === null) void this.open();
+    return session;
   }
 
-  private get isFree(): boolean {
-    return this.next <= this.ackedThrough + this.size;
-  }
-
-  private notifyIdle(): void {
-    if (this.waiting.size > 0 || this.ackedThrough + 1 !== this.next) return;
-    this.onIdle?.();
-    this.onIdle = null;
-  }
-}
-
-interface KeepAliveParts {
-  readonly clock: Clock;
-  readonly sessionTimeoutMs: number;
-  /** Proposes a keep-alive. */
-  readonly send: (limits: Limits) => Promise<void>;
-}
-
-/** The pause after a failed keep-alive. */
-const RETRY_MS = 1_000;
-
-/** Sends a keep-alive when the session has been idle for a third of `sessionTimeoutMs`. */
-class KeepAlive {
-  private activeAt: number;
-  private cancelTimer: () => void = () => undefined;
-  private readonly stopped = new AbortController();
-
-  constructor(private readonly parts: KeepAliveParts) {
-    this.activeAt = parts.clock.now();
-    this.arm(this.third);
-  }
-
-  /**
-   * Records that a command was applied. `at` is the monotonic time at which the command was created, not applied,
-   * because the cluster measures idle time from the command's `wallTime`.
-   */
-  noteActive(at: number): void {
-    if (at > this.activeAt) this.activeAt = at;
-  }
-
-  stop(): void {
-    this.cancelTimer();
-    this.stopped.abort();
-  }
-
-  private get third(): number {
-    return Math.max(1, Math.floor(this.parts.sessionTimeoutMs / 3));
-  }
-
-  private arm(delayMs: number): void {
-    if (this.stopped.signal.aborted) return;
-    this.cancelTimer = this.parts.clock.schedule(delayMs, () => {
-      const remainingMs = this.third - (this.parts.clock.now() - this.activeAt);
-      // The timer may fire slightly early because of rounding. So send at once if less than 1 ms remains.
-      if (remainingMs >= 1) this.arm(remainingMs);
-      else this.send();
-    });
-  }
-
-  private send(): void {
-    const { clock, send } = this.parts;
-    const startedAt = clock.now();
-    send({ deadline: startedAt + this.third, timeoutMs: this.third, signal: this.stopped.signal }).then(
-      () => {
-        this.noteActive(startedAt);
-        this.arm(this.third - (clock.now() - startedAt));
-      },
-      // The error is ignored. If the problem persists, the next command reports it.
-      () => this.arm(Math.min(this.third, RETRY_MS)),
-    );
+  /** Opens a session for the waiting calls, or passes them the reason why it can't. Never rejects. */
+  private async open(): Promise<void> {
+    const { node, settings, waiting } = this;
+    const { clock, requestTimeoutMs } = settings;
+    this.opener = new Retrier(node, clock, SESSION_OPTIONS.attemptTimeoutMs.default);
+    while (waiting.length > 0) {
+      try {
+        const session = await open(node, this.opener, settings, limitsOf("openSession", {}, requestTimeoutMs, clock));
+        // Let the waiting calls go on before new calls see the session, so that actions keep their order.
+        while (waiting.length > 0 && session.state === "open") {
+          waiting.admitAll(session);
+          await Promise.resolve();
+        }
+        this.current = session;
+      } catch (error) {
+        // A waiting call gives up at its own deadline, which may be later than that of the opening.
+        if (!(error instanceof TimeoutError)) waiting.refuseAll(error);
+      }
+    }
+    this.opener = null;
   }
 }

@@ -5,6 +5,7 @@ import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from ".
 import {
   type Codec,
   type Committed,
+  encodeToBytes,
   isPromise,
   type MachineNotice,
   prepareCommand,
@@ -281,7 +282,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
    */
   private encode(value: R): Uint8Array | null {
     try {
-      return new Uint8Array(this.resultCodec.encode(value));
+      return new Uint8Array(encodeToBytes(this.resultCodec, value));
     } catch {
       return null;
     }
@@ -516,7 +517,7 @@ function payloadOf<C>(command: SessionCommand<C>, inner: Codec<C>): Uint8Array |
   switch (command.type) {
     case "command":
     case "plain":
-      return inner.encode(command.command);
+      return encodeToBytes(inner, command.command);
     case "openSchedule":
     case "startSlot":
     case "finishSlot":

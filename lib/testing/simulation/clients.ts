@@ -8,8 +8,7 @@ import {
   TimeoutError,
 } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
-import { type ClientSession, openSession } from "../../store/sessions/client-session.js";
-import type { SessionNode } from "../../store/sessions/retry.js";
+import { type ClientSession, openSession, type SessionNode } from "../../store/sessions/client-session.js";
 import type { SessionCommand, SessionId, SessionResult } from "../../store/sessions/session-machine.js";
 import { type CommandCall, textOf } from "../invariants/clients.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";

@@ -11,8 +11,7 @@ import {
 } from "../../../lib/base/errors.js";
 import type { CallSignal } from "../../../lib/base/ports.js";
 import { initialMetrics, type ObservableValue, type RaftMetrics } from "../../../lib/events/metrics.js";
-import { openSession } from "../../../lib/store/sessions/client-session.js";
-import type { SessionNode } from "../../../lib/store/sessions/retry.js";
+import { openSession, type SessionNode } from "../../../lib/store/sessions/client-session.js";
 import { ManualClock } from "../../support/manual-clock.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 import { SessionCluster } from "../../support/session-cluster.js";
@@ -125,6 +124,20 @@ describe("a client session", () => {
     void [first, second];
   });
 
+  test("waiting commands share one timer, and each ends at its own deadline", async () => {
+    const session = await open();
+    node.answer = never;
+    for (const each of ["a", "b"]) void session.propose(each);
+    const timers = clock.pendingTimers;
+    const outcomes = [300, 100, 200].map((timeoutMs) => outcomeOf(session.propose("x", { timeoutMs })));
+    expect(clock.pendingTimers).toBe(timers + 1);
+    for (const rejected of [[1], [1, 2], [0, 1, 2]]) {
+      await clock.advance(100);
+      expect(outcomes.flatMap(({ state }, at) => (state === "rejected" ? [at] : []))).toEqual(rejected);
+    }
+    expect(clock.pendingTimers).toBe(timers);
+  });
+
   test.each([
     ["no leader", new NotLeaderError(null, null) as Error],
     ["a transfer", new ProposalRejectedError("leadership is being transferred") as Error],
@@ -192,7 +205,12 @@ describe("a client session", () => {
       Promise.reject(attempt === 3 ? new ProposalIndeterminateError("connectionLost") : new TypeError("gone"));
     const outcome = outcomeOf(session.propose("y"));
     await clock.advance(100);
-    expect(outcome.error).toEqual(new ProposalIndeterminateError("connectionLost"));
+    expect(outcome.error).toMatchObject({
+      name: "ProposalIndeterminateError",
+      reason: "connectionLost",
+      message: expect.stringContaining("before you propose the command again"),
+      cause: { message: "gone" },
+    });
   });
 
   test("each reason for a refusal has its own error class", async () => {
@@ -204,6 +222,8 @@ describe("a client session", () => {
       node.answer = () => Promise.resolve({ type: "refused", reason });
       await expect(session.propose("x")).rejects.toBeInstanceOf(error);
     }
+    node.answer = () => Promise.resolve({ type: "refused", reason: "resultLost" });
+    await expect(session.propose("x")).rejects.toThrow("resultCodec must encode every result as a Uint8Array");
     node.answer = () => Promise.resolve({ type: "kept" });
     await expect(session.propose("x")).rejects.toBeInstanceOf(ProposalRejectedError);
     expect(session.state).toBe("open");

@@ -1,0 +1,251 @@
+import type { Subscription } from "rxjs";
+import { type CallOptions, Interruption, listen, timeoutOf } from "../base/call.js";
+import {
+  NotLeaderError,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  StoppedError,
+  StorageFullError,
+  TimeoutError,
+} from "../base/errors.js";
+import type { CallSignal, Clock } from "../base/ports.js";
+import { diagnoseMetrics } from "../events/diagnosis.js";
+import type { ServerMetrics } from "../events/metrics.js";
+import type { RaftNode } from "../node/raft-node.js";
+
+/** The time limit and the abort signal of a call. They apply to the whole call, with all its waits and attempts. */
+export interface Limits {
+  /** The name of the call in its errors. */
+  readonly operation: "dispatch" | "read" | "propose" | "openSession" | "keepAlive" | "close" | "schedule";
+  /** The end of the time limit, in monotonic ms. */
+  readonly deadline: number;
+  readonly timeoutMs: number;
+  readonly signal: CallSignal | undefined;
+}
+
+/**
+ * Returns the limits of a call that begins now.
+ * @throws {ConfigError} if `timeoutMs` is not above 0.
+ * @throws the signal's reason if the signal is aborted.
+ */
+export function limitsOf(
+  operation: Limits["operation"],
+  options: CallOptions,
+  defaultMs: number,
+  clock: Clock,
+  knownNames?: readonly string[],
+): Limits {
+  const timeoutMs = timeoutOf(options, defaultMs, knownNames);
+  const { signal } = options;
+  signal?.throwIfAborted();
+  return { operation, deadline: clock.now() + timeoutMs, timeoutMs, signal };
+}
+
+/** The result of the last attempt. `isUncertain` is true if an earlier attempt may have taken effect too. */
+export interface Retried<T> {
+  readonly result: T;
+  readonly isUncertain: boolean;
+}
+
+const FIRST_PAUSE_MS = 20;
+const MAX_PAUSE_MS = 1_000;
+
+/**
+ * Repeats calls to a node until they have a result. After a lost connection, a timeout or a temporary refusal, it
+ * pauses, then tries again. A new leader ends every attempt and every pause, because the old leader may never answer.
+ */
+export class Retrier {
+  /** True once the node has stopped or failed. */
+  hasEnded = false;
+  /** Callbacks that interrupt the attempts and pauses in progress. */
+  private readonly interrupts = new Set<() => void>();
+  /** The last known leader and its term. */
+  private leader: string | null = null;
+  /** The error of the latest attempt of any call; undefined if that attempt succeeded. */
+  private lastError: unknown;
+  /** The calls in progress and the user of `follow` share one subscription to the node. */
+  private subscription: Subscription | null = null;
+  private users = 0;
+  private onEnded: (() => void) | null = null;
+
+  /** @param attemptTimeoutMs the time limit of a call's first attempt. It doubles with each further attempt. */
+  constructor(
+    private readonly node: Pick<RaftNode<never, unknown>, "metrics" | "serverMetrics">,
+    private readonly clock: Clock,
+    private readonly attemptTimeoutMs: number,
+  ) {}
+
+  /**
+   * @param call must be safe to repeat.
+   * @throws {TimeoutError} at the deadline.
+   * @throws the signal's reason on abort.
+   * @throws the node's own error if retrying would not help.
+   * @throws {ProposalIndeterminateError} instead of any of these, if an attempt may have taken effect.
+   */
+  async retry<T>(call: (options: CallOptions) => Promise<T>, limits: Limits): Promise<Retried<T>> {
+    let uncertain: ProposalIndeterminateError | null = null;
+    let lastError: unknown;
+    this.connect();
+    try {
+      for (let retries = 0; ; retries += 1) {
+        this.checkLimits(limits, uncertain !== null, lastError);
+        const { leader } = this;
+        try {
+          const result = await this.attempt(call, this.attemptTimeoutMs * 2 ** retries, limits);
+          this.lastError = undefined;
+          return { result, isUncertain: uncertain !== null };
+        } catch (error) {
+          this.lastError = lastError = error;
+          if (error instanceof ProposalIndeterminateError) uncertain = error;
+          else if (limits.signal?.aborted !== true && !this.isTemporary(error, uncertain !== null))
+            throw uncertain === null ? error : endedInDoubt(limits, uncertain, error);
+        }
+        if (leader === this.leader) await this.pause(Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** retries), limits);
+      }
+    } finally {
+      this.disconnect();
+    }
+  }
+
+  /**
+   * Stays subscribed to the node between calls, until the returned function is called.
+   * @param onEnded called when the node stops or fails.
+   */
+  follow(onEnded: () => void): () => void {
+    this.onEnded = onEnded;
+    this.connect();
+    return () => {
+      if (this.onEnded === null) return;
+      this.onEnded = null;
+      this.disconnect();
+    };
+  }
+
+  /** Says why calls make no progress. */
+  diagnose(lastError = this.lastError): string {
+    return diagnoseMetrics(this.node.metrics.value, lastError);
+  }
+
+  private checkLimits(limits: Limits, isUncertain: boolean, lastError: unknown): void {
+    const { operation, deadline, timeoutMs, signal } = limits;
+    if (signal?.aborted === true)
+      throw isUncertain ? indeterminate(limits, "aborted", { cause: signal.reason }) : (signal.reason as Error);
+    if (this.clock.now() < deadline) return;
+    // The node's own ProposalIndeterminateError makes a poor cause: it advises a session.
+    const cause = lastError instanceof ProposalIndeterminateError ? lastError.cause : lastError;
+    const details = { diagnosis: this.diagnose(lastError), ...(cause === undefined ? {} : { cause }) };
+    throw isUncertain ? indeterminate(limits, "timeout", details) : new TimeoutError(operation, timeoutMs, details);
+  }
+
+  private async attempt<T>(
+    call: (options: CallOptions) => Promise<T>,
+    timeoutMs: number,
+    { deadline, signal }: Limits,
+  ): Promise<T> {
+    const interruption = new Interruption();
+    const interrupt = (): void => interruption.abort(new NotLeaderError(null, null));
+    this.interrupts.add(interrupt);
+    const stopListening = listen(signal, () => interruption.abort(signal?.reason));
+    try {
+      return await call({
+        timeoutMs: Math.max(1, Math.min(timeoutMs, deadline - this.clock.now())), // the deadline may have just passed
+        signal: interruption,
+      });
+    } finally {
+      this.interrupts.delete(interrupt);
+      stopListening();
+    }
+  }
+
+  /** True if a retry may succeed. */
+  private isTemporary(error: unknown, isUncertain: boolean): boolean {
+    // A StorageFullError tells the caller that the command has no effect. But if an earlier attempt had an unknown
+    // outcome, the command may have taken effect, so keep retrying instead of throwing this error.
+    if (error instanceof StorageFullError) return isUncertain;
+    // If this node still runs, it has forwarded the call to a leader that is stopping. Another leader will follow.
+    if (error instanceof StoppedError) return !this.hasEnded && this.node.metrics.value.runningState === "running";
+    return (
+      error instanceof NotLeaderError ||
+      error instanceof ProposalRejectedError ||
+      error instanceof OverloadedError ||
+      error instanceof TimeoutError
+    );
+  }
+
+  private pause(ms: number, { deadline, signal }: Limits): Promise<void> {
+    const remainingMs = deadline - this.clock.now();
+    if (this.hasEnded || signal?.aborted === true || remainingMs <= 0) return Promise.resolve();
+    return new Promise((resolve) => {
+      const resume = (): void => {
+        cancel();
+        this.interrupts.delete(resume);
+        stopListening();
+        resolve();
+      };
+      // Pause for at least 1 ms, even if the deadline is closer than that. A timer may fire slightly early, so shorter
+      // pauses could cause a burst of attempts just before the deadline.
+      const cancel = this.clock.schedule(Math.max(1, Math.min(ms, remainingMs)), resume);
+      this.interrupts.add(resume);
+      const stopListening = listen(signal, resume);
+    });
+  }
+
+  private connect(): void {
+    this.users += 1;
+    this.subscription ??= this.node.serverMetrics.subscribe({
+      next: (metrics) => this.noteLeader(metrics),
+      error: () => this.end(),
+      complete: () => this.end(),
+    });
+  }
+
+  private disconnect(): void {
+    this.users -= 1;
+    if (this.users > 0) return;
+    this.subscription?.unsubscribe();
+    this.subscription = null;
+  }
+
+  private noteLeader({ leaderId, term }: ServerMetrics): void {
+    if (leaderId === null) return;
+    const leader = `${leaderId} ${term}`;
+    if (leader === this.leader) return;
+    this.leader = leader;
+    this.interruptAll();
+  }
+
+  private end(): void {
+    this.hasEnded = true;
+    this.interruptAll();
+    this.onEnded?.();
+  }
+
+  private interruptAll(): void {
+    for (const interrupt of [...this.interrupts]) interrupt();
+  }
+}
+
+/** The error of a call whose attempt was `uncertain`, and that `final` has ended before the outcome was known. */
+function endedInDoubt(limits: Limits, uncertain: ProposalIndeterminateError, final: unknown): Error {
+  if (uncertain.reason === "fatalError") return indeterminate(limits, "fatalError", { cause: uncertain.cause });
+  if (final instanceof StoppedError) return indeterminate(limits, "stopped", { cause: final });
+  // The caller has not aborted, so a new leader has interrupted the attempt.
+  return indeterminate(limits, uncertain.reason === "aborted" ? "leadershipLost" : uncertain.reason, { cause: final });
+}
+
+/** Makes a ProposalIndeterminateError whose advice fits the call. */
+export function indeterminate(
+  { operation }: Limits,
+  reason: ProposalIndeterminateError["reason"],
+  details: { readonly cause?: unknown; readonly diagnosis?: string } = {},
+): ProposalIndeterminateError {
+  return new ProposalIndeterminateError(reason, { ...details, advice: adviceFor(operation) });
+}
+
+function adviceFor(operation: Limits["operation"]): string {
+  if (operation === "dispatch") return "look at the state before you dispatch the action again, or it may apply twice";
+  if (operation === "propose") return "look at the state before you propose the command again, or it may apply twice";
+  if (operation === "schedule") return "the schedule goes on by itself";
+  return "an unused session expires by itself";
+}
