@@ -37,6 +37,7 @@ export {
   ProposalIndeterminateError,
   ProposalRejectedError,
   RaftError,
+  ResultLostError,
   SessionExpiredError,
   StoppedError,
   StorageError,
@@ -116,13 +117,11 @@ export {
 export {
   type ActionsOptions,
   type CommittedAction,
-  type Reduced,
-  type Reducer,
-  replicatedMachine,
-  type ReplicatedMachine,
+  type Dispatched,
   type ReplicatedNode,
   ReplicatedStore,
 } from "./store/store.js";
+export { type Reduced, type Reducer, replicatedMachine, type ReplicatedMachine } from "./store/replicated-machine.js";
 export {
   ClientSession,
   openSession,

@@ -6,9 +6,10 @@ import { memoryShares, type NodeOptions } from "./engine/options.js";
 import { createNode } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
+import { type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
 import { sessionCodec, withSessions } from "./store/sessions/session-machine.js";
 import type { SessionLimits } from "./store/sessions/session-table.js";
-import { type Reduced, type Reducer, replicatedMachine, type ReplicatedNode, ReplicatedStore } from "./store/store.js";
+import { type ReplicatedNode, ReplicatedStore } from "./store/store.js";
 import type { TlsSource } from "./transport/tcp.js";
 
 /** The options of a node. The default codec is MessagePack. */
@@ -126,10 +127,16 @@ type StoreNodeOptions<S, A> =
   | Omit<OpenNodeOptions<A, Reduced, void, S>, "stateMachine">
   | Omit<RaftNodeOptions<A, Reduced, void, S>, "stateMachine">;
 
-export interface OpenReplicatedOptions<S, A> {
+export interface OpenReplicatedOptions<S, A, R = never> {
   readonly node: StoreNodeOptions<S, A>;
   readonly reducer: Reducer<S, A>;
   readonly initial: S;
+  /**
+   * Computes the `value` that `dispatch` resolves with, from the state right after the action, the action, and the
+   * state before it. Runs on every node, unless the reducer has refused the action. Like the reducer, it must be
+   * deterministic. Return a small piece of plain data, because the cluster stores it in case the action is retried.
+   */
+  readonly result?: (state: S, action: A, previous: S) => R;
   /**
    * The version of the reducer, a whole number. Raise it when the reducer learns a new action. Every action carries the
    * version of the node that dispatched it. When a node reaches an action with a higher version than its own, it stops
@@ -158,13 +165,13 @@ export interface OpenReplicatedOptions<S, A> {
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.
  */
-export async function openReplicated<S, A>(
-  options: OpenReplicatedOptions<S, A>,
+export async function openReplicated<S, A, R = never>(
+  options: OpenReplicatedOptions<S, A, R>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
-): Promise<ReplicatedStore<S, A>> {
+): Promise<ReplicatedStore<S, A, R>> {
   checkStoreOptions(options);
-  const { reducer, initial, version = 0, stateCodec } = options;
-  const reduced = replicatedMachine(reducer, initial, stateCodec);
+  const { version = 0 } = options;
+  const reduced = storeMachine(options);
   const machine = withSessions(reduced, { ...options.sessions, version, resultCodec: msgpackCodec<Reduced>() });
   const {
     clock,

@@ -1,5 +1,5 @@
 import type { Configuration } from "../core/configuration.js";
-import type { LogIndex, NodeId } from "../core/entry.js";
+import type { LogIndex, NodeId, Term } from "../core/entry.js";
 
 /**
  * The base class of all error classes that `rxraft` exports. `instanceof` also recognises the errors of another copy of
@@ -93,14 +93,38 @@ export class SessionExpiredError extends RaftError {
 
 /**
  * The reducer of a replicated store refused an action: it threw an exception or returned no state. The action is in the
- * log, but did not change the state.
+ * log, but did not change the state. `cause` is the reducer's exception.
  */
 export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";
   readonly code = "RAFT_ACTION_REFUSED";
 
-  constructor(readonly reason: string) {
-    super(`the reducer refused the action: ${reason}`);
+  constructor(
+    readonly reason: string,
+    options?: ErrorOptions,
+  ) {
+    super(`the reducer refused the action: ${reason}`, options);
+  }
+}
+
+/**
+ * An action has taken effect, but the store's `result` function threw or returned no plain data. `cause` is the
+ * exception. Don't dispatch the action again.
+ */
+export class ResultLostError extends RaftError {
+  override readonly name = "ResultLostError";
+  readonly code = "RAFT_RESULT_LOST";
+
+  constructor(
+    readonly index: LogIndex,
+    readonly term: Term,
+    options: ErrorOptions = {},
+  ) {
+    const why =
+      "cause" in options
+        ? `\`result\` failed: ${messageOf(options.cause)}`
+        : "\`result\` failed or is missing on another node";
+    super(`the action has taken effect, so don't dispatch it again; only its result is lost, because ${why}`, options);
   }
 }
 
@@ -379,6 +403,7 @@ recogniseAcrossCopies({
   ProposalRejectedError,
   SessionExpiredError,
   ActionRefusedError,
+  ResultLostError,
   JobError,
   OutdatedError,
   OverloadedError,

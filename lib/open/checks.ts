@@ -25,6 +25,7 @@ const STORE_OPTIONS = Object.keys({
   node: true,
   reducer: true,
   initial: true,
+  result: true,
   version: true,
   stateCodec: true,
   sessions: true,
@@ -42,7 +43,7 @@ const METHODS = {
   clock: ["now", "wallTime", "schedule", "yield"],
 };
 
-const CALLBACKS = ["onCreated", "onUnhandledError", "turnObserver"];
+const CALLBACKS = ["result", "onCreated", "onUnhandledError", "turnObserver"];
 
 /** Checks the options of `createRaftNode`. */
 export function checkCreateOptions(options: unknown): void {

@@ -1,24 +1,15 @@
 import { BehaviorSubject, defer, filter, map, type Observable } from "rxjs";
 import type { Applied, CallOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
-import { ByteReader, concatBytes } from "../base/chunks.js";
-import { ActionRefusedError, messageOf, StorageError } from "../base/errors.js";
-import {
-  type Clock,
-  type Codec,
-  type Committed,
-  encodeToBytes,
-  type StateMachine,
-  systemClock,
-} from "../base/ports.js";
-import { decodeFrozen, encodeInSlices } from "../codec/index.js";
-import { freezeState } from "../codec/plain-data.js";
+import { ActionRefusedError, ResultLostError, StorageError } from "../base/errors.js";
+import { type Clock, type Codec, encodeToBytes, systemClock } from "../base/ports.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
 import type { ObservableValue, RaftMetrics } from "../events/metrics.js";
 import { CurrentValue } from "../events/stream.js";
 import type { CommittedOptions, RaftNode } from "../node/raft-node.js";
+import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./replicated-machine.js";
 import { StoreSession } from "./sessions/client-session.js";
 import type { SessionCommand, SessionMachine, SessionResult } from "./sessions/session-machine.js";
 import { waitingRead } from "./waiting-read.js";
@@ -29,7 +20,7 @@ export type ReplicatedNode<S, A> = RaftNode<SessionCommand<A>, SessionResult<Red
 interface ReplicatedStoreParts<S, A> {
   readonly node: ReplicatedNode<S, A>;
   /** The reducer as a state machine. */
-  readonly reduced: ReplicatedMachine<S, A>;
+  readonly reduced: ReplicatedMachine<S, A> & Partial<LocalOutcomes>;
   /** The state machine of the node: `reduced` with client sessions. */
   readonly machine: Pick<SessionMachine<A, Reduced, void, S>, "hasEffect" | "effectsKnownFrom">;
   readonly actionCodec: Codec<A>;
@@ -40,6 +31,9 @@ interface ReplicatedStoreParts<S, A> {
   readonly maxPendingProposals?: number | undefined;
   readonly maxPendingReads?: number | undefined;
 }
+
+/** What `dispatch` resolves with: the action's position in the log, and its `value` if the store has a `result`. */
+export type Dispatched<R = never> = [R] extends [never] ? Omit<Applied<void>, "value"> : Applied<R>;
 
 /** A committed action and its position in the log. */
 export interface CommittedAction<A> {
@@ -52,7 +46,8 @@ export interface CommittedAction<A> {
 export type ActionsOptions = CommittedOptions;
 
 /**
- * A reducer whose state is replicated by Raft, like RxJS's `scan` on every node of a cluster.
+ * A reducer whose state is replicated by Raft, like RxJS's `scan` on every node of a cluster. `S` is the type of the
+ * state, `A` of an action, and `R` of what the option `result` returns.
  *
  * @example
  * const node = { id: 'a', peers, dataDir: './data' };
@@ -60,7 +55,7 @@ export type ActionsOptions = CommittedOptions;
  * counter.state.subscribe({ next: console.log, error: console.error });
  * await counter.dispatch(1);
  */
-export class ReplicatedStore<S, A> {
+export class ReplicatedStore<S, A, R = never> {
   /** The store's node. Use it for membership and leadership. `node.read` waits for a leader, like `store.read`. */
   readonly node: ReplicatedNode<S, A>;
   /**
@@ -76,6 +71,7 @@ export class ReplicatedStore<S, A> {
 
   private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
   private readonly session: StoreSession<A, Reduced>;
+  private readonly reduced: Partial<LocalOutcomes>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
   private readonly actionCodec: Codec<A>;
 
@@ -94,6 +90,7 @@ export class ReplicatedStore<S, A> {
     this.node = node;
     this.events = node.events;
     this.metrics = node.metrics;
+    this.reduced = reduced;
     this.machine = machine;
     this.actionCodec = actionCodec;
     this.session = new StoreSession(node, { clock, requestTimeoutMs, maxPendingBytes, maxPendingProposals });
@@ -122,7 +119,8 @@ export class ReplicatedStore<S, A> {
    * actions may be applied out of order. If the order matters, await each `dispatch` before the next one.
    *
    * @throws {ActionRefusedError} if the reducer threw or returned no valid state. Without a `stateCodec`, also if the
-   * reducer changed the old state.
+   * reducer changed the old state. `cause` is the exception.
+   * @throws {ResultLostError} if `result` threw or returned no plain data: the action has taken effect.
    * @throws {OutdatedError} if the cluster needs a higher `version` than this node has: the action has no effect.
    * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
@@ -131,13 +129,12 @@ export class ReplicatedStore<S, A> {
    * @throws {TimeoutError | OverloadedError | StoppedError} the action has no effect. The same holds if the call
    * rejects with the signal's abort reason.
    */
-  async dispatch(action: A, options: CallOptions = {}): Promise<Omit<Applied<void>, "value">> {
+  async dispatch(action: A, options: CallOptions = {}): Promise<Dispatched<R>> {
     // Copy the action, because the session encodes it later, and again for each retry. The caller may have changed the
     // original by then.
     const bytes = encodeToBytes(this.actionCodec, action);
-    const { index, term, value } = await this.session.dispatch(this.actionCodec.decode(bytes), bytes.length, options);
-    if (!value.ok) throw new ActionRefusedError(value.message);
-    return { index, term };
+    const applied = await this.session.dispatch(this.actionCodec.decode(bytes), bytes.length, options);
+    return dispatched(applied, this.reduced) as Dispatched<R>;
   }
 
   /**
@@ -202,92 +199,17 @@ export class ReplicatedStore<S, A> {
   }
 }
 
+/** Turns the outcome of an action into the value or the error of its `dispatch`. */
+function dispatched(
+  { index, term, value: outcome }: Applied<Reduced>,
+  { resultCodec = null, exceptions }: Partial<LocalOutcomes>,
+): Dispatched | Dispatched<unknown> {
+  if (outcome.ok && resultCodec === null) return { index, term };
+  if (outcome.ok && outcome.result !== undefined) return { index, term, value: resultCodec?.decode(outcome.result) };
+  // This node has no exception if the action reached it in a snapshot.
+  const origin = exceptions?.has(index) === true ? { cause: exceptions.get(index) } : {};
+  throw outcome.ok ? new ResultLostError(index, term, origin) : new ActionRefusedError(outcome.message, origin);
+}
+
 /** The longest time that `stop` waits for the session to close. */
 const CLOSE_TIMEOUT_MS = 500;
-
-/** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
-export type Reducer<S, A> = (state: S, action: A) => S;
-
-/**
- * The outcome of an action. A reducer refuses an action by throwing an exception. It must refuse the same actions on
- * every node.
- */
-export type Reduced = { readonly ok: true } | { readonly ok: false; readonly message: string };
-
-/** A reducer as a state machine. */
-export interface ReplicatedMachine<S, A> extends StateMachine<A, Reduced, void, S> {
-  /** The state after the last batch of actions, and the index of the last action in this batch. */
-  readonly current: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
-}
-
-/**
- * Makes the state machine of a `ReplicatedStore`.
- * @param codec encodes the whole state in one step, which blocks the thread. Without a codec, the state must be plain
- * data. The machine then applies `Object.freeze` to every state, including `initial`, and writes and reads snapshots a
- * slice at a time.
- * @throws {EncodingError} if there is no codec and `initial` is not plain data.
- */
-export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, codec?: Codec<S>): ReplicatedMachine<S, A> {
-  if (codec === undefined) freezeState(initial);
-  const current = new BehaviorSubject({ state: initial, index: 0 });
-  return {
-    current,
-    apply(batch: readonly Committed<A>[]): Reduced[] {
-      let { state, index } = current.value;
-      const results = batch.map((action): Reduced => {
-        index = action.index;
-        try {
-          const next = checkedState(reducer(state, action.command));
-          state = codec === undefined ? freezeState(next, state) : next;
-          return { ok: true };
-        } catch (error) {
-          return { ok: false, message: messageOf(error) };
-        }
-      });
-      current.next({ state, index });
-      return results;
-    },
-    query: () => current.value.state,
-    snapshot() {
-      const { state, index } = current.value;
-      // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
-      return withIndex(index, codec === undefined ? encodeInSlices(state) : [encodeToBytes(codec, state)]);
-    },
-    async restore(chunks: AsyncIterable<Uint8Array>) {
-      const reader = new ByteReader(chunks);
-      try {
-        await reader.need(8);
-        const index = reader.count();
-        const rest = reader.rest();
-        const state = codec === undefined ? ((await decodeFrozen(rest)) as S) : codec.decode(await allBytes(rest));
-        current.next({ state, index });
-      } finally {
-        await reader.close();
-      }
-    },
-    reset: () => current.next({ state: initial, index: 0 }),
-  };
-}
-
-/** @throws {TypeError} if the reducer returned `undefined` or a promise. */
-function checkedState<S>(state: S): S {
-  if (state === undefined)
-    throw new TypeError("it returned undefined; return a state for every action, and null for an empty state");
-  if (typeof (state as Partial<PromiseLike<unknown>> | null)?.then !== "function") return state;
-  Promise.resolve(state).catch(() => undefined); // an unhandled rejection would end the process of every node
-  throw new TypeError("it returned a promise; a reducer must not be async");
-}
-
-/** A snapshot consists of the index of the last action, as a float64, and the encoded state. */
-async function* withIndex(index: LogIndex, state: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  const bytes = new Uint8Array(8);
-  new DataView(bytes.buffer).setFloat64(0, index);
-  yield bytes;
-  yield* state;
-}
-
-async function allBytes(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
-  const parts: Uint8Array[] = [];
-  for await (const chunk of chunks) parts.push(chunk);
-  return concatBytes(parts);
-}

@@ -27,7 +27,8 @@ export interface TestNodesOptions<C, R, Q = never, A = never> extends CommonOpti
   readonly stateMachine: (id: NodeId) => StateMachine<C, R, Q, A>;
 }
 
-export interface TestStoresOptions<S, A> extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A>, "node"> {}
+export interface TestStoresOptions<S, A, R = never>
+  extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A, R>, "node"> {}
 
 /**
  * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. While a method such as
@@ -102,11 +103,11 @@ export async function openTestNodes<C, R, Q = never, A = never>(
  * await using cluster = await openTestStores({ reducer: (sum, by: number) => sum + by, initial: 0 });
  * await cluster.member('b').dispatch(1);
  */
-export async function openTestStores<S, A>(
-  options: TestStoresOptions<S, A>,
-): Promise<TestCluster<ReplicatedStore<S, A>>> {
+export async function openTestStores<S, A, R = never>(
+  options: TestStoresOptions<S, A, R>,
+): Promise<TestCluster<ReplicatedStore<S, A, R>>> {
   const { ids: _ids, node, ...store } = options;
-  return MemoryCluster.open(options, (wiring) => openReplicated<S, A>({ ...store, node: { ...node, ...wiring } }));
+  return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
 }
 
 type Member = Pick<RaftNode<never, never>, "metrics" | "stop">;

@@ -8,7 +8,7 @@ import { incarnationOf } from "../../core/configuration.js";
 import type { NodeId } from "../../core/entry.js";
 import { createNode } from "../../node/node.js";
 import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
-import { replicatedMachine } from "../../store/store.js";
+import { replicatedMachine } from "../../store/replicated-machine.js";
 import { MemoryNetwork, type MemoryTransport } from "../../transport/memory.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
