@@ -8,6 +8,9 @@ export interface Rule<T> {
   readonly default: T;
 }
 
+/** What `checked` returns for a table of rules. */
+export type Checked<Rules> = { readonly [K in keyof Rules]: Rules[K] extends Rule<infer T> ? T : never };
+
 /**
  * Checks options against a table of rules, and returns them with their defaults.
  * @param otherProblems problems of the other arguments, to be reported in the same error.
@@ -18,20 +21,21 @@ export interface Rule<T> {
  *   onError: oneOf(["throw", "emit"], "throw"),
  * });
  */
-export function checked<T extends object>(
+export function checked<Rules extends Readonly<Record<string, Rule<unknown>>>>(
   options: unknown,
-  rules: { readonly [K in keyof T]: Rule<T[K]> },
+  rules: Rules,
   otherProblems: readonly ConfigProblem[] = [],
-): T {
-  const problems = [...unknownOptions(options, Object.keys(rules)), ...otherProblems];
+): Checked<Rules> {
+  const problems = unknownOptions(options, Object.keys(rules));
   const settings: Record<string, unknown> = {};
-  for (const [option, { allowed, accepts, default: fallback }] of Object.entries<Rule<unknown>>(rules)) {
+  for (const [option, { allowed, accepts, default: fallback }] of Object.entries(rules)) {
     const value = (options as Readonly<Record<string, unknown>> | null)?.[option];
     if (value !== undefined && !accepts(value)) problems.push({ option, value, allowed });
     settings[option] = value === undefined ? fallback : value;
   }
+  problems.push(...otherProblems);
   if (problems.length > 0) throw new ConfigError(problems);
-  return settings as T;
+  return settings as Checked<Rules>;
 }
 
 export function rule<T>(allowed: string, accepts: (value: unknown) => boolean, fallback: T): Rule<T> {
@@ -60,7 +64,7 @@ export function positive(fallback: number): Rule<number> {
   return rule("a number above 0", (value) => typeof value === "number" && value > 0, fallback);
 }
 
-export function oneOf<T extends string>(values: readonly T[], fallback: T): Rule<T> {
+export function oneOf<const T extends string>(values: readonly T[], fallback: T): Rule<T> {
   const allowed = values.map((value) => `"${value}"`).join(" or ");
   return rule(allowed, (value) => values.includes(value as T), fallback);
 }

@@ -130,7 +130,9 @@ export class ResultLostError extends RaftError {
 
 /**
  * A job could not run as planned. The job's `onError` receives this error. A slot is one scheduled run of a job.
- * - `stuck`: the previous run keeps running although its signal has aborted, so the next run can't start.
+ * - `stuck`: the previous run keeps running although its signal has aborted, so the next run can't start or the job
+ *   can't stop. Or a scheduled run has kept the next slot waiting for a minute.
+ * - `badResult`: the job of `whileLeader` has returned a value that can't end its work. The job does not run again.
  * - `skipped`: slots were skipped because they were overdue by more than `catchUpMs`.
  * - `gaveUp`: a slot has used up its `maxAttempts`.
  * - `unrecorded`: the node could not record in the log that a slot has finished, so the slot may run again.
@@ -142,7 +144,7 @@ export class JobError extends RaftError {
   readonly code = "RAFT_JOB";
 
   constructor(
-    readonly reason: "stuck" | "skipped" | "gaveUp" | "unrecorded" | "clock",
+    readonly reason: "stuck" | "badResult" | "skipped" | "gaveUp" | "unrecorded" | "clock",
     message: string,
   ) {
     super(message);

@@ -1,6 +1,6 @@
-import { concat, isObservable, lastValueFrom, Observable, takeUntil } from "rxjs";
+import { concat, isObservable, Observable, Subscription } from "rxjs";
 import { type Applied, type CallOptions, MAX_TIMER_MS } from "../../base/call.js";
-import { nodeOf, type NodeOrStore, unknownOptions } from "../../base/check.js";
+import { anything, checked, nodeOf, type NodeOrStore, whole } from "../../base/check.js";
 import { ConfigError, JobError } from "../../base/errors.js";
 import type { ServerMetrics } from "../../events/metrics.js";
 import { aborted, type ObservedNode } from "../../events/operators.js";
@@ -12,6 +12,7 @@ import {
   type ScheduleProgress,
 } from "../sessions/schedule-table.js";
 import type { SessionResult } from "../sessions/session-machine.js";
+import { classify, completion, iterate } from "./job-result.js";
 import { Slots } from "./slots.js";
 import {
   isAbort,
@@ -23,7 +24,6 @@ import {
   JobRunner,
   type JobSettings,
   jobSettings,
-  outOfRange,
 } from "./while-leader.js";
 
 /** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
@@ -68,7 +68,14 @@ export interface ScheduleOptions extends JobOptions {
   readonly handoverMs?: number;
 }
 
-const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs", "handoverMs"] as const;
+const OPTIONS = {
+  ...JOB_OPTIONS,
+  name: anything(undefined), // `onSchedule` checks these two, together with the expression
+  timeZone: anything(undefined),
+  maxAttempts: whole({ min: 1, max: Infinity }, 5),
+  catchUpMs: whole({ min: 0, max: Infinity }, 60_000),
+  handoverMs: whole({ min: 0, max: MAX_TIMER_MS }, 5_000),
+};
 
 /**
  * Runs a job on a cron schedule. Call this function on every node; only the leader runs the job. Each scheduled time is
@@ -78,7 +85,10 @@ const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs",
  * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. If the job returns
  * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, the job must
  * throw, for example by calling `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError`
- * when slots are skipped or given up.
+ * when slots are skipped or given up, or when a run has kept the next slot waiting for a minute.
+ *
+ * A run lasts until the promise, Observable, generator or Subscription that the job returns has ended. If the job returns
+ * a function, the slot is finished at once, and the function is called before the next run or when the leadership ends.
  *
  * @param expression five fields from minute to weekday, optionally preceded by a field for seconds.
  * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.
@@ -91,21 +101,15 @@ export function onSchedule(
   job: (context: SlotContext) => unknown,
   options: ScheduleOptions = {},
 ): Job {
-  const { name = expression, timeZone = "UTC", maxAttempts = 5, catchUpMs = 60_000, handoverMs = 5_000 } = options;
+  const { name = expression, timeZone = "UTC" } = options;
   const slots = new Slots(expression, timeZone);
-  const problems = [
-    ...unknownOptions(options, OPTIONS),
-    ...jobProblems(source, job, options),
-    ...outOfRange("maxAttempts", maxAttempts, 1, Infinity),
-    ...outOfRange("catchUpMs", catchUpMs, 0, Infinity),
-    ...outOfRange("handoverMs", handoverMs, 0, MAX_TIMER_MS),
-    ...(isScheduleName(name) ? [] : [{ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` }]),
-  ];
-  if (problems.length > 0) throw new ConfigError(problems);
-
+  const problems = jobProblems(source, job);
+  if (!isScheduleName(name))
+    problems.push({ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` });
+  const given = checked(options, OPTIONS, problems);
   const node = nodeOf(source, "events");
   const releaseName = reserveName(node, name);
-  const settings = { ...jobSettings(`the schedule "${name}"`, options), name, maxAttempts, catchUpMs, handoverMs };
+  const settings = { ...given, ...jobSettings(`the schedule "${name}"`, given), name };
   const schedule = new Schedule(node, slots, job, settings);
   const runner = new JobRunner(node, (context) => schedule.lead(context), settings);
   let stopped: Promise<void> | undefined;
@@ -150,6 +154,8 @@ const LOOK_AGAIN_MS = 100;
 const ATTEMPT_MS = 5_000;
 /** A node that has lost its leadership gives up recording a slot as finished after trying for this long. */
 const FINISH_MS = 5_000;
+/** If a run has kept the next slot waiting for this long, `onError` receives a `JobError`. */
+const OVERRUN_MS = 60_000;
 
 /** One schedule on one node. */
 class Schedule {
@@ -157,6 +163,8 @@ class Schedule {
   private readonly retrier: Retrier;
   /** The last slot whose job has returned on this node. The cluster may not have recorded it as finished yet. */
   private completedSlot: number | null = null;
+  /** Ends the work of the last run, if the job has returned a function for this. */
+  private teardown: (() => unknown) | null = null;
 
   constructor(
     private readonly node: ScheduleNode,
@@ -171,6 +179,14 @@ class Schedule {
 
   /** Runs slots while this node leads, until the signal aborts. */
   async lead(context: JobContext): Promise<void> {
+    try {
+      await this.runSlots(context);
+    } finally {
+      await this.tearDown();
+    }
+  }
+
+  private async runSlots(context: JobContext): Promise<void> {
     const { signal } = context;
     let progress = await this.takeOver(signal);
     while (!signal.aborted) {
@@ -225,6 +241,7 @@ class Schedule {
   private async run(slot: number, attempt: number, context: JobContext): Promise<ScheduleProgress> {
     const { name, maxAttempts, report, retryDelayMs } = this.settings;
     const { signal, term } = context;
+    await this.tearDown();
     const progress = await this.record({ type: "startSlot", name, slot, attempt, term }, signal);
     if (signal.aborted || progress.slot !== slot || progress.attempt !== attempt || progress.term !== term)
       return progress;
@@ -245,19 +262,56 @@ class Schedule {
    */
   private async callJob(context: SlotContext): Promise<void> {
     const controller = new AbortController();
-    const abort = (): void => controller.abort(context.signal.reason);
+    const warning = this.warnIfOverrunning(context.slot.getTime());
+    const abort = (): void => {
+      warning.unsubscribe();
+      controller.abort(context.signal.reason);
+    };
     context.signal.addEventListener("abort", abort);
     try {
-      const result = await this.job({ ...context, signal: controller.signal });
-      if (!isObservable(result)) return;
-      controller.signal.throwIfAborted();
-      await lastValueFrom(result.pipe(takeUntil(aborted(controller.signal))), { defaultValue: null });
+      await this.endOf(this.job({ ...context, signal: controller.signal }), controller.signal);
     } catch (error) {
       abort();
       throw error;
     } finally {
+      warning.unsubscribe();
       context.signal.removeEventListener("abort", abort);
     }
+  }
+
+  /** Waits for the work that the job has returned. A result that stands for no work, such as a number, is ignored. */
+  private async endOf(returned: unknown, signal: AbortSignal): Promise<void> {
+    const result = classify(returned);
+    if (result.kind === "promise") {
+      const value = await result.promise;
+      if (isObservable(value)) await completion(value, signal);
+    } else if (result.kind === "observable") await completion(result.values, signal);
+    else if (result.kind === "iterator") await iterate(result.iterable, signal);
+    else if (result.kind === "teardown") {
+      const { end, onEnded } = result;
+      if (onEnded !== null)
+        await completion(new Observable((subscriber) => onEnded(() => subscriber.complete())), signal).finally(end);
+      // A function that needs arguments is no teardown, but the return value of a chainable call.
+      else if (end.length === 0) this.teardown = end;
+    }
+  }
+
+  private async tearDown(): Promise<void> {
+    const { teardown } = this;
+    this.teardown = null;
+    try {
+      await teardown?.();
+    } catch (error) {
+      this.settings.report(error);
+    }
+  }
+
+  /** The run is not aborted: only the job knows whether its work can be abandoned. */
+  private warnIfOverrunning(slot: number): Subscription {
+    const now = this.settings.clock.wallTime();
+    const delayMs = Math.ceil(Math.min(this.slots.after(now) - now + OVERRUN_MS, MAX_TIMER_MS));
+    const text = `is stuck: the run for ${iso(slot)} has not ended after ${delayMs} ms, and later slots wait for it; give the job's calls a time limit`;
+    return new Subscription(this.settings.clock.schedule(delayMs, () => this.report("stuck", text)));
   }
 
   /**
@@ -289,7 +343,7 @@ class Schedule {
 
   /** @throws the signal's reason. */
   private pause(delayMs: number, signal: AbortSignal): Promise<void> {
-    return lastValueFrom(this.delay(delayMs).pipe(takeUntil(aborted(signal))), { defaultValue: undefined });
+    return completion(this.delay(delayMs), signal);
   }
 
   /** Completes after `delayMs`. */

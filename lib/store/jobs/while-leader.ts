@@ -4,7 +4,7 @@ import {
   defer,
   EMPTY,
   filter,
-  from,
+  noop,
   Observable,
   type ObservableInput,
   ReplaySubject,
@@ -13,12 +13,14 @@ import {
   Subscription,
   switchMap,
   takeUntil,
+  type TeardownLogic,
 } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
-import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../../base/check.js";
-import { ConfigError, type ConfigProblem, JobError, ProposalIndeterminateError } from "../../base/errors.js";
+import { type Checked, checked, collectProblems, nodeOf, type NodeOrStore, rule, whole } from "../../base/check.js";
+import { type ConfigProblem, JobError, ProposalIndeterminateError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { type ActiveLeadership, activeLeadership, type ObservedNode } from "../../events/operators.js";
+import { classify, iterate } from "./job-result.js";
 
 /** The argument of a job. */
 export interface JobContext extends ActiveLeadership {
@@ -72,6 +74,10 @@ export interface Job {
  * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. If the job's Observable
  *   errors, so does the stream that `whileLeader` returns. Without a subscriber, `whileLeader` may still call `job`
  *   once, to see whether it returns a promise, but does not subscribe to the Observable.
+ * - **A generator** runs like an Observable job if it has a subscriber, and otherwise like a job that returns a promise.
+ * - **A job that returns a Subscription or a function** needs no subscriber. It ends by `unsubscribe`, or by a call of
+ *   the function.
+ * - Any other result, except nothing at all, ends the job for good with a `JobError`.
  *
  * @returns the values of the job. An Observable job runs separately for each subscriber. A job that returns a promise
  * is shared by all subscribers, and ends when the last subscriber leaves. The stream completes when the node or the job
@@ -87,16 +93,15 @@ export interface Job {
  */
 export function whileLeader<T>(
   node: NodeOrStore<ObservedNode>,
-  job: (context: JobContext) => ObservableInput<T>,
+  job: (context: JobContext) => ObservableInput<T> | TeardownLogic,
   options: JobOptions = {},
 ): Observable<T> & Job {
-  const problems = [...unknownOptions(options, JOB_OPTIONS), ...jobProblems(node, job, options)];
-  if (problems.length > 0) throw new ConfigError(problems);
-  const runner = new JobRunner(nodeOf(node, "events"), job, jobSettings("the job of whileLeader", options));
+  const settings = checked(options, JOB_OPTIONS, jobProblems(node, job));
+  const runner = new JobRunner(nodeOf(node, "events"), job, jobSettings("the job of whileLeader", settings));
   return Object.assign(runner.values, { stop: () => runner.stop() });
 }
 
-/** If the next run has waited this long for an aborted run to end, `onError` receives a `JobError`. */
+/** If the next run or `stop` has waited this long for an aborted run to end, `onError` receives a `JobError`. */
 const STUCK_MS = 10_000;
 
 /** One subscription to a job, and the runs that it causes. */
@@ -105,7 +110,10 @@ interface Owner<T> {
   readonly runs: Observable<T>;
 }
 
-/** Starts and ends the runs of one job. A run is one call of the job. A job is "async" if it returns a promise. */
+/**
+ * Starts and ends the runs of one job. A run is one call of the job. A job is "async" if it works without a subscriber:
+ * it returns a promise or a teardown, or an iterator that the runner reads.
+ */
 export class JobRunner<T> implements Job {
   readonly values: Observable<T>;
   private readonly stopped = new ReplaySubject<void>(1);
@@ -116,14 +124,14 @@ export class JobRunner<T> implements Job {
    * subscriber or the job returns an Observable.
    */
   private readonly ownSubscription = new Subscription();
-  /** The runs that all subscribers share. Null until the job has returned a promise. */
+  /** The runs that all subscribers share. Null until the job has turned out to be async. */
   private readonly asyncRuns = new BehaviorSubject<Observable<T> | null>(null);
   /** Resolves when the promise of the current run has settled. Null if no promise is pending. */
   private running: Promise<void> | null = null;
 
   constructor(
     private readonly node: ObservedNode,
-    private readonly job: (context: JobContext) => ObservableInput<T>,
+    private readonly job: (context: JobContext) => ObservableInput<T> | TeardownLogic,
     private readonly settings: JobSettings,
   ) {
     this.values = new Observable((subscriber) => {
@@ -141,13 +149,16 @@ export class JobRunner<T> implements Job {
 
   async stop(): Promise<void> {
     this.stopped.next();
+    if (this.running === null) return;
+    const warning = this.warnIfStuck("can't stop", new Subscription());
     await this.running;
+    warning.unsubscribe();
   }
 
   /**
    * Returns the values of the job for one subscription. Each subscription starts its own runs until the job turns out
-   * to be async. From then on, all subscriptions share one stream of runs (`asyncRuns`): the stream in which the job
-   * first returned a promise.
+   * to be async. From then on, all subscriptions share one stream of runs (`asyncRuns`): the stream in which this
+   * happened.
    */
   private runsFor(subscription: Subscription): Observable<T> {
     const runs: Observable<T> = activeLeadership(this.node).pipe(
@@ -170,10 +181,7 @@ export class JobRunner<T> implements Job {
   /** Runs the job as soon as the previous run has ended. `subscriber` closes when the leadership ends. */
   private start(owner: Owner<T>, leadership: ActiveLeadership, subscriber: Subscriber<T>): void {
     if (this.running === null) return this.run(owner, leadership, subscriber, 0);
-    const warning = this.after(STUCK_MS, subscriber, () => {
-      const message = `the job can't start, because its previous run has ignored the abort for ${STUCK_MS} ms; end the job when its signal aborts`;
-      this.settings.report(new JobError("stuck", message));
-    });
+    const warning = this.warnIfStuck("can't start", subscriber);
     void this.running.then(() => {
       warning.unsubscribe();
       this.run(owner, leadership, subscriber, 0);
@@ -196,27 +204,62 @@ export class JobRunner<T> implements Job {
     };
 
     try {
-      const result = this.job({ ...leadership, signal: controller.signal });
-      if (result === undefined) return; // a JavaScript job may return nothing and just watch its signal
-      if (isThenable(result)) {
-        this.running = Promise.resolve(result)
-          .finally(() => (this.running = null))
-          .then((value) => subscriber.next(value), retry);
-        if (this.asyncRuns.value === null) this.asyncRuns.next(owner.runs);
-        return;
+      const result = classify<T>(this.job({ ...leadership, signal: controller.signal }));
+      const emit = (value: T): void => subscriber.next(value);
+      if (result.kind === "nothing") return; // the job just watches its signal
+      if (result.kind === "unknown") return this.refuseResult(subscriber);
+      if (result.kind === "promise") return this.runAsync(owner, result.promise, emit, retry);
+      if (result.kind === "iterator" && (!this.wasSubscribed || this.asyncRuns.value !== null))
+        return this.runAsync(owner, iterate(result.iterable, controller.signal, emit), noop, retry);
+      if (result.kind === "teardown") {
+        this.shareRuns(owner);
+        // The next run waits for an async teardown.
+        return abort.add(() => this.runAsync(owner, new Promise((resolve) => resolve(result.end())), noop, report));
       }
-      const values = from(result);
       this.ownSubscription.unsubscribe();
       // End this run as soon as the subscription that started it ends. Otherwise two runs could overlap: if the job's
       // Observable errors, a downstream `retry()` resubscribes at once, before the `share` in `runsFor` has ended the
       // failed run.
       if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The leadership may have ended during the call of the job.
-      if (this.wasSubscribed && !subscriber.closed) values.subscribe(subscriber);
+      if (this.wasSubscribed && !subscriber.closed) result.values.subscribe(subscriber);
     } catch (error) {
       if (this.wasSubscribed && !subscriber.closed) subscriber.error(error);
       else retry(error);
     }
+  }
+
+  private runAsync<V>(
+    owner: Owner<T>,
+    work: PromiseLike<V>,
+    onValue: (value: V) => void,
+    onError: (error: unknown) => void,
+  ): void {
+    this.running = Promise.resolve(work)
+      .finally(() => (this.running = null))
+      .then(onValue, onError);
+    this.shareRuns(owner);
+  }
+
+  private shareRuns(owner: Owner<T>): void {
+    if (this.asyncRuns.value === null) this.asyncRuns.next(owner.runs);
+  }
+
+  /** The job may have begun work that nothing can end, such as an interval. A second run would double this work. */
+  private refuseResult(subscriber: Subscriber<T>): void {
+    const message =
+      "the job has returned a value that can't end its work, so it does not run again; return a promise, an Observable, a Subscription, a function that ends the work, or nothing";
+    const error = new JobError("badResult", message);
+    if (subscriber.closed) this.settings.report(error);
+    else subscriber.error(error);
+    this.stopped.next();
+  }
+
+  private warnIfStuck(problem: string, lifetime: Subscription): Subscription {
+    return this.after(STUCK_MS, lifetime, () => {
+      const message = `the job ${problem}, because its previous run has ignored the abort for ${STUCK_MS} ms; end the job when its signal aborts`;
+      this.settings.report(new JobError("stuck", message));
+    });
   }
 
   /** Calls `callback` after a delay, unless `lifetime` or the returned subscription ends first. */
@@ -230,10 +273,6 @@ export class JobRunner<T> implements Job {
     lifetime.add(timer);
     return timer;
   }
-}
-
-function isThenable<T>(value: ObservableInput<T>): value is PromiseLike<T> {
-  return typeof (value as Partial<PromiseLike<T>> | undefined)?.then === "function";
 }
 
 /**
@@ -259,10 +298,10 @@ export interface JobSettings {
 }
 
 /** @param title names the job in errors that are printed to the console. */
-export function jobSettings(title: string, options: JobOptions): JobSettings {
+export function jobSettings(title: string, options: Checked<typeof JOB_OPTIONS>): JobSettings {
   // eslint-disable-next-line no-console -- an error must not vanish, and throwing it would end the process
   const print = (...errors: unknown[]): void => console.error(`rxraft: error in ${title}:`, ...errors);
-  const { onError = print, clock = systemClock, retryDelayMs = 1_000 } = options;
+  const { onError = print, clock, retryDelayMs } = options;
   const { maxRetryDelayMs = Math.max(60_000, retryDelayMs) } = options;
   return {
     clock,
@@ -276,25 +315,17 @@ export function jobSettings(title: string, options: JobOptions): JobSettings {
   };
 }
 
-export const JOB_OPTIONS = ["onError", "retryDelayMs", "maxRetryDelayMs", "clock"] as const;
+export const JOB_OPTIONS = {
+  onError: rule<JobOptions["onError"]>("a function", (value) => typeof value === "function", undefined),
+  retryDelayMs: whole({ min: 1, max: MAX_TIMER_MS }, 1_000),
+  maxRetryDelayMs: whole({ min: 1, max: MAX_TIMER_MS }, undefined),
+  clock: rule("a Clock, such as the clock of a test cluster", (value) => "schedule" in Object(value), systemClock),
+};
 
 /** Checks the arguments that `whileLeader` and `onSchedule` have in common. */
-export function jobProblems(node: NodeOrStore<ObservedNode>, job: unknown, options: JobOptions): ConfigProblem[] {
+export function jobProblems(node: NodeOrStore<ObservedNode>, job: unknown): ConfigProblem[] {
   const problems: ConfigProblem[] = [];
   collectProblems(problems, () => nodeOf(node, "events"));
   if (typeof job !== "function") problems.push({ option: "job", value: job, allowed: "a function" });
-  if (options.onError !== undefined && typeof options.onError !== "function")
-    problems.push({ option: "onError", value: options.onError, allowed: "a function" });
-  if (options.clock !== undefined && !("schedule" in Object(options.clock)))
-    problems.push({ option: "clock", value: options.clock, allowed: "a Clock, such as the clock of a test cluster" });
-  return [
-    ...problems,
-    ...outOfRange("retryDelayMs", options.retryDelayMs, 1, MAX_TIMER_MS),
-    ...outOfRange("maxRetryDelayMs", options.maxRetryDelayMs, 1, MAX_TIMER_MS),
-  ];
-}
-
-export function outOfRange(option: string, value: unknown, min: number, max: number): ConfigProblem[] {
-  const isInRange = typeof value === "number" && Math.floor(value) === value && value >= min && value <= max;
-  return value === undefined || isInRange ? [] : [{ option, value, allowed: `a whole number from ${min} to ${max}` }];
+  return problems;
 }

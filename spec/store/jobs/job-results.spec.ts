@@ -1,0 +1,193 @@
+import { PassThrough } from "node:stream";
+import { NEVER, Subject, Subscription } from "rxjs";
+import { type JobContext, JobError, onSchedule, whileLeader } from "../../../lib/index.js";
+import { body, deposedIn, electedIn } from "../../support/events.js";
+import { FakeNode } from "../../support/fake-node.js";
+import { ManualClock } from "../../support/manual-clock.js";
+import { outcomeOf } from "../../support/memory-cluster.js";
+import { recorded } from "../../support/recorded.js";
+import { SessionCluster } from "../../support/session-cluster.js";
+
+let trace: string[];
+const onError = (error: unknown) => trace.push(error instanceof JobError ? error.reason : String(error));
+beforeEach(() => (trace = []));
+
+describe("what the job of whileLeader returns", () => {
+  let node: FakeNode;
+  let clock: ManualClock;
+  const start = (job: (context: JobContext) => unknown) => whileLeader(node, job as () => never, { clock, onError });
+  const sleep = (ms: number) => new Promise<void>((resolve) => clock.schedule(ms, resolve));
+  async function elect(term: number): Promise<void> {
+    if (term > 1) node.turn(...deposedIn(term - 1));
+    node.turn(
+      body("EntriesApplied", { to: { index: term - 1, term: term - 1 } }),
+      ...electedIn(term, { index: term, term }),
+    );
+    await clock.settle();
+  }
+  async function* ticks({ term }: JobContext): AsyncGenerator<number> {
+    trace.push(`start ${term}`);
+    try {
+      for (;;) yield await sleep(100).then(() => term);
+    } finally {
+      trace.push(`end ${term}`);
+    }
+  }
+
+  beforeEach(() => {
+    [node, clock] = [new FakeNode(), new ManualClock()];
+    node.turn(body("NodeStarted", { term: 0 }));
+  });
+
+  test("a generator runs without a subscriber, and the next run waits for its end", async () => {
+    const job = start(ticks);
+    await elect(1);
+    await elect(2);
+    expect(trace).toEqual(["start 1"]);
+    const late = recorded(job);
+    await clock.advance(200);
+    expect([trace, late.notes]).toEqual([["start 1", "end 1", "start 2"], [2]]);
+  });
+
+  test("a generator's error goes to its subscriber if it has one, and otherwise to onError", async () => {
+    function* failing(): Generator<string> {
+      yield "value";
+      throw new Error("no");
+    }
+    const { notes } = recorded(start(failing));
+    start(failing);
+    await elect(1);
+    await clock.advance(1_000);
+    expect([notes, trace]).toEqual([
+      ["value", "error: no"],
+      ["Error: no", "Error: no"],
+    ]);
+  });
+
+  test.each<[string, (end: () => void) => unknown]>([
+    ["a Subscription", (end) => new Subscription(end)],
+    ["an object with unsubscribe", (unsubscribe) => ({ unsubscribe })],
+    ["a function", (end) => end],
+  ])("%s ends the work with the leadership, and subscribers share the work", async (_, teardown) => {
+    const job = start(({ term }) => {
+      trace.push(`start ${term}`);
+      return teardown(() => trace.push(`end ${term}`));
+    });
+    await elect(1);
+    await clock.advance(100_000);
+    recorded(job);
+    recorded(job);
+    await elect(2);
+    await job.stop();
+    expect(trace).toEqual(["start 1", "end 1", "start 2", "end 2"]);
+  });
+
+  test("the next run waits for an async teardown, whose error is reported", async () => {
+    start(({ term }) => {
+      trace.push(`start ${term}`);
+      return () => sleep(100).then(() => Promise.reject(new Error("no")));
+    });
+    await elect(1);
+    await elect(2);
+    expect(trace).toEqual(["start 1"]);
+    await clock.advance(100);
+    expect(trace).toEqual(["start 1", "Error: no", "start 2"]);
+  });
+
+  test("a Subject is a stream, although it has unsubscribe", async () => {
+    const subject = new Subject<string>();
+    const { notes } = recorded(whileLeader(node, () => subject));
+    await elect(1);
+    subject.next("value");
+    expect(notes).toEqual(["value"]);
+  });
+
+  test.each([false, true])("anything else is reported once, and not run again (subscriber: %s)", async (subscribes) => {
+    const job = start(({ signal }) => {
+      signal.addEventListener("abort", () => trace.push("abort"));
+      return trace.push("start");
+    });
+    if (subscribes) job.subscribe({ error: onError });
+    await elect(1);
+    await clock.advance(100_000);
+    await elect(2);
+    expect(trace.toSorted()).toEqual(["abort", "badResult", "start"]);
+  });
+
+  test("stop reports a run that ignores its signal for ten seconds", async () => {
+    const job = start(() => sleep(20_000));
+    await elect(1);
+    const stopped = outcomeOf(job.stop());
+    await clock.advance(9_999);
+    expect(trace).toEqual([]);
+    await clock.advance(1);
+    expect([trace, stopped.state]).toEqual([["stuck"], "pending"]);
+  });
+
+  test("the compiler accepts a teardown", () => {
+    void (() => [whileLeader(node, () => NEVER.subscribe()), whileLeader(node, () => () => undefined)]);
+  });
+});
+
+describe("what a scheduled job returns", () => {
+  let cluster: SessionCluster;
+  beforeEach(async () => (cluster = await SessionCluster.started({ ids: ["a"] })));
+  afterEach(() => cluster.stop());
+
+  /** Starts a schedule for every tenth second, and waits for its first run. */
+  async function schedule(job: () => unknown) {
+    const { node, clock } = await cluster.leader();
+    const traced = () => (trace.push("run"), job());
+    const started = onSchedule(node, "*/10 * * * * *", traced, { clock, onError, catchUpMs: Infinity });
+    await cluster.until(() => trace.length > 0, "the first run");
+    return started;
+  }
+
+  test("a generator is read to its end", async () => {
+    await schedule(async function* () {
+      for (const word of ["one", "two"]) yield trace.push(await Promise.resolve(word));
+    });
+    expect(trace).toEqual(["run", "one", "two"]);
+  });
+
+  test("a Subscription keeps the next slot waiting, and is unsubscribed by the abort", async () => {
+    let subscription = Subscription.EMPTY;
+    const job = await schedule(() => (subscription = new Subscription(() => trace.push("end"))));
+    await cluster.clock.advance(15_000);
+    subscription.unsubscribe();
+    await cluster.clock.advance(100);
+    await job.stop();
+    expect(trace).toEqual(["run", "end", "run", "end"]);
+  });
+
+  test("a function is called before the next run, and when the job stops", async () => {
+    const job = await schedule(() => () => trace.push("end"));
+    await cluster.clock.advance(9_000);
+    expect(trace).toEqual(["run"]);
+    await cluster.clock.advance(1_100);
+    await job.stop();
+    expect(trace).toEqual(["run", "end", "run", "end"]);
+  });
+
+  test.each([
+    ["a number", 1],
+    ["an object", {}],
+    ["an array", [1]],
+    ["a function with a parameter", (word: string) => trace.push(word)],
+    ["the destination of a pipe", new PassThrough()],
+  ])("%s finishes the slot without a report", async (_, result) => {
+    await schedule(() => result);
+    await cluster.clock.advance(10_100);
+    expect(trace).toEqual(["run", "run"]);
+  });
+
+  test("a promise that keeps the next slot waiting for a minute is reported once", async () => {
+    await schedule(() => new Promise(() => undefined));
+    await cluster.clock.advance(69_900);
+    expect(trace).toEqual(["run"]);
+    await cluster.clock.advance(200);
+    expect(trace).toEqual(["run", "stuck"]);
+    await cluster.clock.advance(100_000);
+    expect(trace).toEqual(["run", "stuck"]);
+  });
+});
