@@ -37,6 +37,7 @@ export {
   ProposalIndeterminateError,
   ProposalRejectedError,
   RaftError,
+  ResultLostError,
   SessionExpiredError,
   StoppedError,
   StorageError,
@@ -120,15 +121,17 @@ export {
 export {
   type ActionsOptions,
   type CommittedAction,
-  type Reduced,
-  type Reducer,
-  replicatedMachine,
-  type ReplicatedMachine,
+  type Dispatched,
   type ReplicatedNode,
   ReplicatedStore,
 } from "./store/store.js";
-export { ClientSession, openSession, type OpenSessionOptions } from "./store/sessions/client-session.js";
-export type { SessionNode } from "./store/sessions/retry.js";
+export { type Reduced, type Reducer, replicatedMachine, type ReplicatedMachine } from "./store/replicated-machine.js";
+export {
+  ClientSession,
+  openSession,
+  type OpenSessionOptions,
+  type SessionNode,
+} from "./store/sessions/client-session.js";
 export type { ScheduleCommand, ScheduleProgress } from "./store/sessions/schedule-table.js";
 export {
   DEFAULT_SESSION_LIMITS,

@@ -1,14 +1,23 @@
-import type { Codec } from "./base/ports.js";
+import { type Clock, type Codec, systemClock } from "./base/ports.js";
 import { msgpackCodec } from "./codec/index.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
-import { memoryShares, type NodeOptions } from "./engine/options.js";
+import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "./engine/options.js";
+import { internalsOf } from "./events/internals.js";
+import type { ObservedNode } from "./events/operators.js";
 import { createNode, type ReadWrapper } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
-import { sessionCodec, withSessions } from "./store/sessions/session-machine.js";
+import { type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
+import {
+  sessionCodec,
+  type SessionCommand,
+  type SessionResult,
+  withSessions,
+} from "./store/sessions/session-machine.js";
 import type { SessionLimits } from "./store/sessions/session-table.js";
-import { type Reduced, type Reducer, replicatedMachine, type ReplicatedNode, ReplicatedStore } from "./store/store.js";
+import { type ReplicatedNode, ReplicatedStore } from "./store/store.js";
+import { waitingRead } from "./store/waiting-read.js";
 import type { TlsSource } from "./transport/tcp.js";
 
 /** The options of a node. The default codec is MessagePack. */
@@ -24,8 +33,15 @@ export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R,
  * await node.start();
  */
 export function createRaftNode<C, R, Q = never, A = never>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
+  return nodeOnAdapters(options);
+}
+
+function nodeOnAdapters<C, R, Q, A>(
+  options: RaftNodeOptions<C, R, Q, A>,
+  wrapRead?: ReadWrapper<C, R, Q, A>,
+): RaftNode<C, R, Q, A> {
   checkCreateOptions(options);
-  return createNode({ ...options, commandCodec: options.commandCodec ?? msgpackCodec<C>() });
+  return createNode({ ...options, commandCodec: options.commandCodec ?? msgpackCodec<C>(), wrapRead });
 }
 
 /** The options of a node that stores its data in files and communicates over TCP. */
@@ -120,10 +136,16 @@ type StoreNodeOptions<S, A> =
   | Omit<OpenNodeOptions<A, Reduced, void, S>, "stateMachine">
   | Omit<RaftNodeOptions<A, Reduced, void, S>, "stateMachine">;
 
-export interface OpenReplicatedOptions<S, A> {
+export interface OpenReplicatedOptions<S, A, R = never> {
   readonly node: StoreNodeOptions<S, A>;
   readonly reducer: Reducer<S, A>;
   readonly initial: S;
+  /**
+   * Computes the `value` that `dispatch` resolves with, from the state right after the action, the action, and the
+   * state before it. Runs on every node, unless the reducer has refused the action. Like the reducer, it must be
+   * deterministic. Return a small piece of plain data, because the cluster stores it in case the action is retried.
+   */
+  readonly result?: (state: S, action: A, previous: S) => R;
   /**
    * The version of the reducer, a whole number. Raise it when the reducer learns a new action. Every action carries the
    * version of the node that dispatched it. When a node reaches an action with a higher version than its own, it stops
@@ -152,25 +174,32 @@ export interface OpenReplicatedOptions<S, A> {
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.
  */
-export async function openReplicated<S, A>(
-  options: OpenReplicatedOptions<S, A>,
+export async function openReplicated<S, A, R = never>(
+  options: OpenReplicatedOptions<S, A, R>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
-): Promise<ReplicatedStore<S, A>> {
+): Promise<ReplicatedStore<S, A, R>> {
   checkStoreOptions(options);
-  const { reducer, initial, version = 0, stateCodec } = options;
-  const reduced = replicatedMachine(reducer, initial, stateCodec);
+  const { version = 0 } = options;
+  const reduced = storeMachine(options);
   const machine = withSessions(reduced, { ...options.sessions, version, resultCodec: msgpackCodec<Reduced>() });
-  const { clock, requestTimeoutMs, maxPendingReads, commandCodec = msgpackCodec<A>() } = options.node;
+  const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
+    options.node;
+  const { maxPendingProposals, commandCodec = msgpackCodec<A>() } = options.node;
   const nodeOptions = { ...options.node, stateMachine: machine, commandCodec: sessionCodec(commandCodec, version) };
   const announce = (created: ReplicatedNode<S, A>): void => {
     options.onCreated?.(created);
     onCreated?.(created);
   };
   const hasAdapters = ("storage" in nodeOptions || "transport" in nodeOptions) && !("dataDir" in nodeOptions);
-  const node = await (hasAdapters
-    ? started(createRaftNode(nodeOptions), announce)
-    : openRaftNode(nodeOptions, announce));
+  const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
+    waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
+  const node = hasAdapters ? nodeOnAdapters(nodeOptions, wrapRead) : await durableNode(nodeOptions, wrapRead);
+  await started(node, announce);
   const { maxPendingBytes } = memoryShares(options.node);
-  const limits = { requestTimeoutMs, maxPendingBytes, maxPendingReads };
-  return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, clock, ...limits });
+  const settings = { clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
+  return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, ...settings });
+}
+
+function clockOf({ metrics }: Pick<ObservedNode, "metrics">): Clock {
+  return internalsOf(metrics)?.clock ?? systemClock;
 }

@@ -1,5 +1,74 @@
 import { ConfigError, type ConfigProblem } from "./errors.js";
 
+/** The allowed values of an option, and its default. */
+export interface Rule<T> {
+  /** Completes the text "allowed: …" of the ConfigError. */
+  readonly allowed: string;
+  readonly accepts: (value: unknown) => boolean;
+  readonly default: T;
+}
+
+/** What `checked` returns for a table of rules. */
+export type Checked<Rules> = { readonly [K in keyof Rules]: Rules[K] extends Rule<infer T> ? T : never };
+
+/**
+ * Checks options against a table of rules, and returns them with their defaults.
+ * @param otherProblems problems of the other arguments, to be reported in the same error.
+ * @throws {ConfigError} that lists every unknown name and every wrong value.
+ * @example
+ * const { concurrency, onError } = checked(options, {
+ *   concurrency: whole({ min: 1 }, 64),
+ *   onError: oneOf(["throw", "emit"], "throw"),
+ * });
+ */
+export function checked<Rules extends Readonly<Record<string, Rule<unknown>>>>(
+  options: unknown,
+  rules: Rules,
+  otherProblems: readonly ConfigProblem[] = [],
+): Checked<Rules> {
+  const problems = unknownOptions(options, Object.keys(rules));
+  const settings: Record<string, unknown> = {};
+  for (const [option, { allowed, accepts, default: fallback }] of Object.entries(rules)) {
+    const value = (options as Readonly<Record<string, unknown>> | null)?.[option];
+    if (value !== undefined && !accepts(value)) problems.push({ option, value, allowed });
+    settings[option] = value === undefined ? fallback : value;
+  }
+  problems.push(...otherProblems);
+  if (problems.length > 0) throw new ConfigError(problems);
+  return settings as Checked<Rules>;
+}
+
+export function rule<T>(allowed: string, accepts: (value: unknown) => boolean, fallback: T): Rule<T> {
+  return { allowed, accepts, default: fallback };
+}
+
+/** For an option that is checked where it is used. */
+export function anything<T>(fallback: T): Rule<T> {
+  return rule("anything", () => true, fallback);
+}
+
+/** Without `max`, the number must be a safe integer. With `max: Infinity`, it may be Infinity. */
+export function whole<T extends number | undefined>(
+  { min, max }: { readonly min: number; readonly max?: number },
+  fallback: T,
+): Rule<number | T> {
+  const isInRange = (value: number): boolean => value >= min && value <= (max ?? Number.MAX_SAFE_INTEGER);
+  return rule(
+    max === undefined ? `a whole number of at least ${min}` : `a whole number from ${min} to ${max}`,
+    (value) => typeof value === "number" && Math.floor(value) === value && isInRange(value),
+    fallback,
+  );
+}
+
+export function positive(fallback: number): Rule<number> {
+  return rule("a number above 0", (value) => typeof value === "number" && value > 0, fallback);
+}
+
+export function oneOf<const T extends string>(values: readonly T[], fallback: T): Rule<T> {
+  const allowed = values.map((value) => `"${value}"`).join(" or ");
+  return rule(allowed, (value) => values.includes(value as T), fallback);
+}
+
 /**
  * Returns a problem for each key of `options` that is not in `knownNames`. Each problem suggests a similar known name,
  * if there is one. Also returns a problem if `options` is not an object.
@@ -34,10 +103,25 @@ export function refuseWithout(property: string, option: string, value: unknown, 
   if (!(property in Object(value))) throw new ConfigError([{ option, value, allowed }]);
 }
 
-/** @throws {ConfigError} if `node` lacks `property`, for example because the user passed a store or a promise. */
-export function refuseNonNode(node: unknown, property: string): void {
-  const allowed = "a Raft node; await the call that opens it, and for a replicated store, pass `store.node`";
-  refuseWithout(property, "node", node, allowed);
+/** A node, or the replicated store that has it. */
+export type NodeOrStore<N> = N | { readonly node: N };
+
+/**
+ * Returns the node of a store, or the node itself. A store is unwrapped even if it has `member` too, such as `events`.
+ * @throws {ConfigError} if the node lacks `member`, for example because the user passed a promise.
+ */
+export function nodeOf<N>(source: NodeOrStore<N>, member: keyof N & string): N {
+  const isNode = member in Object(source) && !isStore(source);
+  const node = isNode ? source : (source as { readonly node?: N } | null | undefined)?.node;
+  if (member in Object(node)) return node as N;
+  throw new ConfigError([
+    { option: "node", value: source, allowed: "a node or a store; await the call that opens it" },
+  ]);
+}
+
+/** True for a replicated store. Not `instanceof`, because the store may come from another copy of the package. */
+export function isStore(value: unknown): boolean {
+  return "dispatch" in Object(value) && "node" in Object(value);
 }
 
 /** Runs `check`. If it throws a ConfigError, adds the error's problems to `problems` and returns null. */

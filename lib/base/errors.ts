@@ -1,7 +1,10 @@
 import type { Configuration } from "../core/configuration.js";
-import type { LogIndex, NodeId } from "../core/entry.js";
+import type { LogIndex, NodeId, Term } from "../core/entry.js";
 
-/** The base class of all error classes that `rxraft` exports. */
+/**
+ * The base class of all error classes that `rxraft` exports. `instanceof` also recognises the errors of another copy of
+ * the package, such as the copy in another bundle of a Next.js application.
+ */
 export abstract class RaftError extends Error {
   /** Each class sets its name as a string literal, because a minifier renames classes. */
   abstract override readonly name: string;
@@ -47,10 +50,14 @@ export class ProposalIndeterminateError extends RaftError {
       | "leadershipLost"
       | "sessionExpired"
       | "resultLost",
-    { diagnosis, ...options }: ErrorOptions & { readonly diagnosis?: string | undefined } = {},
+    {
+      diagnosis,
+      advice = "look at the state before you retry, or use a session",
+      ...options
+    }: ErrorOptions & { readonly diagnosis?: string | undefined; readonly advice?: string } = {},
   ) {
     super(
-      `the proposal may or may not take effect (${reason}); look at the state before you retry, or use a session${diagnosis === undefined ? "" : `. Cause: ${diagnosis}`}`,
+      `the proposal may or may not take effect (${reason}); ${advice}${diagnosis === undefined ? "" : `. Cause: ${diagnosis}`}`,
       options,
     );
     this.diagnosis = diagnosis ?? null;
@@ -62,8 +69,11 @@ export class ProposalRejectedError extends RaftError {
   override readonly name = "ProposalRejectedError";
   readonly code = "RAFT_PROPOSAL_REJECTED";
 
-  constructor(readonly reason: string) {
-    super(`the proposal did not take effect (${reason}); it is safe to retry`);
+  constructor(
+    readonly reason: string,
+    advice = "it is safe to retry",
+  ) {
+    super(`the proposal did not take effect (${reason}); ${advice}`);
   }
 }
 
@@ -75,29 +85,54 @@ export class SessionExpiredError extends RaftError {
   constructor(
     readonly session: LogIndex,
     readonly reason: "expired" | "closed" = "expired",
+    message = `session ${session} ${reason === "closed" ? "is closed" : "has expired"}, so the command did not take effect; open a new session and propose it there`,
   ) {
-    super(
-      `session ${session} ${reason === "closed" ? "is closed" : "has expired"}, so the command did not take effect; open a new session and propose it there`,
-    );
+    super(message);
   }
 }
 
 /**
  * The reducer of a replicated store refused an action: it threw an exception or returned no state. The action is in the
- * log, but did not change the state.
+ * log, but did not change the state. `cause` is the reducer's exception.
  */
 export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";
   readonly code = "RAFT_ACTION_REFUSED";
 
-  constructor(readonly reason: string) {
-    super(`the reducer refused the action: ${reason}`);
+  constructor(
+    readonly reason: string,
+    options?: ErrorOptions,
+  ) {
+    super(`the reducer refused the action: ${reason}`, options);
+  }
+}
+
+/**
+ * An action has taken effect, but the store's `result` function threw or returned no plain data. `cause` is the
+ * exception. Don't dispatch the action again.
+ */
+export class ResultLostError extends RaftError {
+  override readonly name = "ResultLostError";
+  readonly code = "RAFT_RESULT_LOST";
+
+  constructor(
+    readonly index: LogIndex,
+    readonly term: Term,
+    options: ErrorOptions = {},
+  ) {
+    const why =
+      "cause" in options
+        ? `\`result\` failed: ${messageOf(options.cause)}`
+        : "\`result\` failed or is missing on another node";
+    super(`the action has taken effect, so don't dispatch it again; only its result is lost, because ${why}`, options);
   }
 }
 
 /**
  * A job could not run as planned. The job's `onError` receives this error. A slot is one scheduled run of a job.
- * - `stuck`: the previous run keeps running although its signal has aborted, so the next run can't start.
+ * - `stuck`: the previous run keeps running although its signal has aborted, so the next run can't start or the job
+ *   can't stop. Or a scheduled run has kept the next slot waiting for a minute.
+ * - `badResult`: the job of `whileLeader` has returned a value that can't end its work. The job does not run again.
  * - `skipped`: slots were skipped because they were overdue by more than `catchUpMs`.
  * - `gaveUp`: a slot has used up its `maxAttempts`.
  * - `unrecorded`: the node could not record in the log that a slot has finished, so the slot may run again.
@@ -109,7 +144,7 @@ export class JobError extends RaftError {
   readonly code = "RAFT_JOB";
 
   constructor(
-    readonly reason: "stuck" | "skipped" | "gaveUp" | "unrecorded" | "clock",
+    readonly reason: "stuck" | "badResult" | "skipped" | "gaveUp" | "unrecorded" | "clock",
     message: string,
   ) {
     super(message);
@@ -360,6 +395,48 @@ export class FatalError extends RaftError {
   ) {
     const { cause } = options;
     super(`${operation} failed: ${messageOf(cause)}. The node has stopped and acknowledges nothing more`, options);
+  }
+}
+
+recogniseAcrossCopies({
+  RaftError,
+  NotLeaderError,
+  ProposalIndeterminateError,
+  ProposalRejectedError,
+  SessionExpiredError,
+  ActionRefusedError,
+  ResultLostError,
+  JobError,
+  OutdatedError,
+  OverloadedError,
+  CommandTooLargeError,
+  TimeoutError,
+  StoppedError,
+  StorageError,
+  StorageFullError,
+  CorruptLogError,
+  TransportError,
+  EncodingError,
+  ConfigError,
+  MembershipChangeError,
+  TransferError,
+  FatalError,
+});
+
+/**
+ * Marks each class with a symbol that all copies of the package share, and lets `instanceof` look for this mark. An
+ * application's subclass inherits the test but has no mark of its own, so it gets the ordinary `instanceof`.
+ */
+function recogniseAcrossCopies(classes: Readonly<Record<string, { readonly prototype: object }>>): void {
+  for (const [name, type] of Object.entries(classes)) {
+    const mark = Symbol.for(`rxraft.${name}`);
+    Object.defineProperty(type.prototype, mark, { value: true });
+    Object.defineProperty(type, Symbol.hasInstance, {
+      value(this: unknown, value: unknown): boolean {
+        if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value);
+        return typeof value === "object" && value !== null && mark in value;
+      },
+    });
   }
 }
 

@@ -2,8 +2,19 @@ import { type CallOptions, listen, timeoutOf } from "./call.js";
 import { TimeoutError } from "./errors.js";
 import type { CallSignal, Clock } from "./ports.js";
 
-/** The time limit and the abort signal of a call. They apply to the whole call, with all its attempts and pauses. */
+/** The time limit and the abort signal of a call. They apply to the whole call, with all its waits and attempts. */
 export interface Limits {
+  /** The name of the call in its errors. */
+  readonly operation:
+    | "dispatch"
+    | "read"
+    | "propose"
+    | "openSession"
+    | "keepAlive"
+    | "close"
+    | "schedule"
+    | "takeSnapshot"
+    | "exportSnapshot";
   /** The end of the time limit, in monotonic ms. */
   readonly deadline: number;
   readonly timeoutMs: number;
@@ -15,7 +26,8 @@ export interface Limits {
  * @throws {ConfigError} if `timeoutMs` is not above 0.
  * @throws the signal's reason if the signal is aborted.
  */
-export function limitsFrom(
+export function limitsOf(
+  operation: Limits["operation"],
   options: CallOptions,
   defaultMs: number,
   clock: Clock,
@@ -24,7 +36,7 @@ export function limitsFrom(
   const timeoutMs = timeoutOf(options, defaultMs, knownNames);
   const { signal } = options;
   signal?.throwIfAborted();
-  return { deadline: clock.now() + timeoutMs, timeoutMs, signal };
+  return { operation, deadline: clock.now() + timeoutMs, timeoutMs, signal };
 }
 
 /**
@@ -34,9 +46,8 @@ export function limitsFrom(
  */
 export function within<T>(
   work: Promise<T>,
-  { deadline, timeoutMs, signal }: Limits,
+  { operation, deadline, timeoutMs, signal }: Limits,
   clock: Clock,
-  operation: string,
   diagnose: () => string,
 ): Promise<T> {
   return new Promise((resolve, reject) => {

@@ -12,6 +12,8 @@ export interface NodeInternals {
   readonly clock: Clock;
   readonly lease: Pick<LeaseWatch, "leadership" | "check">;
   readonly failures: ListenerFailures;
+  /** True if the state machine has `notices`, as one from `withSessions` has. */
+  readonly hasSessions: boolean;
 }
 
 /** A registered symbol, because a process may have several copies of rxraft. */

@@ -9,7 +9,7 @@ import {
 } from "../base/call.js";
 import { closeChunks } from "../base/chunks.js";
 import { ConfigError, StoppedError, StorageError } from "../base/errors.js";
-import { type Limits, limitsFrom, within } from "../base/limits.js";
+import { type Limits, limitsOf, within } from "../base/limits.js";
 import {
   type Clock,
   type Committed,
@@ -87,7 +87,6 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
-  readonly scheduleNames: Set<string> | null;
 
   private readonly resolved: ResolvedOptions;
   private readonly clock: Clock;
@@ -105,7 +104,6 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const { resolved, clock, pace } = placement;
     const { reporter, onUnhandledError, wrapRead } = options;
     this.id = resolved.core.id;
-    this.scheduleNames = options.stateMachine.notices === undefined ? null : new Set();
     this.resolved = resolved;
     this.clock = clock;
     this.pending = new PendingCalls(resolved.limits, clock);
@@ -113,8 +111,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
     const backend = placement.backendFor(stream);
     const lease = new LeaseWatch(stream, clock, (term) => backend.leaseDeadline(term));
+    const hasSessions = options.stateMachine.notices !== undefined;
     const views = viewsOf(stream);
-    attachInternals(stream.metrics, { clock, lease, failures: stream.failures });
+    attachInternals(stream.metrics, { clock, lease, failures: stream.failures, hasSessions });
     this.stream = stream;
     this.backend = backend;
     this.events = stream.events;
@@ -207,23 +206,21 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   async takeSnapshot(options: CallOptions = {}): Promise<SnapshotMeta> {
-    return this.snapshotWithin(limitsFrom(options, SNAPSHOT_TIMEOUT_MS, this.clock), "takeSnapshot");
+    return this.snapshotWithin(limitsOf("takeSnapshot", options, SNAPSHOT_TIMEOUT_MS, this.clock));
   }
 
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
-    const limits = limitsFrom(options, SNAPSHOT_TIMEOUT_MS, this.clock, READ_OPTIONS);
+    const limits = limitsOf("exportSnapshot", options, SNAPSHOT_TIMEOUT_MS, this.clock, READ_OPTIONS);
     await this.read(NO_QUERY as Q, options);
     // If a snapshot began before the read and is still being taken, the first call returns that old snapshot. The second
     // call always returns a snapshot that is new enough.
-    await this.snapshotWithin(limits, "exportSnapshot");
-    await this.snapshotWithin(limits, "exportSnapshot");
+    await this.snapshotWithin(limits);
+    await this.snapshotWithin(limits);
     const opening = this.backend.readSnapshot();
-    const snapshot = await within(opening, limits, this.clock, "exportSnapshot", slowSnapshot).catch(
-      (error: unknown) => {
-        opening.then((late) => late && closeChunks(late.chunks)).catch(() => undefined); // the caller has its error
-        throw error;
-      },
-    );
+    const snapshot = await within(opening, limits, this.clock, slowSnapshot).catch((error: unknown) => {
+      opening.then((late) => late && closeChunks(late.chunks)).catch(() => undefined); // the caller has its error
+      throw error;
+    });
     if (snapshot === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
     return snapshot;
   }
@@ -251,9 +248,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     }
   }
 
-  private snapshotWithin(limits: Limits, operation: string): Promise<SnapshotMeta> {
+  private snapshotWithin(limits: Limits): Promise<SnapshotMeta> {
     const taking = this.running().ask({ type: "snapshot" }, undefined) as Promise<SnapshotMeta>;
-    return within(taking, limits, this.clock, operation, slowSnapshot);
+    return within(taking, limits, this.clock, slowSnapshot);
   }
 
   private async finish(): Promise<void> {

@@ -27,7 +27,8 @@ export interface TestNodesOptions<C, R, Q = never, A = never> extends CommonOpti
   readonly stateMachine: (id: NodeId) => StateMachine<C, R, Q, A>;
 }
 
-export interface TestStoresOptions<S, A> extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A>, "node"> {}
+export interface TestStoresOptions<S, A, R = never>
+  extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A, R>, "node"> {}
 
 /**
  * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. While a method such as
@@ -102,15 +103,14 @@ export async function openTestNodes<C, R, Q = never, A = never>(
  * await using cluster = await openTestStores({ reducer: (sum, by: number) => sum + by, initial: 0 });
  * await cluster.member('b').dispatch(1);
  */
-export async function openTestStores<S, A>(
-  options: TestStoresOptions<S, A>,
-): Promise<TestCluster<ReplicatedStore<S, A>>> {
+export async function openTestStores<S, A, R = never>(
+  options: TestStoresOptions<S, A, R>,
+): Promise<TestCluster<ReplicatedStore<S, A, R>>> {
   const { ids: _ids, node, ...store } = options;
-  return MemoryCluster.open(options, (wiring) => openReplicated<S, A>({ ...store, node: { ...node, ...wiring } }));
+  return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
 }
 
-type HasMetrics = Pick<RaftNode<never, never>, "metrics">;
-type Member = (HasMetrics | { readonly node: HasMetrics }) & { stop(): Promise<void> };
+type Member = Pick<RaftNode<never, never>, "metrics" | "stop">;
 
 /** A wait fails after this many election timeouts. */
 const MAX_TIMEOUTS = 30;
@@ -171,7 +171,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   async caughtUp(): Promise<void> {
-    const leader = metricsOf(await this.leader());
+    const leader = (await this.leader()).metrics.value;
     const { index } = leader.committed;
     const behind = (): NodeId[] =>
       this.#connectedTo(leader).flatMap(({ nodeId, applied }) => (applied.index < index ? [nodeId] : []));
@@ -268,16 +268,12 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   #running(): RaftMetrics[] {
-    return this.members.map(metricsOf).filter(({ runningState }) => runningState === "running");
+    return this.members.map(({ metrics }) => metrics.value).filter(({ runningState }) => runningState === "running");
   }
 
   #checkId(id: NodeId): void {
     if (!this.ids.includes(id)) throw new ConfigError([{ option: "id", value: id, allowed: this.ids.join(", ") }]);
   }
-}
-
-function metricsOf(member: Member): RaftMetrics {
-  return ("node" in member ? member.node : member).metrics.value;
 }
 
 function isListOfIds(ids: unknown): boolean {

@@ -1,17 +1,13 @@
-import { firstValueFrom, isObservable, lastValueFrom, Observable, takeUntil } from "rxjs";
+import { concat, isObservable, Observable, Subscription } from "rxjs";
 import { type Applied, type CallOptions, MAX_TIMER_MS } from "../../base/call.js";
-import { unknownOptions } from "../../base/check.js";
-import {
-  ConfigError,
-  JobError,
-  NotLeaderError,
-  OverloadedError,
-  ProposalIndeterminateError,
-  ProposalRejectedError,
-  StoppedError,
-  TimeoutError,
-} from "../../base/errors.js";
+import { anything, checked, nodeOf, type NodeOrStore, whole } from "../../base/check.js";
+import { ConfigError, JobError } from "../../base/errors.js";
+import type { Limits } from "../../base/limits.js";
+import { internalsOf } from "../../events/internals.js";
+import { checkLease } from "../../events/leadership.js";
+import type { ServerMetrics } from "../../events/metrics.js";
 import { aborted, type ObservedNode } from "../../events/operators.js";
+import { Retrier } from "../retry.js";
 import {
   isScheduleName,
   MAX_NAME_LENGTH,
@@ -19,6 +15,7 @@ import {
   type ScheduleProgress,
 } from "../sessions/schedule-table.js";
 import type { SessionResult } from "../sessions/session-machine.js";
+import { classify, completion, iterate } from "./job-result.js";
 import { Slots } from "./slots.js";
 import {
   isAbort,
@@ -30,15 +27,15 @@ import {
   JobRunner,
   type JobSettings,
   jobSettings,
-  nodeOf,
-  outOfRange,
 } from "./while-leader.js";
 
 /** The node of a replicated store, or a node whose state machine was created with `withSessions`. */
 export interface ScheduleNode extends ObservedNode {
   readonly propose: (command: ScheduleCommand, options?: CallOptions) => Promise<Applied<SessionResult<unknown>>>;
+  /** Tells a schedule of a new leader. Default: `metrics`. */
+  readonly serverMetrics?: Observable<ServerMetrics>;
   /**
-   * The names of this node's schedules; null if its state machine was not created with `withSessions`.
+   * The names of this node's schedules, if the node keeps them itself; null if its state machine has no sessions.
    * @internal
    */
   readonly scheduleNames?: Set<string> | null;
@@ -74,7 +71,14 @@ export interface ScheduleOptions extends JobOptions {
   readonly handoverMs?: number;
 }
 
-const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs", "handoverMs"] as const;
+const OPTIONS = {
+  ...JOB_OPTIONS,
+  name: anything(undefined), // `onSchedule` checks these two, together with the expression
+  timeZone: anything(undefined),
+  maxAttempts: whole({ min: 1, max: Infinity }, 5),
+  catchUpMs: whole({ min: 0, max: Infinity }, 60_000),
+  handoverMs: whole({ min: 0, max: MAX_TIMER_MS }, 5_000),
+};
 
 /**
  * Runs a job on a cron schedule. Call this function on every node; only the leader runs the job. Each scheduled time is
@@ -84,7 +88,10 @@ const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs",
  * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. If the job returns
  * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, the job must
  * throw, for example by calling `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError`
- * when slots are skipped or given up.
+ * when slots are skipped or given up, or when a run has kept the next slot waiting for a minute.
+ *
+ * A run lasts until the promise, Observable, generator or Subscription that the job returns has ended. If the job returns
+ * a function, the slot is finished at once, and the function is called before the next run or when the leadership ends.
  *
  * @param expression five fields from minute to weekday, optionally preceded by a field for seconds.
  * @throws {ConfigError} if an argument is wrong, the state machine has no sessions, or the name is in use on this node.
@@ -92,37 +99,36 @@ const OPTIONS = [...JOB_OPTIONS, "name", "timeZone", "maxAttempts", "catchUpMs",
  * onSchedule(store, '0 3 * * *', ({ slot, signal }) => sendReport(slot, signal), { name: 'report' });
  */
 export function onSchedule(
-  node: ScheduleNode | { readonly node: ScheduleNode },
+  source: NodeOrStore<ScheduleNode>,
   expression: string,
   job: (context: SlotContext) => unknown,
   options: ScheduleOptions = {},
 ): Job {
-  const { name = expression, timeZone = "UTC", maxAttempts = 5, catchUpMs = 60_000, handoverMs = 5_000 } = options;
+  const { name = expression, timeZone = "UTC" } = options;
   const slots = new Slots(expression, timeZone);
-  const problems = [
-    ...unknownOptions(options, OPTIONS),
-    ...jobProblems(node, job, options),
-    ...outOfRange("maxAttempts", maxAttempts, 1, Infinity),
-    ...outOfRange("catchUpMs", catchUpMs, 0, Infinity),
-    ...outOfRange("handoverMs", handoverMs, 0, MAX_TIMER_MS),
-    ...(isScheduleName(name) ? [] : [{ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` }]),
-  ];
-  if (problems.length > 0) throw new ConfigError(problems);
-
-  const releaseName = reserveName(nodeOf(node), name);
-  const settings = { ...jobSettings(`the schedule "${name}"`, options), name, maxAttempts, catchUpMs, handoverMs };
-  const schedule = new Schedule(nodeOf(node), slots, job, settings);
-  const runner = new JobRunner(nodeOf(node), (context) => schedule.lead(context), settings);
+  const problems = jobProblems(source, job);
+  if (!isScheduleName(name))
+    problems.push({ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` });
+  const given = checked(options, OPTIONS, problems);
+  const node = nodeOf(source, "events");
+  const releaseName = reserveName(node, name);
+  const settings = { ...given, ...jobSettings(`the schedule "${name}"`, given), name };
+  const schedule = new Schedule(node, slots, job, settings);
+  const runner = new JobRunner(node, (context) => schedule.lead(context), settings);
   let stopped: Promise<void> | undefined;
   return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
 }
+
+/** The names of a node's schedules are kept on the node, where every copy of the package finds them. */
+const NAMES = Symbol.for("rxraft.scheduleNames");
 
 /**
  * Reserves a name on this node, and returns a function that releases it. Names must be unique, or two schedules would
  * share one progress record and both run each slot.
  */
-function reserveName(node: ScheduleNode, name: string): () => void {
-  const names = node.scheduleNames ?? null;
+function reserveName(node: ScheduleNode & { [NAMES]?: Set<string> }, name: string): () => void {
+  const names =
+    internalsOf(node.metrics)?.hasSessions === true ? (node[NAMES] ??= new Set()) : (node.scheduleNames ?? null);
   if (names === null) throw noSessionsError(node);
   if (names.has(name))
     throw new ConfigError([{ option: "name", value: name, allowed: "a name that no other schedule of this node has" }]);
@@ -141,25 +147,23 @@ type Settings = JobSettings & Required<Pick<ScheduleOptions, "name" | "maxAttemp
 const CLOCK_CHECK_MS = 10_000;
 /** If the last finished slot is more than this far in the future, the schedule reports that a clock is wrong. */
 const MAX_CLOCK_DIFFERENCE_MS = 60_000;
-/** The pause before a command is proposed again. */
-const REPEAT_MS = 100;
+/** The first pause before a new leader looks again whether the former leader has finished its slot. */
+const LOOK_AGAIN_MS = 100;
+/** The time limit of the first attempt to record a command. */
+const ATTEMPT_MS = 5_000;
 /** A node that has lost its leadership gives up recording a slot as finished after trying for this long. */
 const FINISH_MS = 5_000;
-/** Errors after which a retry may succeed, on this node or on the next leader. */
-const TEMPORARY_ERRORS = [
-  NotLeaderError,
-  OverloadedError,
-  ProposalIndeterminateError,
-  ProposalRejectedError,
-  StoppedError,
-  TimeoutError,
-];
+/** If a run has kept the next slot waiting for this long, `onError` receives a `JobError`. */
+const OVERRUN_MS = 60_000;
 
 /** One schedule on one node. */
 class Schedule {
   private readonly createdAt: number;
+  private readonly retrier: Retrier;
   /** The last slot whose job has returned on this node. The cluster may not have recorded it as finished yet. */
   private completedSlot: number | null = null;
+  /** Ends the work of the last run, if the job has returned a function for this. */
+  private teardown: (() => unknown) | null = null;
 
   constructor(
     private readonly node: ScheduleNode,
@@ -167,11 +171,21 @@ class Schedule {
     private readonly job: (context: SlotContext) => unknown,
     private readonly settings: Settings,
   ) {
+    const { metrics, serverMetrics = metrics } = node;
+    this.retrier = new Retrier({ metrics, serverMetrics }, settings.clock, ATTEMPT_MS);
     this.createdAt = Math.floor(settings.clock.wallTime());
   }
 
   /** Runs slots while this node leads, until the signal aborts. */
   async lead(context: JobContext): Promise<void> {
+    try {
+      await this.runSlots(context);
+    } finally {
+      await this.tearDown();
+    }
+  }
+
+  private async runSlots(context: JobContext): Promise<void> {
     const { signal } = context;
     let progress = await this.takeOver(signal);
     while (!signal.aborted) {
@@ -196,7 +210,7 @@ class Schedule {
   private async takeOver(signal: AbortSignal): Promise<ScheduleProgress> {
     const { clock, name, handoverMs } = this.settings;
     const deadline = clock.now() + handoverMs;
-    for (let pauseMs = REPEAT_MS; ; pauseMs *= 2) {
+    for (let pauseMs = LOOK_AGAIN_MS; ; pauseMs *= 2) {
       const progress = await this.record({ type: "openSchedule", name, slot: this.createdAt }, signal);
       if (progress.attempt === 0 || progress.slot === this.completedSlot || clock.now() >= deadline) return progress;
       await this.pause(Math.min(pauseMs, deadline - clock.now()), signal);
@@ -226,7 +240,9 @@ class Schedule {
   private async run(slot: number, attempt: number, context: JobContext): Promise<ScheduleProgress> {
     const { name, maxAttempts, report, retryDelayMs } = this.settings;
     const { signal, term } = context;
+    await this.tearDown();
     const progress = await this.record({ type: "startSlot", name, slot, attempt, term }, signal);
+    checkLease(this.node); // another job may have blocked the thread since the slot was recorded
     if (signal.aborted || progress.slot !== slot || progress.attempt !== attempt || progress.term !== term)
       return progress;
     try {
@@ -246,19 +262,56 @@ class Schedule {
    */
   private async callJob(context: SlotContext): Promise<void> {
     const controller = new AbortController();
-    const abort = (): void => controller.abort(context.signal.reason);
+    const warning = this.warnIfOverrunning(context.slot.getTime());
+    const abort = (): void => {
+      warning.unsubscribe();
+      controller.abort(context.signal.reason);
+    };
     context.signal.addEventListener("abort", abort);
     try {
-      const result = await this.job({ ...context, signal: controller.signal });
-      if (!isObservable(result)) return;
-      controller.signal.throwIfAborted();
-      await lastValueFrom(result.pipe(takeUntil(aborted(controller.signal))), { defaultValue: null });
+      await this.endOf(this.job({ ...context, signal: controller.signal }), controller.signal);
     } catch (error) {
       abort();
       throw error;
     } finally {
+      warning.unsubscribe();
       context.signal.removeEventListener("abort", abort);
     }
+  }
+
+  /** Waits for the work that the job has returned. A result that stands for no work, such as a number, is ignored. */
+  private async endOf(returned: unknown, signal: AbortSignal): Promise<void> {
+    const result = classify(returned);
+    if (result.kind === "promise") {
+      const value = await result.promise;
+      if (isObservable(value)) await completion(value, signal);
+    } else if (result.kind === "observable") await completion(result.values, signal);
+    else if (result.kind === "iterator") await iterate(result.iterable, signal);
+    else if (result.kind === "teardown") {
+      const { end, onEnded } = result;
+      if (onEnded !== null)
+        await completion(new Observable((subscriber) => onEnded(() => subscriber.complete())), signal).finally(end);
+      // A function that needs arguments is no teardown, but the return value of a chainable call.
+      else if (end.length === 0) this.teardown = end;
+    }
+  }
+
+  private async tearDown(): Promise<void> {
+    const { teardown } = this;
+    this.teardown = null;
+    try {
+      await teardown?.();
+    } catch (error) {
+      this.settings.report(error);
+    }
+  }
+
+  /** The run is not aborted: only the job knows whether its work can be abandoned. */
+  private warnIfOverrunning(slot: number): Subscription {
+    const now = this.settings.clock.wallTime();
+    const delayMs = Math.ceil(Math.min(this.slots.after(now) - now + OVERRUN_MS, MAX_TIMER_MS));
+    const text = `is stuck: the run for ${iso(slot)} has not ended after ${delayMs} ms, and later slots wait for it; give the job's calls a time limit`;
+    return new Subscription(this.settings.clock.schedule(delayMs, () => this.report("stuck", text)));
   }
 
   /**
@@ -266,44 +319,36 @@ class Schedule {
    * repeat the slot.
    */
   private async finish(slot: number, signal: AbortSignal): Promise<ScheduleProgress> {
-    const { clock, name } = this.settings;
-    const deadline = clock.now() + FINISH_MS;
-    do {
-      const progress = await this.propose({ type: "finishSlot", name, slot }, { timeoutMs: FINISH_MS });
-      if (progress !== null) return progress;
-      await this.pause(REPEAT_MS);
-    } while (!signal.aborted || (clock.now() < deadline && this.node.metrics.value.runningState === "running"));
-    const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
-    throw new JobError("unrecorded", message);
-  }
-
-  /** Proposes a command until it is applied. @throws the signal's reason. */
-  private async record(command: ScheduleCommand, signal: AbortSignal): Promise<ScheduleProgress> {
-    for (;;) {
-      const progress = await this.propose(command, { signal });
-      if (progress !== null) return progress;
-      await this.pause(REPEAT_MS, signal);
-    }
-  }
-
-  /** Returns null after a temporary error. */
-  private async propose(command: ScheduleCommand, options: CallOptions): Promise<ScheduleProgress | null> {
+    const { name } = this.settings;
+    const givingUp = new AbortController();
+    const watch = concat(this.delay(FINISH_MS), aborted(signal)).subscribe({ error: () => givingUp.abort() });
     try {
-      const { value } = await this.node.propose(command, options);
-      if (value?.type === "schedule") return value;
+      return await this.record({ type: "finishSlot", name, slot }, givingUp.signal);
     } catch (error) {
-      if (TEMPORARY_ERRORS.some((kind) => error instanceof kind)) return null;
-      throw error;
+      if (!givingUp.signal.aborted && this.node.metrics.value.runningState === "running") throw error;
+      const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
+      throw new JobError("unrecorded", message);
+    } finally {
+      watch.unsubscribe();
     }
-    throw noSessionsError(this.node);
+  }
+
+  /** Proposes a command until it is applied, or the signal aborts. */
+  private async record(command: ScheduleCommand, signal: AbortSignal): Promise<ScheduleProgress> {
+    const limits: Limits = { operation: "schedule", deadline: Infinity, timeoutMs: Infinity, signal };
+    const { result } = await this.retrier.retry((attempt) => this.node.propose(command, attempt), limits);
+    if (result.value?.type !== "schedule") throw noSessionsError(this.node);
+    return result.value;
   }
 
   /** @throws the signal's reason. */
-  private pause(delayMs: number, signal?: AbortSignal): Promise<void> {
-    const elapsed = new Observable<void>((subscriber) =>
-      this.settings.clock.schedule(delayMs, () => subscriber.next()),
-    );
-    return firstValueFrom(elapsed.pipe(takeUntil(aborted(signal))));
+  private pause(delayMs: number, signal: AbortSignal): Promise<void> {
+    return completion(this.delay(delayMs), signal);
+  }
+
+  /** Completes after `delayMs`. */
+  private delay(delayMs: number): Observable<never> {
+    return new Observable((subscriber) => this.settings.clock.schedule(delayMs, () => subscriber.complete()));
   }
 
   private report(reason: JobError["reason"], text: string): void {
