@@ -170,7 +170,7 @@ describe("onSchedule", () => {
   test("a full disk delays the record of a slot's end, and the slot does not run again", async () => {
     const propose = jest.spyOn((await cluster.leader()).node, "propose");
     const full = new StorageFullError("the disk is full");
-    schedule({}, () => runs.length > 1 || propose.mockRejectedValueOnce(full));
+    schedule({}, () => void (runs.length > 1 || propose.mockRejectedValueOnce(full)));
     await goTo(1);
     await goTo(2);
     expect([runs, errors]).toEqual([["1/1", "2/1"], [String(full)]]);
