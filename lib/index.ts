@@ -19,6 +19,7 @@ export {
   type RaftEvent,
   type ReplicationState,
   type Role,
+  type UnfitReason,
 } from "./core/events.js";
 export type { CoreOptions } from "./core/options.js";
 export {

@@ -1,6 +1,8 @@
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
+import type { UnfitReason } from "../core/events.js";
 import type { RaftMetrics } from "../events/metrics.js";
+import { describeUnfit } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
 import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
@@ -23,6 +25,8 @@ interface NodeStatus {
   readonly reachable: boolean;
   /** The reason why the node is not reachable; null if it is reachable. */
   readonly error: string | null;
+  /** Why the node is unfit; null if it is fit, is not reachable, or is too old to say. */
+  readonly unfitReason: UnfitReason | null;
 }
 
 export const statusCommand: ClientCommand = {
@@ -115,12 +119,13 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     http: endpoint,
     reachable: true,
     error: null,
+    unfitReason: metrics.unfitReason ?? null,
   };
 }
 
 function unreachable(id: string, role: string, address: string | null, http: string | null, error: string): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
-  return { id, role, ...unknown, address, http, reachable: false, error };
+  return { id, role, ...unknown, address, http, reachable: false, error, unfitReason: null };
 }
 
 const COLUMNS = [
@@ -158,6 +163,8 @@ function cellsOf(node: NodeStatus, style: Style): string[] {
     if (column === "role")
       return style(node.role === "leader" ? "good" : node.reachable || node.http === null ? "plain" : "bad", node.role);
     if (column === "reachable" && node.http === null) return style("dim", `not asked: ${node.error ?? ""}`);
+    if (column === "reachable" && node.unfitReason !== null)
+      return style("bad", `yes, but ${describeUnfit(node.unfitReason)}`);
     if (column === "reachable") return node.reachable ? "yes" : style("bad", `no: ${node.error ?? ""}`);
     return String(node[column] ?? "-");
   });

@@ -55,8 +55,8 @@ const PAUSED_TIMEOUTS = 5;
  * True if this server's elections are paused, but it has waited so long for a leader that it campaigns anyway. It must
  * do so, because it may be the only running voter whose log is new enough to win (§5.4.1).
  *
- * This function still returns true after the server has become leader. `transfer.ts` then hands leadership to another
- * voter as soon as possible.
+ * This function still returns true after the server has become leader. Such a leader is unfit (see `fitness.ts`), so it
+ * hands over as soon as possible.
  */
 export function isLastResort(raft: RaftState): boolean {
   return raft.pausedTimeouts > PAUSED_TIMEOUTS;

@@ -64,6 +64,14 @@ export interface EventBodies {
    */
   PeersIgnored: { readonly message: string };
   RoleChanged: { readonly from: Role; readonly to: Role; readonly reason: RoleChangeReason };
+  /**
+   * The node can't serve well. It declines leadership, hands over if it leads and a fit voter can take over, refuses
+   * the calls that it can't answer, and is not ready. It still votes and stores entries. The event is repeated if the
+   * reason changes. A sole voter is never unfit.
+   */
+  NodeUnfit: { readonly reason: UnfitReason };
+  /** The node is fit again after `NodeUnfit`. */
+  NodeFit: object;
   /** The node failed. It acknowledges nothing from now on. */
   FatalErrorRaised: { readonly operation: string; readonly error: string };
   NodeStopped: { readonly reason: "requested" | "fatalError" };
@@ -388,6 +396,29 @@ export type RoleChangeReason =
   | "requested"
   | "stopped"
   | "fatalError";
+
+/**
+ * Why a node is unfit. If several reasons apply, the first one in this list is reported. A minor version may add
+ * reasons.
+ *
+ * - `outdated`: the log needs a newer version of the state machine.
+ * - `storageFull`: the disk is full.
+ * - `storageStalled`: a write has been waiting for `storageStallMs`.
+ * - `applicationHung`: the application's thread has stopped answering.
+ * - `applicationBehind`: so much waits for the application's thread that the node takes no more entries.
+ * - `replaying`: the node has restarted, and is still applying a long log.
+ * - `lagging`: committed entries wait for the state machine for more than 5 s.
+ * - `electionsPaused`: the node leads only because no other voter could win, although its elections are paused.
+ */
+export type UnfitReason =
+  | "outdated"
+  | "storageFull"
+  | "storageStalled"
+  | "applicationHung"
+  | "applicationBehind"
+  | "replaying"
+  | "lagging"
+  | "electionsPaused";
 
 /** Why a leadership ended. */
 export type LeadershipLossReason =

@@ -1,12 +1,13 @@
 /**
  * A server with a full disk still votes, replicates and confirms reads. Writes that don't fit simply wait for space, so
  * a full disk is as safe as a slow one. The rules in this file only keep callers from waiting for space: they refuse
- * proposals, and transfer leadership away from a leader whose disk is full.
+ * proposals. A full disk also makes a server unfit (see `fitness.ts`).
  */
 import { quorumReached } from "./configuration.js";
+import { judgeFitness } from "./fitness.js";
 import type { PeerProgress } from "./progress.js";
 import type { LeaderState, RaftState } from "./state.js";
-import { bestSuccessor, handleTransfer } from "./transfer.js";
+import { bestSuccessor } from "./transfer.js";
 import type { StorageSpaceInput } from "./turn.js";
 
 export function handleStorageSpace(raft: RaftState, { error }: StorageSpaceInput): void {
@@ -14,6 +15,7 @@ export function handleStorageSpace(raft: RaftState, { error }: StorageSpaceInput
   raft.isStorageFull = error !== null;
   const { term } = raft;
   raft.emit(error === null ? { type: "StorageFreed", term } : { type: "StorageFull", term, error });
+  judgeFitness(raft);
 }
 
 /**
@@ -30,20 +32,6 @@ export function fullStorageRefusal(raft: RaftState): "storageFull" | "transferri
   return bestSuccessor(raft, leadership) === null ? "storageFull" : "transferring";
 }
 
-/**
- * Transfers leadership away from a leader with a full disk, but only once a quorum has stored the whole log and still
- * has space.
- *
- * The successor needs the votes of a quorum, and a voter with a full disk may be unable to store its vote. Disks of the
- * same size tend to fill up together, so the election could fail. The cluster would then have no leader, and could not
- * even serve reads.
- */
-export function transferFromFullStorage(raft: RaftState, leadership: LeaderState): void {
-  if (!raft.isStorageFull || raft.transfer !== null || leadership.isLeaseVoid) return;
-  if (!hasQuorumWithSpace(raft, leadership, raft.log.last.index) || bestSuccessor(raft, leadership) === null) return;
-  handleTransfer(raft, { type: "transfer", id: 0, to: null, timeoutMs: raft.options.electionTimeoutMaxMs });
-}
-
 function hasFullPeer({ peers }: LeaderState): boolean {
   for (const peer of peers.values()) if (peer.isStorageFull) return true;
   return false;
@@ -53,7 +41,7 @@ function hasFullPeer({ peers }: LeaderState): boolean {
  * True if a quorum has disk space. A peer counts only if it has answered recently and has stored the log through index
  * `through`.
  */
-function hasQuorumWithSpace(raft: RaftState, { peers, sinceAt }: LeaderState, through: number): boolean {
+export function hasQuorumWithSpace(raft: RaftState, { peers, sinceAt }: LeaderState, through: number): boolean {
   const since = raft.now - raft.options.electionTimeoutMinMs;
   const counts = (peer: PeerProgress | undefined): boolean =>
     peer !== undefined && !peer.isStorageFull && peer.match >= through && (peer.lastContactAt ?? sinceAt) >= since;

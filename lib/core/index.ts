@@ -44,6 +44,7 @@ export {
   type ReplicationState,
   type Role,
   type RoleChangeReason,
+  type UnfitReason,
   type VoteRejection,
 } from "./events.js";
 export { InvariantError } from "./invariant.js";

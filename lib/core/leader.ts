@@ -3,7 +3,7 @@ import { incarnationOf, membersOf } from "./configuration.js";
 import { campaignAfterFailedTransfer } from "./election.js";
 import { EMPTY_PAYLOAD, entriesChecksum, type Entry, ENTRY_OVERHEAD_BYTES, entryBytes, type NodeId } from "./entry.js";
 import type { EventBodies } from "./events.js";
-import { fullStorageRefusal, transferFromFullStorage } from "./full-storage.js";
+import { fullStorageRefusal } from "./full-storage.js";
 import { beginRound, checkQuorumDeadline, confirmReads, updateLease } from "./lease.js";
 import { PeerProgress } from "./progress.js";
 import { advanceMembership, changeDeadline, stepDownWhenRemoved } from "./reconfiguration.js";
@@ -140,7 +140,6 @@ export function finishLeaderTurn(raft: RaftState, leadership: LeaderState): void
   confirmReads(raft, leadership);
   if (raft.now >= leadership.heartbeatDeadline) beginRound(raft, leadership); // not due if `confirmReads` began a round
   replicateToAll(raft, leadership);
-  transferFromFullStorage(raft, leadership);
   advanceTransfer(raft, leadership);
   if (!leadership.established && leadership.rounds.quorum > 0 && raft.commitIndex >= leadership.noopIndex) {
     leadership.established = true;

@@ -1,4 +1,5 @@
 import type { Incarnation, LogIndex, NodeId } from "./entry.js";
+import type { HeartbeatReply } from "./messages.js";
 import { Queue } from "./queue.js";
 
 /** The leader's view of one peer's log, and the state of replication to this peer (thesis §10.2). */
@@ -32,6 +33,8 @@ export class PeerProgress {
   rttMs: number | null = null;
   /** True if the peer accepts leadership, according to its last reply. True before the first reply. */
   acceptsLeadership = true;
+  /** When the peer accepted leadership again after it had declined, monotonic ms. */
+  acceptsLeadershipSince = -Infinity;
   /** True if the peer's disk is full, according to its last reply. */
   isStorageFull = false;
   /**
@@ -61,6 +64,13 @@ export class PeerProgress {
   /** How many streamed appends are unacknowledged; 0 unless the state is `replicate`. */
   get inFlight(): number {
     return this.state.type === "replicate" ? this.state.inflight.count : 0;
+  }
+
+  /** Records what a reply says about the peer's ability to lead. */
+  recordFitness({ willing, full }: Pick<HeartbeatReply, "willing" | "full">, now: number): void {
+    if (willing && !this.acceptsLeadership) this.acceptsLeadershipSince = now;
+    this.acceptsLeadership = willing;
+    this.isStorageFull = full === true;
   }
 
   /** Records that the peer has every entry through `matched` on disk. Returns false for a late or repeated reply. */

@@ -15,6 +15,8 @@ import {
   waitForSlowDisks,
 } from "./election.js";
 import type { Entry, LogId, NodeId, Term } from "./entry.js";
+import type { UnfitReason } from "./events.js";
+import { handleHealth, judgeFitness } from "./fitness.js";
 import { handleAppend, handleHeartbeat, replyToLeader } from "./follower.js";
 import { continueFounding, type Founding, handleFound } from "./founding.js";
 import { handleStorageSpace } from "./full-storage.js";
@@ -217,6 +219,17 @@ export class RaftCore {
     return this.#raft.isStorageFull;
   }
 
+  /** Why this server is unfit; null while it is fit. */
+  get unfitReason(): UnfitReason | null {
+    return this.#raft.fitness.reason;
+  }
+
+  /** About how long the state machine needs for the committed entries, in ms; 0 unless it is known to be slow. */
+  get applyBacklogMs(): number {
+    const { commitIndex, appliedIndex, fitness } = this.#raft;
+    return (commitIndex - appliedIndex) * fitness.lag.msPerEntry;
+  }
+
   /** True once this server has learned that the cluster removed it. */
   get isRemoved(): boolean {
     return this.#raft.isRemoved;
@@ -264,6 +277,8 @@ function step(raft: RaftState, input: Input): void {
       return handlePersisted(raft, input);
     case "storageSpace":
       return handleStorageSpace(raft, input);
+    case "health":
+      return handleHealth(raft, input);
     case "applied":
       return handleApplied(raft, input);
     case "entriesRead":
@@ -389,6 +404,8 @@ function refuse(raft: RaftState, input: Input): void {
  */
 function finishTurn(raft: RaftState): void {
   if (raft.founding !== null) continueFounding(raft, raft.founding);
+  raft.fitness.lag.follow(raft.appliedIndex, raft.commitIndex, raft.now);
+  judgeFitness(raft);
   checkElectionTimeout(raft);
   if (raft.leadership !== null) {
     finishLeaderTurn(raft, raft.leadership);

@@ -207,8 +207,7 @@ export function reportProgress(raft: RaftState, peer: PeerProgress): void {
 export function handleAppendReply(raft: RaftState, from: NodeId, reply: AppendReply): void {
   const sender = acceptReply(raft, from, reply);
   if (sender === null) return;
-  sender.peer.acceptsLeadership = reply.willing;
-  sender.peer.isStorageFull = reply.full === true;
+  sender.peer.recordFitness(reply, raft.now);
   recordPromise(raft, sender.leadership, sender.peer, reply);
   acknowledge(raft, sender.leadership, sender.peer, reply.matched);
 }
@@ -246,8 +245,7 @@ export function handleAppendRejected(raft: RaftState, from: NodeId, reply: Appen
 export function handleHeartbeatReply(raft: RaftState, from: NodeId, reply: HeartbeatReply): void {
   const sender = acceptReply(raft, from, reply);
   if (sender === null) return;
-  sender.peer.acceptsLeadership = reply.willing;
-  sender.peer.isStorageFull = reply.full === true;
+  sender.peer.recordFitness(reply, raft.now);
   recordPromise(raft, sender.leadership, sender.peer, reply);
 }
 

@@ -64,10 +64,15 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
 /**
  * Starts a new, random election timeout (§5.2). The timeout never ends before `noVoteBefore`, because the server would
  * then campaign and vote for itself. A restarted server must not vote that early: a leader's lease may still be valid.
+ *
+ * The timeout of an unfit server ends just after the longest timeout of a fit one. So it campaigns only if no fit voter
+ * has won, and a cluster of unfit servers still elects a leader soon. Paused elections have a longer wait of their own.
  */
 export function resetElectionTimer(raft: RaftState): void {
   const { electionTimeoutMinMs, electionTimeoutMaxMs } = raft.options;
-  raft.electionTimeoutMs = raft.random.between(electionTimeoutMinMs, electionTimeoutMaxMs);
+  const randomMs = raft.random.between(electionTimeoutMinMs, electionTimeoutMaxMs);
+  const goesLast = raft.fitness.reason !== null && !raft.electionsPaused;
+  raft.electionTimeoutMs = goesLast ? electionTimeoutMaxMs + (randomMs - electionTimeoutMinMs) / 2 : randomMs;
   raft.electionDeadline = Math.max(raft.now, raft.noVoteBefore - electionTimeoutMinMs) + raft.electionTimeoutMs;
 }
 

@@ -2,6 +2,7 @@ import { type Configuration, decodeConfiguration, isOnlyVoter, isVoter, type Mem
 import { Durability } from "./durability.js";
 import { type Entry, type Incarnation, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./entry.js";
 import type { RaftEventBody, ReplicationState, Role } from "./events.js";
+import { Fitness } from "./fitness.js";
 import type { Founding } from "./founding.js";
 import { address } from "./identity.js";
 import { Rounds } from "./lease.js";
@@ -13,8 +14,8 @@ import type { CoreOptions } from "./options.js";
 import type { PeerProgress } from "./progress.js";
 import { Queue } from "./queue.js";
 import { Random } from "./random.js";
-import { resetElectionTimer } from "./roles.js";
 import type { WaitingChange } from "./reconfiguration.js";
+import { resetElectionTimer } from "./roles.js";
 import type { LeadershipTransfer } from "./transfer.js";
 import { emptyOutbox, type HardState } from "./turn.js";
 
@@ -94,11 +95,12 @@ export class RaftState {
   electionsPaused = false;
   /** True while the disk has no space for the log to grow. */
   isStorageFull = false;
+  readonly fitness = new Fitness();
   /** Counts election timeouts while elections are paused. Reset when this server hears from a leader. */
   pausedTimeouts = 0;
   /** How many terms this server has entered since it last knew a leader. */
   termsWithoutLeader = 0;
-  /** This server refuses leadership until this time, because the application has asked it to step down. */
+  /** This server refuses leadership until this time, because it was asked to step down, or was unfit repeatedly. */
   noLeadershipBefore = -Infinity;
 
   /** The ongoing transfer of leadership, which this server began as leader; null for none. */
@@ -155,11 +157,12 @@ export class RaftState {
   }
 
   /**
-   * False if this server refuses a transfer of leadership (thesis §3.10), because its elections are paused, its disk is
-   * full, or it has recently stepped down on request.
+   * False if this server refuses a transfer of leadership (thesis §3.10), because it is unfit or is falling behind, its
+   * elections are paused, or it has recently given up its leadership.
    */
   get acceptsLeadership(): boolean {
-    return !this.electionsPaused && !this.isStorageFull && this.now >= this.noLeadershipBefore;
+    const { reason, lag } = this.fitness;
+    return reason === null && !lag.isSlow && !this.electionsPaused && this.now >= this.noLeadershipBefore;
   }
 
   /** The last durable entry. Elections compare this entry, not the last one in memory (§5.4.1). */
@@ -348,6 +351,7 @@ export function restore(options: CoreOptions, restored: Restored, now: number): 
   raft.commitIndex = committed;
   raft.appliedIndex = committed;
   raft.applyingThrough = committed;
+  raft.fitness.lag.replayThrough = lastLog.index;
   if (snapshot !== null)
     raft.membership.restore({
       index: snapshot.configurationIndex,

@@ -1,6 +1,6 @@
 import { priorityOf } from "./configuration.js";
-import { isLastResort } from "./election.js";
 import type { NodeId } from "./entry.js";
+import { isWorthHandingOver } from "./fitness.js";
 import { setLease } from "./lease.js";
 import type { PeerProgress } from "./progress.js";
 import type { LeaderState, RaftState } from "./state.js";
@@ -106,7 +106,7 @@ function refuseTransfer(raft: RaftState, id: number, to: NodeId | null, reason: 
 
 function unwillingReason({ id, isStorageFull }: PeerProgress): string {
   if (isStorageFull) return `the disk of ${id} is full`;
-  return `${id} does not accept leadership now: its elections are paused, or it has just stepped down`;
+  return `${id} does not accept leadership now: it is unfit, its elections are paused, or it has just stepped down`;
 }
 
 /** True if this server leads and has told `candidate` to campaign. */
@@ -139,27 +139,30 @@ function canSucceed(raft: RaftState, { id, acceptsLeadership, lastContactAt }: P
 }
 
 /**
- * Begins a transfer to the voter with the highest priority, if that priority is higher than the leader's own. A leader
- * that was elected while its elections were paused (see `isLastResort`) hands over even to a voter of lower priority.
+ * Begins a transfer to the voter with the highest priority, if that priority is higher than the leader's own. An unfit
+ * leader hands over even to a voter of lower priority.
  *
  * Every attempt blocks proposals while it lasts, so retries back off: the wait doubles each time, from 10 to 320 times
- * the longest election timeout.
+ * the longest election timeout. For an unfit leader, it goes from 2 to 64 times that timeout.
  */
 function transferToBetterLeader(raft: RaftState, leadership: LeaderState): void {
   if (!leadership.established || raft.now < raft.nextSuccessorCheckAt) return;
   const { electionTimeoutMaxMs } = raft.options;
-  raft.nextSuccessorCheckAt = raft.now + electionTimeoutMaxMs;
-  const rank = (id: NodeId): number =>
-    id === raft.id && isLastResort(raft) ? -Infinity : priorityOf(raft.configuration, id);
+  const isFit = raft.fitness.reason === null;
+  if (isFit) raft.nextSuccessorCheckAt = raft.now + electionTimeoutMaxMs;
+  else if (leadership.isLeaseVoid) return; // `campaignAfterFailedTransfer` comes first
+  const rank = (id: NodeId): number => (id === raft.id && !isFit ? -Infinity : priorityOf(raft.configuration, id));
   let best = raft.id;
   for (const peer of leadership.peers.values()) {
     // Under load, a peer may never have the whole log, so the committed entries are enough to begin. The transfer then
     // blocks new proposals, which lets the peer get the remaining entries.
     const isReady = canSucceed(raft, peer) && peer.match >= raft.commitIndex;
-    if (isReady && rank(peer.id) > rank(best)) best = peer.id;
+    if (isReady && rank(peer.id) > rank(best) && (isFit || isWorthHandingOver(raft, leadership, peer))) best = peer.id;
   }
   if (best === raft.id) return;
-  raft.nextSuccessorCheckAt = raft.now + electionTimeoutMaxMs * 10 * 2 ** Math.min(raft.successorAttempts, 5);
+  const timeouts = (isFit ? 10 : 2) * 2 ** Math.min(raft.successorAttempts, 5);
+  raft.nextSuccessorCheckAt = raft.now + timeouts * electionTimeoutMaxMs;
   raft.successorAttempts += 1;
+  raft.fitness.isHandingOver = !isFit;
   handleTransfer(raft, { type: "transfer", id: 0, to: best, timeoutMs: electionTimeoutMaxMs });
 }

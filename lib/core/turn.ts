@@ -14,6 +14,7 @@ export type Input =
   | ReadInput
   | PersistedInput
   | StorageSpaceInput
+  | HealthInput
   | AppliedInput
   | EntriesReadInput
   | ConnectionInput
@@ -80,6 +81,13 @@ export interface StorageSpaceInput {
   readonly type: "storageSpace";
   /** The system's error message; null if there is space. */
   readonly error: string | null;
+}
+
+/** The node has a trouble that makes it unfit and that the core can't see. Each input replaces the previous one. */
+export interface HealthInput {
+  readonly type: "health";
+  /** Null once the node has no such trouble. */
+  readonly trouble: "outdated" | "storageStalled" | "applicationHung" | "applicationBehind" | null;
 }
 
 /** The state machine has applied every entry through `through`. */

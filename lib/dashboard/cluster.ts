@@ -1,4 +1,5 @@
 /** Joins the reports of the nodes into one view of the cluster: who leads, who is down, and whether all is well. */
+import { describeUnfit } from "../events/text.js";
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../index.js";
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
@@ -351,6 +352,8 @@ function weaknessOf(
   const own = metrics.get(id);
   if (nodes.get(id)?.isLost === true) return `The page has no connection to ${named(id)}.`;
   if (own?.isOutdated === true) return `${named(id)} needs a newer version.`;
+  const unfitReason = own?.unfitReason ?? null;
+  if (unfitReason !== null) return `${named(id)} is ${describeUnfit(unfitReason)}.`;
   if (own?.role === "leader" && own.term < term) return `${named(id)} has missed the latest election.`;
   return leader !== null && own?.role === "preCandidate" ? `${named(id)} does not hear the leader.` : null;
 }

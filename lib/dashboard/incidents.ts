@@ -298,6 +298,8 @@ const TOLD_ELSEWHERE: ReadonlySet<string> = new Set([
   "RemovedFromCluster",
 ]);
 const WORTH_TELLING: ReadonlySet<string> = new Set([
+  "NodeUnfit",
+  "NodeFit",
   "StorageFreed",
   "ElectionsPaused",
   "ElectionsResumed",

@@ -1,4 +1,5 @@
 import type { ComponentChildren, VNode } from "preact";
+import { describeUnfit } from "../events/text.js";
 import type { NodeId, RaftMetrics } from "../index.js";
 import { Sentence, STATUS_LABELS } from "./badges.js";
 import { type ClusterView, type NodeView, ofNode } from "./cluster.js";
@@ -85,8 +86,11 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
   const unreachable = Object.keys(own.unreachable);
   if (unreachable.length > 0) yield `Can't reach ${list(unreachable.map(named))}.`;
   if (own.electionsPaused) yield "Its elections are paused.";
-  if (own.isStorageFull) yield "Its disk is full.";
-  if (own.isOutdated) yield "Needs a newer version.";
+  const { unfitReason = null } = own;
+  if (unfitReason !== null) yield `Is ${describeUnfit(unfitReason)}.`;
+  // A sole voter is never unfit, and an older version does not say.
+  if (own.isStorageFull && unfitReason !== "storageFull") yield "Its disk is full.";
+  if (own.isOutdated && unfitReason !== "outdated") yield "Needs a newer version.";
 }
 
 function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | number | null }): VNode {

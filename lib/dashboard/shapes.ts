@@ -80,6 +80,7 @@ const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "lea
 const metrics = like(initialMetrics(), {
   role: (value) => ROLES.includes(value),
   fatalError: orNull(text),
+  unfitReason: (value) => value === undefined || orNull(text)(value), // older versions lack this field
   votedFor: orNull(isName),
   leaderId: orNull(isName),
   leadership: orNull(like({ established: true, leaseValid: true })),

@@ -6,7 +6,7 @@ import type { Entry, LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
-import type { DurableWrite, Input, LogRead, TurnOutput } from "../core/turn.js";
+import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../core/turn.js";
 import type { NodeEvents } from "../events/stream.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
@@ -24,6 +24,14 @@ import { TurnLoop, type TurnObserver } from "./turn-loop.js";
  * the callers can try another node. It serves `stale` reads until it begins to restore the snapshot.
  */
 const PATIENCE_MS = 100;
+
+/**
+ * How the application's thread is doing, as seen from the node's thread. `hung`: it has stopped answering. `behind`: so
+ * much waits for it that the node takes no more entries.
+ */
+export type ApplicationState = "well" | "hung" | "behind";
+
+const APPLICATION_TROUBLES = { well: null, hung: "applicationHung", behind: "applicationBehind" } as const;
 
 interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "transport"> {
   readonly transport: Transport;
@@ -82,8 +90,9 @@ export class Engine {
   private droppedMessages = 0;
   /** True once the node has met an entry or a snapshot that its version of the state machine is too old for. */
   private isOutdated = false;
-  /** The earliest time at which `handOver` may try again. */
-  private handOverAt = -Infinity;
+  private application: ApplicationState = "well";
+  /** The trouble that the core was last told of. */
+  private trouble: HealthInput["trouble"] = null;
 
   constructor(private readonly options: EngineOptions) {
     const { core, clock, resolved } = options;
@@ -112,7 +121,7 @@ export class Engine {
     };
     const { loop } = this;
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
-    this.calls = new ClientCalls(node, resolved);
+    this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
     this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
@@ -161,6 +170,12 @@ export class Engine {
     if (this.isOutdated && input.type === "pauseElections" && !input.paused) return; // an outdated node stays paused
     this.calls.sealBatch();
     this.loop.enqueue(input);
+  }
+
+  /** The node is unfit until the application is `well` again. Repeating a state costs nothing. */
+  reportApplication(state: ApplicationState): void {
+    this.application = state;
+    this.reportHealth();
   }
 
   get appliedIndex(): LogIndex {
@@ -235,7 +250,7 @@ export class Engine {
     this.reportStalls(now);
     if (core.isStorageFull && (this.writes.isStalled || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
     else if (this.writes.isStalled) this.calls.refuseStalledReads(now);
-    if (core.isLeader && (this.isOutdated || this.isDiskInTheWay(output))) this.handOver(now);
+    this.reportHealth();
   }
 
   private persist(write: DurableWrite, now: number): void {
@@ -333,24 +348,16 @@ export class Engine {
     this.calls.refuseOutdated(error);
     this.loop.report({ type: "ApplyingStopped", term: this.options.core.term, version, neededVersion, index });
     this.enqueue({ type: "pauseElections", paused: true });
+    this.reportHealth();
   }
 
-  /**
-   * True if this leader's own disk is the bottleneck: a write is stalled, some committed entries are not on this disk
-   * yet, and this turn refused proposals as `overloaded`.
-   */
-  private isDiskInTheWay({ proposals }: TurnOutput): boolean {
-    const { core } = this.options;
-    const isBehind = this.writes.isStalled && core.persistedIndex < core.commitIndex;
-    return isBehind && proposals.some(({ refusal }) => refusal === "overloaded");
-  }
-
-  /** Transfers leadership to another voter, because this leader is outdated or its disk is the bottleneck. */
-  private handOver(now: number): void {
-    if (now < this.handOverAt) return;
-    const timeoutMs = this.options.resolved.core.electionTimeoutMaxMs;
-    this.handOverAt = now + timeoutMs;
-    this.enqueue({ type: "transfer", id: 0, to: null, timeoutMs });
+  /** Tells the core of the gravest trouble that it can't see itself. The core decides what follows (`fitness.ts`). */
+  private reportHealth(): void {
+    const stall = this.writes.isStalled ? "storageStalled" : null;
+    const trouble = this.isOutdated ? "outdated" : (stall ?? APPLICATION_TROUBLES[this.application]);
+    if (trouble === this.trouble || this.hasEnded) return;
+    this.trouble = trouble;
+    this.enqueue({ type: "health", trouble });
   }
 
   private reportStalls(now: number): void {
@@ -429,6 +436,11 @@ export class WriteWatch {
   complete(): void {
     this.starts.shift();
     this.isStalled = false;
+  }
+
+  /** How long the oldest incomplete write has been running, in ms; 0 if there is none. */
+  waitedMs(now: number): number {
+    return now - (this.starts.first ?? now);
   }
 
   /**

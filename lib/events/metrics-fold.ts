@@ -67,7 +67,7 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] };
  * peers. Their values are frozen, and the rules replace the whole value.
  */
 export interface MetricsDraft extends Omit<
-  Mutable<RaftMetrics>,
+  Mutable<Required<RaftMetrics>>,
   "replication" | "counters" | "latencies" | "pendingProposals"
 > {
   readonly peers: Map<NodeId, Mutable<PeerMetrics>>;
@@ -92,6 +92,7 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     electionsPaused: metrics.electionsPaused,
     isOutdated: metrics.isOutdated,
     isStorageFull: metrics.isStorageFull,
+    unfitReason: metrics.unfitReason ?? null,
     leadership: metrics.leadership,
     lastLog: metrics.lastLog,
     persisted: metrics.persisted,
@@ -143,6 +144,7 @@ function seal(draft: MetricsDraft, previous: RaftMetrics): RaftMetrics {
     electionsPaused: draft.electionsPaused,
     isOutdated: draft.isOutdated,
     isStorageFull: draft.isStorageFull,
+    unfitReason: draft.unfitReason,
     leadership: draft.leadership,
     lastLog: sealLogId(draft.lastLog, previous.lastLog),
     persisted: sealLogId(draft.persisted, previous.persisted),

@@ -46,6 +46,12 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   ClusterBootstrapped: changesNothing,
   FoundingDelayed: changesNothing,
   PeersIgnored: changesNothing,
+  NodeUnfit(draft, event) {
+    draft.unfitReason = event.reason;
+  },
+  NodeFit(draft) {
+    draft.unfitReason = null;
+  },
   FatalErrorRaised(draft, event) {
     draft.runningState = "failed";
     draft.fatalError = `${event.operation}: ${event.error}`;

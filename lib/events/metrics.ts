@@ -1,7 +1,7 @@
 import type { Observable } from "rxjs";
 import { type Configuration, NO_CONFIGURATION } from "../core/configuration.js";
 import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../core/entry.js";
-import type { ReplicationState, Role } from "../core/events.js";
+import type { ReplicationState, Role, UnfitReason } from "../core/events.js";
 
 /**
  * The state of one node as a plain frozen object. Every field is computed from the node's events, so a recording of the
@@ -34,6 +34,11 @@ export interface RaftMetrics {
   readonly isOutdated: boolean;
   /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile. */
   readonly isStorageFull: boolean;
+  /**
+   * Why the node is unfit, from `NodeUnfit` until `NodeFit`; null while it is fit. Missing only in metrics that an older
+   * version of rxraft has produced.
+   */
+  readonly unfitReason?: UnfitReason | null;
   /** This node's leadership; null if this node is not the leader. */
   readonly leadership: Leadership | null;
   readonly lastLog: LogId;
@@ -168,6 +173,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     electionsPaused: false,
     isOutdated: false,
     isStorageFull: false,
+    unfitReason: null,
     leadership: null,
     lastLog: ORIGIN,
     persisted: ORIGIN,

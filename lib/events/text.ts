@@ -1,5 +1,5 @@
 import { type Configuration, isJoint } from "../core/configuration.js";
-import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
+import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
 
 /**
  * How much an event matters. Each severity is also the name of a method of `console` and of `pino`.
@@ -30,6 +30,11 @@ export function describeEvent(event: RaftEvent): string {
   return kindOf(event)?.[1](event, event.nodeId) ?? `${event.nodeId} reports ${event.type} ${fieldsOf(event)}`.trim();
 }
 
+/** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */
+export function describeUnfit(reason: string): string {
+  return Object.hasOwn(UNFIT, reason) ? `unfit, because ${UNFIT[reason as UnfitReason]}` : `unfit: ${reason}`;
+}
+
 /** True if `text` names a kind of event that this version knows. */
 export function isEventType(text: string): text is EventType {
   return Object.hasOwn(KINDS, text);
@@ -55,6 +60,9 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   FoundingDelayed: [(e) => warnIf(e.disagreeing.length > 0), (e) => e.message],
   PeersIgnored: ["warn", (e) => e.message],
   RoleChanged: ["info", (e, node) => `${node} is now ${ROLES[e.to]}${because(e.reason)}`],
+  // A replay is a normal part of a restart.
+  NodeUnfit: [(e) => warnIf(e.reason !== "replaying"), (e, node) => `${node} is ${describeUnfit(e.reason)}`],
+  NodeFit: ["info", (_, node) => `${node} is fit again`],
   FatalErrorRaised: ["error", (e, node) => `${node} failed in "${e.operation}" and must be restarted: ${e.error}`],
   NodeStopped: [
     (e) => (e.reason === "requested" ? "info" : "error"),
@@ -279,6 +287,17 @@ const ROLES: Readonly<Record<Role, string>> = {
   candidate: "a candidate",
   leader: "the leader",
   learner: "a learner without a vote",
+};
+
+const UNFIT: Readonly<Record<UnfitReason, string>> = {
+  outdated: "it needs a newer version",
+  storageFull: "its disk is full",
+  storageStalled: "its disk is stalled",
+  applicationHung: "its application hangs",
+  applicationBehind: "its application is far behind",
+  replaying: "it is still replaying its log",
+  lagging: "its state machine is far behind",
+  electionsPaused: "it leads although its elections are paused",
 };
 
 const REPLICATION_STEPS = {

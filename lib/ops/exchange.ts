@@ -7,6 +7,7 @@ import {
   ProposalIndeterminateError,
   ProposalRejectedError,
   StoppedError,
+  StorageError,
   StorageFullError,
   TimeoutError,
 } from "../base/errors.js";
@@ -310,6 +311,9 @@ export function problemOf(error: unknown): HttpProblem {
   if (error instanceof CommandTooLargeError) return new HttpProblem(413, "too_large", error.message);
   if (error instanceof OverloadedError) return new HttpProblem(503, "overloaded", error.message, RETRY_SOON);
   if (error instanceof StorageFullError) return new HttpProblem(507, "storage_full", error.message);
+  // A follower with a stalled disk has refused the command.
+  if (error instanceof StorageError && error.operation === "propose")
+    return new HttpProblem(503, "rejected", error.message, RETRY_SOON);
   if (error instanceof NotLeaderError) return new HttpProblem(503, "no_leader", error.message, RETRY_SOON);
   if (error instanceof TimeoutError) return new HttpProblem(504, "timeout", error.message, RETRY_SOON);
   if (error instanceof StoppedError) return new HttpProblem(503, "not_running", error.message, RETRY_SOON);

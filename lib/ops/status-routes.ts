@@ -1,6 +1,8 @@
 import { RaftError, TimeoutError } from "../base/errors.js";
-import { isMember } from "../core/configuration.js";
+import { isJoint, isMember } from "../core/configuration.js";
 import { NO_QUERY } from "../engine/calls/reads.js";
+import type { RaftMetrics } from "../events/metrics.js";
+import { describeUnfit } from "../events/text.js";
 import type { OpsNode, Routes } from "./handler.js";
 
 /**
@@ -27,7 +29,7 @@ export const STATUS_ROUTES: Routes = {
     },
   },
   "/readyz": {
-    help: "GET: 200 if the node has applied the log up to the leader's commit index; otherwise 503 with the reason",
+    help: "GET: 200 if the node is fit, has its vote, and has applied the leader's commit index; otherwise 503 with the reason",
     isPublic: true,
     GET: async (exchange, { node, readiness }) => {
       const reason = await readiness.obstacle();
@@ -39,9 +41,11 @@ export const STATUS_ROUTES: Routes = {
 };
 
 /**
- * Decides whether a node has caught up with the leader. Each check performs an empty linearizable read (thesis §6.4):
- * the node asks for the leader's commit index, and waits until it has applied the log up to that index. The node can't
- * use its own commit index for this, because a follower that is far behind also has an outdated commit index.
+ * Decides whether a node is ready: it is fit, has caught up with the leader, and votes if it is meant to.
+ *
+ * To see whether the node has caught up, each check performs an empty linearizable read (thesis §6.4): the node asks
+ * for the leader's commit index, and waits until it has applied the log up to that index. The node can't use its own
+ * commit index for this, because a follower that is far behind also has an outdated commit index.
  */
 export class Readiness {
   #isShuttingDown = false;
@@ -58,9 +62,10 @@ export class Readiness {
 
   /** Resolves with the reason why the node is not ready; with null if it is ready. */
   async obstacle(): Promise<string | null> {
-    const { runningState, leaderId, membership } = this.node.metrics.value;
+    const { runningState, leaderId, membership, unfitReason = null } = this.node.metrics.value;
     if (this.#isShuttingDown) return "the node is shutting down";
     if (runningState !== "running") return `the node is not running (state: ${runningState})`;
+    if (unfitReason !== null) return `the node is ${describeUnfit(unfitReason)}`;
     if (leaderId === null)
       return isMember(membership.effective, this.node.id)
         ? "no leader is known; an election needs a majority of the voters"
@@ -77,7 +82,8 @@ export class Readiness {
     const { node, timeoutMs } = this;
     try {
       await node.read(NO_QUERY as never, { timeoutMs });
-      return null;
+      // Only now does the node know the current members.
+      return awaitsItsVote(node.metrics.value) ? "the node is not a voter yet; the leader will promote it" : null;
     } catch (error) {
       if (!(error instanceof RaftError)) throw error;
       if (!(error instanceof TimeoutError)) return `the node can't serve reads (${error.code})`;
@@ -85,4 +91,16 @@ export class Readiness {
       return `the node did not reach the leader's commit index within ${timeoutMs} ms; it has applied entry ${index}`;
     }
   }
+}
+
+/**
+ * True for a node that is meant to vote, but that the cluster can't count on yet. A rolling update must not stop the
+ * next voter meanwhile. In a joint configuration, a new voter does not help the old voters to their majority.
+ */
+function awaitsItsVote({ nodeId, role, membership: { effective, committed } }: RaftMetrics): boolean {
+  const isPromotedSoon = effective.learners.includes(nodeId) && effective.nodes[nodeId]?.autoPromote === true;
+  if (!effective.voters.includes(nodeId)) return isPromotedSoon;
+  const isInBoth = !isJoint(committed) || committed.votersOutgoing.includes(nodeId);
+  // A voter that has lost its data is still listed, but has the role of a learner.
+  return role === "learner" || !committed.voters.includes(nodeId) || !isInBoth;
 }

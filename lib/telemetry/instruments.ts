@@ -49,6 +49,7 @@ export const READINGS: readonly Reading[] = [
   gauge("running", "", "1 while the node runs.", (m) => m.runningState === "running"),
   gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
   gauge("storage_full", "", "1 while the disk is full.", (m) => m.isStorageFull),
+  gauge("unfit", "", "1 while the node is unfit to lead and to serve.", (m) => (m.unfitReason ?? null) !== null),
   gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null),
   gauge("is_leader", "", "1 if the node is the leader.", (m) => m.leadership !== null),
   gaugeBy("role", "role", "", "1 for the node's role, 0 for the other roles.", (m) =>

@@ -78,6 +78,13 @@ describe("the commands for a running cluster", () => {
     ]);
   });
 
+  it("status says why a node is unfit", async () => {
+    a.node.set({ unfitReason: "storageStalled" });
+    expect((await run("status")).out).toMatch(/^a .* yes, but unfit, because its disk is stalled$/m);
+    const rows: unknown = JSON.parse((await run("status", [], { json: true })).out);
+    expect(rows).toMatchObject(["storageStalled", null, null, null].map((unfitReason) => ({ unfitReason })));
+  });
+
   it("status says what to do about unknown and wrong HTTP addresses", async () => {
     expect((await run("status")).notes.join()).toContain("rxraft member set-address d h:4 --http");
     expect((await run("status", [], {}, ["127.0.0.1:1"])).notes.join()).toContain("an HTTP port, not a Raft port");

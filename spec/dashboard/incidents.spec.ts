@@ -41,6 +41,21 @@ describe("the account of a cluster", () => {
     });
   });
 
+  it("tells that a node is unfit, and that it is fit again", () => {
+    const cluster = new ScriptedCluster();
+    cluster.emit("c", "NodeUnfit", { reason: "lagging" });
+    expect(accountOf(cluster.events, "").headline).toBe("Working, but weakened: node a leads");
+    cluster.timeMs += 1000;
+    cluster.emit("c", "NodeFit");
+    expect(accountOf(cluster.events, "")).toMatchObject({
+      headline: "Healthy: node a leads",
+      incidents: [
+        expect.stringContaining("c is unfit, because its state machine is far behind"),
+        expect.stringContaining("c is fit again"),
+      ],
+    });
+  });
+
   it("does not take the page's own lost connections for a failure of the leader", () => {
     const healthy = new ScriptedCluster().events;
     expect(accountOf(healthy, "a")).toMatchObject({

@@ -55,6 +55,8 @@ const REACHED_BY: Readonly<Record<EventType, EventScenario>> = {
   QuorumCheckExtended: "a process is suspended",
   ApplyingStopped: "a command needs a newer state machine",
   StorageFull: "a disk fills up, and gets space again",
+  NodeUnfit: "a disk fills up, and gets space again",
+  NodeFit: "a disk fills up, and gets space again",
   StorageFreed: "a disk fills up, and gets space again",
   StorageStalled: "a disk hangs, and then fails",
   FatalErrorRaised: "a disk hangs, and then fails",

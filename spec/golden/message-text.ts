@@ -84,6 +84,8 @@ export function inputText(input: Input): string {
       return "the machine was suspended";
     case "storageSpace":
       return input.error ?? "the disk has space";
+    case "health":
+      return input.trouble ?? "the node has no trouble";
     case "pauseElections":
       return `${input.paused ? "pause" : "resume"} elections`;
     case "found":

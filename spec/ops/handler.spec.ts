@@ -6,6 +6,7 @@ import { Counter, Registry } from "prom-client";
 import { configurationOf } from "../../lib/core/configuration.js";
 import type { StreamItem } from "../../lib/index.js";
 import { bearerTokens, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "../../lib/ops/index.js";
+import { Readiness } from "../../lib/ops/status-routes.js";
 import { defined } from "../support/defined.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually } from "../support/http-fixture.js";
@@ -343,6 +344,44 @@ describe("with real nodes", () => {
     cluster.network.intercept(null);
     await cluster.until(() => follower.node.metrics.value.applied.index === write.value?.index);
     expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^200 /);
+  });
+
+  it("an unfit node is not ready, and says why", async () => {
+    const { node, full } = defined(cluster.others(await cluster.leader())[0]);
+    ops = opsHandler(node);
+    full.next("ENOSPC");
+    await cluster.settle();
+    expect(await ask(`${url}/readyz`)).toMatch(/^503 .*the node is unfit, because its disk is full/);
+    expect(await ask(`${url}/metrics`)).toMatch(/^rxraft_unfit\b.* 1$/m);
+  });
+
+  it("a node that has lost its data is ready only once the cluster can count on its vote", async () => {
+    const leader = await cluster.leader();
+    const { id } = defined(cluster.others(leader)[0]);
+    cluster.network.setFaults({ delayMs: [20, 20] });
+    cluster.empty(id);
+    const { node } = await cluster.start(id);
+    const readiness = new Readiness(node, 800);
+    const reasons = new Set<string | null>();
+    let votersWhenReady: unknown;
+    const check = async (): Promise<void> => {
+      const reason = await readiness.obstacle();
+      reasons.add(reason);
+      const { role, membership } = node.metrics.value;
+      if (reason === null) votersWhenReady ??= { role, ...membership.committed };
+    };
+    await cluster.until(() => outcomeOf(check()).state === "pending" && reasons.has(null));
+    expect(reasons).toContain("the node is not a voter yet; the leader will promote it");
+    expect(votersWhenReady).toMatchObject({ role: "follower", voters: cluster.ids, votersOutgoing: [] });
+  });
+
+  it("a learner that is meant to stay one is ready", async () => {
+    const leader = await cluster.leader();
+    const { id, node } = defined(cluster.others(leader)[0]);
+    await leader.node.changeMembership({ demote: [id] });
+    const read = jest.spyOn(node, "read");
+    ops = opsHandler(node);
+    expect(await answerOf(ask(`${url}/readyz`), read)).toMatch(/^200 .*learner/);
   });
 
   it("a follower forwards a transfer if it does not know the leader's HTTP address", async () => {

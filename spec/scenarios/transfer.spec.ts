@@ -262,7 +262,11 @@ describe("S56 a transfer to an up-to-date follower is immediate; the leader wait
     cluster.runFor(HEARTBEAT_MS);
     transfer(cluster, "b");
     expect(outcome(cluster)).toEqual([
-      ["refused", "b", "b does not accept leadership now: its elections are paused, or it has just stepped down"],
+      [
+        "refused",
+        "b",
+        "b does not accept leadership now: it is unfit, its elections are paused, or it has just stepped down",
+      ],
     ]);
     expect(refusal(cluster)).toBeNull();
     cluster.settle();
@@ -291,7 +295,11 @@ describe("S56 a transfer to an up-to-date follower is immediate; the leader wait
     cluster.step("b", { type: "pauseElections", paused: true });
     cluster.runFor(HEARTBEAT_MS);
     expect(outcome(cluster)).toEqual([
-      ["aborted", "b", "b does not accept leadership now: its elections are paused, or it has just stepped down"],
+      [
+        "aborted",
+        "b",
+        "b does not accept leadership now: it is unfit, its elections are paused, or it has just stepped down",
+      ],
     ]);
     expect([refusal(cluster), cluster.status("a").leadership?.leaseValid]).toEqual([null, true]);
   });

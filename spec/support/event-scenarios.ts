@@ -94,7 +94,7 @@ export const EVENT_SCENARIOS = {
   },
 
   "a disk fills up, and gets space again": async () => {
-    const cluster = await MemoryCluster.started({ ids: ["a"] });
+    const cluster = await MemoryCluster.started();
     const { full } = await cluster.leader();
     full.next("ENOSPC");
     await cluster.settle();

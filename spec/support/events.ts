@@ -105,6 +105,8 @@ const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "term"> } 
   SessionExpired: { session: 7, index: 9, reason: "idle", idleMs: 60_001 },
   SessionClosed: { session: 7, index: 9 },
   StorageFull: { error: "ENOSPC" },
+  NodeUnfit: { reason: "storageStalled" },
+  NodeFit: {},
   StorageFreed: {},
   ApplyingStopped: { version: 1, neededVersion: 2, index: 7 },
   StorageStalled: { ms: 700 },

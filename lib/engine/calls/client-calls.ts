@@ -6,6 +6,7 @@ import {
   OverloadedError,
   ProposalRejectedError,
   StoppedError,
+  StorageError,
   StorageFullError,
 } from "../../base/errors.js";
 import type { CallSignal, ConnectionChange, ForwardOutcome, ForwardReply, ForwardRequest } from "../../base/ports.js";
@@ -71,6 +72,7 @@ export class ClientCalls {
   constructor(
     private readonly node: NodeContext,
     private readonly options: Pick<ResolvedOptions, "core" | "runId">,
+    private readonly writes: { waitedMs(now: number): number },
   ) {
     this.proposals = new ProposalTable(node);
     this.admin = new AdminCalls(node, this);
@@ -116,6 +118,8 @@ export class ClientCalls {
         proposal.isRemote ? new ProposalRejectedError("the leader has an older version") : outdated,
       );
     if (this.isInstalling) return proposal.reject(this.installingError());
+    const refusal = proposal.isRemote ? null : (this.diskRefusal() ?? this.backlogRefusal(proposal));
+    if (refusal !== null) return proposal.reject(refusal);
     const bytes = this.proposals.bytes + this.forwarder.bytes;
     // For a command from a follower, check only its size. The limits on pending proposals don't apply, because such a
     // command is pending here for just one turn.
@@ -146,8 +150,10 @@ export class ClientCalls {
       const isFresh = this.stalenessMs <= maxStalenessMs && this.node.core.restoring === null;
       if (!isFresh) read.consistency = "linearizable";
     }
+    const refusal = read.isRemote || read.consistency === "stale" ? null : this.backlogRefusal(read);
     if (read.consistency === "stale") this.reads.serveStale(read);
     else if (this.isInstalling) read.reject(this.installingError());
+    else if (refusal !== null) read.reject(refusal);
     else this.reads.add(read);
     if (!read.isDone) this.deadlines.watch(read.deadline);
   }
@@ -333,6 +339,34 @@ export class ClientCalls {
     return new StorageFullError(
       core.isStorageFull ? `the disk of ${id} is full` : `the leader ${id} reaches too few voters with free space`,
     );
+  }
+
+  /**
+   * The error for a local proposal on a follower whose disk is stalled; null on any other node. The leader soon stops
+   * sending entries to such a follower, so the command would take effect, but its caller would never learn that. Most
+   * stalls are short, so the first refusals invite a retry. A leader needs no refusal: it applies from memory.
+   */
+  private diskRefusal(): Error | null {
+    const { clock, core, limits } = this.node;
+    if (core.unfitReason !== "storageStalled" || core.isLeader) return null;
+    const waitedMs = this.writes.waitedMs(clock.now());
+    if (waitedMs < limits.storageStallMs) return null; // the stall has ended since the last turn
+    if (waitedMs < 2 * limits.storageStallMs) return this.behindError("its disk is stalled");
+    return new StorageError(
+      "propose",
+      `the disk of ${core.id} has not finished a write for ${Math.round(waitedMs)} ms, so the command was refused and has no effect; ask another node`,
+    );
+  }
+
+  /** The error for a local call that this unfit node would answer too late; null if the call has a chance. */
+  private backlogRefusal({ timeoutMs }: ClientCall<unknown>): Error | null {
+    const { core } = this.node;
+    if (core.unfitReason === null) return null;
+    if (core.unfitReason === "applicationBehind" && !core.isLeader)
+      return this.behindError("takes no entries until its application has caught up");
+    if (core.applyBacklogMs <= timeoutMs) return null;
+    const seconds = Math.ceil(core.applyBacklogMs / 1000);
+    return new OverloadedError(`the state machine of ${core.id}, which is about ${seconds} s behind,`, Infinity);
   }
 
   private installingError(): NotLeaderError {

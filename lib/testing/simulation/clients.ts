@@ -5,6 +5,7 @@ import {
   ProposalRejectedError,
   SessionExpiredError,
   StoppedError,
+  StorageError,
   TimeoutError,
 } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -219,6 +220,7 @@ const REFUSALS = [
 
 /** True if the error guarantees that the call has not taken effect and never will. */
 export function isRefusal(error: unknown): boolean {
+  if (error instanceof StorageError) return error.operation === "propose"; // a follower's disk is stalled
   return REFUSALS.some((kind) => error instanceof kind);
 }
 

@@ -2,6 +2,7 @@ import { configurationOf } from "../../../lib/core/configuration.js";
 import type { EventType, RaftEventBody } from "../../../lib/core/events.js";
 import { reduceMetrics } from "../../../lib/events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../../../lib/events/metrics.js";
+import { defined } from "../../support/defined.js";
 import { body, deposedIn, electedIn, event, EVENT_TYPES, stampedAll, THREE_VOTERS } from "../../support/events.js";
 
 const log = (index: number, term = 1) => ({ index, term });
@@ -68,6 +69,8 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   SessionOpened: { "counters.sessionsOpened": 1 },
   SessionExpired: { "counters.sessionsExpired": 1 },
   StorageFull: { isStorageFull: true },
+  NodeUnfit: { unfitReason: "storageStalled" },
+  NodeFit: { unfitReason: null },
   StorageFreed: { isStorageFull: false },
   ApplyingStopped: { isOutdated: true },
   StorageStalled: { "counters.storageStalls": 1 },
@@ -86,6 +89,16 @@ describe("the effect of each kind of event on the metrics", () => {
       { ...before, seq: changed.seq },
     );
     expect(changed).toEqual(expected);
+  });
+
+  test("NodeFit ends what NodeUnfit began", () => {
+    expect(after(...LEADING, body("NodeUnfit", {}), body("NodeFit", {})).unfitReason).toBeNull();
+  });
+
+  test("metrics of a version that knows no fitness go on as those of a fit node", () => {
+    const { unfitReason: _, ...old } = after(...LEADING);
+    const next = defined(stampedAll([...LEADING, body("StorageFreed", {})]).at(-1));
+    expect(reduceMetrics(old, next)).toMatchObject({ role: "leader", unfitReason: null });
   });
 
   test("NodeStarted sets every metric that a node restores from its disk", () => {
