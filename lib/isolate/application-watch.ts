@@ -1,5 +1,6 @@
 import type { Clock } from "../base/ports.js";
 import { Queue } from "../core/queue.js";
+import type { ApplicationState } from "../engine/engine.js";
 
 /** The application is checked this many times during `hungMs`. */
 const HUNG_CHECKS = 15;
@@ -11,7 +12,7 @@ export interface ApplicationWatchParts {
   /** True if the application's backlog is at its bound. */
   readonly isBehind: () => boolean;
   /** Called after each check, and when a hung application answers again. */
-  readonly report: (state: "well" | "hung" | "behind") => void;
+  readonly report: (state: ApplicationState) => void;
 }
 
 /**

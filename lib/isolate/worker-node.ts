@@ -67,11 +67,7 @@ export class WorkerNode {
       hungMs: bounds.hungMs,
       postPing: () => this.#post({ type: "ping" }),
       isBehind,
-      report: (state) => {
-        const { engine } = this.#backend;
-        if (state !== "well" && engine?.core.isLeader === true)
-          engine.enqueue({ type: "transfer", id: 0, to: null, timeoutMs: resolved.core.electionTimeoutMaxMs });
-      },
+      report: (state) => this.#backend.engine?.reportApplication(state),
     });
     this.#machine = new MachineProxy({
       post: (message) => this.#post(message),
