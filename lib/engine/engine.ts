@@ -7,7 +7,7 @@ import type { RaftEventBody } from "../core/events.js";
 import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
 import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../core/turn.js";
-import type { Turn, Turn } from "../events/stream.js";
+import type { Turn } from "../events/stream.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
