@@ -123,7 +123,7 @@ export class ResultLostError extends RaftError {
     const why =
       "cause" in options
         ? `\`result\` failed: ${messageOf(options.cause)}`
-        : "\`result\` failed or is missing on another node";
+        : "`result` failed or is missing on another node";
     super(`the action has taken effect, so don't dispatch it again; only its result is lost, because ${why}`, options);
   }
 }

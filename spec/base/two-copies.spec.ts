@@ -6,14 +6,14 @@ import { openTestStores } from "../../lib/testing/index.js";
 import * as errors from "../../lib/base/errors.js";
 
 /** Loads a module of the library anew, as a second bundle would. */
-function copyOf<T extends object>(path: string): T {
-  let copy: T | undefined;
-  jest.isolateModules(() => (copy = jest.requireActual<T>(`../../lib/${path}.js`)));
-  return copy as T;
+function copyOf(path: string): unknown {
+  let copy: unknown;
+  jest.isolateModules(() => (copy = jest.requireActual(`../../lib/${path}.js`)));
+  return copy;
 }
 
 describe("errors of another copy of the package", () => {
-  const other = copyOf<typeof errors>("base/errors");
+  const other = copyOf("base/errors") as typeof errors;
   type ErrorClass = new (...args: unknown[]) => Error;
   const classesOf = (copy: typeof errors) =>
     Object.entries(copy).filter(([name]) => name.endsWith("Error")) as [string, ErrorClass][];
@@ -45,20 +45,20 @@ describe("a node of another copy of the package", () => {
   afterAll(() => cluster.close());
 
   test("answers a read without a query, as the readiness check makes it", async () => {
-    const { NO_QUERY } = copyOf<{ NO_QUERY: never }>("engine/calls/reads");
+    const { NO_QUERY } = copyOf("engine/calls/reads") as { NO_QUERY: never };
     await expect((await cluster.leader()).node.read(NO_QUERY)).resolves.toBeUndefined();
   });
 
   test("shares a Prometheus registry", async () => {
     const registry = new Registry();
-    const other = copyOf<{ registerMetrics: typeof registerMetrics }>("telemetry/prometheus");
+    const other = copyOf("telemetry/prometheus") as { registerMetrics: typeof registerMetrics };
     registerMetrics(cluster.member("a").node, { registry });
     other.registerMetrics(cluster.member("b").node, { registry });
     expect(await registry.getSingleMetricAsString("rxraft_running")).toMatch(/node_id="a".*node_id="b"/s);
   });
 
   test("refuses a second schedule of the same name", async () => {
-    const other = copyOf<{ onSchedule: typeof onSchedule }>("store/jobs/on-schedule");
+    const other = copyOf("store/jobs/on-schedule") as { onSchedule: typeof onSchedule };
     const job = onSchedule(cluster.member("a"), "0 3 * * *", () => undefined);
     expect(() => other.onSchedule(cluster.member("a"), "0 3 * * *", () => undefined)).toThrow("no other schedule");
     await job.stop();
@@ -66,7 +66,7 @@ describe("a node of another copy of the package", () => {
 
   test("is not traced twice", () => {
     const { node } = cluster.member("a");
-    const other = copyOf<{ traceProposals: typeof traceProposals }>("telemetry/opentelemetry");
+    const other = copyOf("telemetry/opentelemetry") as { traceProposals: typeof traceProposals };
     traceProposals(node);
     expect(() => other.traceProposals(node)).toThrow("not traced yet");
   });

@@ -107,7 +107,7 @@ describe("a codec that returns text", () => {
       node: { commandCodec: TEXT_CODEC },
     });
     const store = cluster.member("a");
-    await expect(store.dispatch({ item: "book" } as never)).rejects.toMatchObject(refusal);
+    await expect(store.dispatch({ item: "book" })).rejects.toMatchObject(refusal);
     expect(await store.read()).toBe(0);
   });
 
