@@ -13,6 +13,7 @@ import type { RaftEvent } from "../core/events.js";
 import { ANOTHER_CLUSTER, NOT_A_MEMBER } from "../core/identity.js";
 import type { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
+import { Queue } from "../core/queue.js";
 import type { CoreStatus } from "../core/state.js";
 import type { HardState } from "../core/turn.js";
 import type { ObservedTurn } from "../engine/turn-loop.js";
@@ -22,6 +23,7 @@ import { AgreedLog, isSame, nameOf } from "./invariants/agreed-log.js";
 import {
   eventsAreGapless,
   foldEqualsState,
+  lateFoldEqualsState,
   leadershipsArePaired,
   metricsAreCurrent,
   metricsAreWhole,
@@ -47,6 +49,11 @@ import {
 
 export interface ObservedRun {
   readonly runId: string;
+  /**
+   * When the events of a turn are published: `at once` (default), or `late`, because the turns run in another thread.
+   * `merged`: late, and perhaps merged with those of other turns.
+   */
+  readonly delivery?: "at once" | "late" | "merged";
   readonly metrics: () => RaftMetrics;
 }
 
@@ -105,10 +112,12 @@ export class Invariants {
   }
 
   /** Call this before a node starts. */
-  beginRun(id: NodeId, { runId, metrics }: ObservedRun): void {
+  beginRun(id: NodeId, { runId, metrics, delivery = "at once" }: ObservedRun): void {
     this.#server(id).run = {
       runId,
       metrics,
+      delivery,
+      unpublished: new Queue(),
       fold: new MetricsFold(initialMetrics(id, runId)),
       equalConfigurations: new Map(),
       told: new ReportedState(),
@@ -145,7 +154,7 @@ export class Invariants {
     persistedStateNeverGoesBack(server);
   }
 
-  /** Call this for each event that a node publishes, before `observeTurn` for the same turn. */
+  /** Call this for each event that a node publishes; unless `delivery` is late, before `observeTurn` for its turn. */
   observeEvent(id: NodeId, event: RaftEvent): void {
     const run = this.#run(id);
     eventsAreGapless(id, run, event);
@@ -154,6 +163,7 @@ export class Invariants {
     run.told.take(id, event);
     run.fold.apply(event, event.at, event.seq);
     if (event.type === "NodeStopped") run.hasEnded = true;
+    if (run.delivery !== "at once") lateFoldEqualsState(id, run, event);
     must(
       event.type !== "MessageRejected" || event.reason === ANOTHER_CLUSTER || event.reason === NOT_A_MEMBER,
       "correct servers send only valid messages",
@@ -163,7 +173,8 @@ export class Invariants {
 
   /** Call this when a node emits a turn's metrics, before passing that turn's events to `observeEvent`. */
   observeMetrics(id: NodeId, metrics: RaftMetrics): void {
-    metricsAreWhole(id, this.#run(id), metrics);
+    const run = this.#run(id);
+    if (run.delivery === "at once") metricsAreWhole(id, run, metrics); // late metrics may overtake events
   }
 
   /** Call this after each turn of a node. */
@@ -190,7 +201,9 @@ export class Invariants {
     for (const { to, message } of turn.output.messages) durableBeforeSent(server, run, to, message);
     oneVotePerTerm(server, turn.output);
     persistedStateNeverGoesBack(server);
-    foldEqualsState(id, run, status);
+    if (run.delivery === "at once") foldEqualsState(id, run, status);
+    else if (run.delivery === "late" && turn.events.length > 0)
+      run.unpublished.push({ left: turn.events.length, status });
     if (this.#areLeasesSafe) leaseExclusivity(this.#servers, id, status);
   }
 
@@ -337,6 +350,9 @@ export interface DiskImage {
 export interface RunRecord {
   readonly runId: string;
   readonly metrics: () => RaftMetrics;
+  readonly delivery: NonNullable<ObservedRun["delivery"]>;
+  /** For `late` delivery: the turns whose events are on their way, with the number of these, and the state after them. */
+  readonly unpublished: Queue<{ left: number; readonly status: CoreStatus }>;
   /** Metrics that are computed from the published events alone, independently of the node's own metrics. */
   readonly fold: MetricsFold;
   /**

@@ -3,7 +3,7 @@ import { textOf } from "../base/errors.js";
 import type { PeerMessage } from "../base/ports.js";
 import { msgpackCodec } from "../codec/index.js";
 import { type Configuration, configurationOf, isMember, membersOf } from "../core/configuration.js";
-import type { NodeId } from "../core/entry.js";
+import type { NodeId, Term } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import type { ObservedTurn } from "../engine/turn-loop.js";
 import { MemoryNetwork } from "../transport/memory.js";
@@ -11,6 +11,7 @@ import { Invariants, must } from "./invariants.js";
 import { ClientHistory } from "./invariants/clients.js";
 import { Clients } from "./simulation/clients.js";
 import { Faults } from "./simulation/faults.js";
+import { Jobs } from "./simulation/jobs.js";
 import type { AnyMachine } from "./simulation/machines.js";
 import { Operators } from "./simulation/operators.js";
 import { Decisions, Dice, type Range, type SimulationPlan } from "./simulation/plan.js";
@@ -51,6 +52,9 @@ export class SimulatedCluster {
   readonly clients: Clients;
   readonly operators: Operators;
   readonly faults: Faults;
+  readonly jobs: Jobs;
+  /** The leader of the latest term that has had an established leader. */
+  newestLeader: { readonly id: NodeId; readonly term: Term } = { id: "", term: 0 };
   /** Each disk sync takes a random time from this range, unless a fault slows the disk down. */
   syncLatencyMs: Range;
   /** When a server starts, its clock speed is picked from this list. 1 is normal speed. */
@@ -101,6 +105,7 @@ export class SimulatedCluster {
     this.clients = new Clients(this);
     this.operators = new Operators(this);
     this.faults = new Faults(this);
+    this.jobs = new Jobs(this);
   }
 
   /**
@@ -245,6 +250,8 @@ export class SimulatedCluster {
     if (this.#failure !== null) return;
     this.transcript.turn(this.clock.now(), runId, turn);
     for (const { type } of turn.inputs) this.count("inputs", type);
+    for (const { type, term } of turn.events)
+      if (type === "LeadershipEstablished" && term > this.newestLeader.term) this.newestLeader = { id, term };
     this.guard(() => this.invariants.observeTurn(id, turn));
   }
 }

@@ -19,6 +19,26 @@ export interface Mutant {
   readonly expectedFailure: RegExp;
 }
 
+/** Nodes with threads of their own, whose applications are often busy while leadership moves. */
+const BUSY_APPLICATIONS: Circumstances = {
+  turns: 1500,
+  plan: {
+    threadShare: 1,
+    hasSchedules: true,
+    areLeasesSafe: true,
+    clockRates: [1],
+    timeoutFactors: [1],
+    granularityMs: 0,
+    faults: ["busy application"],
+    faultGapMs: [200, 1500],
+    operations: ["transfer", "transfer to one"],
+    operationGapMs: [50, 400],
+    callGapMs: [50, 200],
+    maxBurst: 1,
+    roamingClients: 0,
+  },
+};
+
 /**
  * Clocks on which leases are safe, leaders that are often isolated or deposed, and clients that read from every server
  * that claims to lead.
@@ -421,18 +441,23 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "drops some events",
-    file: "lib/events/stream.ts",
-    edits: [["this.deliver(stamped(", "if (this.seq % 97 !== 0) this.deliver(stamped("]],
+    file: "lib/events/stamp.ts",
+    edits: [
+      [
+        "subscriber.next(stamped(event, source, ++seq,",
+        "if (++seq % 97 !== 0) subscriber.next(stamped(event, source, seq,",
+      ],
+    ],
     circumstances: GAPS,
     expectedFailure: /gapless|folding/,
   },
   {
     name: "publishes some events twice",
-    file: "lib/events/stream.ts",
+    file: "lib/events/stamp.ts",
     edits: [
       [
-        "this.deliver(stamped(",
-        "for (let copies = this.seq % 97 === 0 ? 2 : 1; copies > 0; copies -= 1) this.deliver(stamped(",
+        "subscriber.next(stamped(event, source, ++seq,",
+        "for (let copies = ++seq % 97 === 0 ? 2 : 1; copies > 0; copies -= 1) subscriber.next(stamped(event, source, seq,",
       ],
     ],
     expectedFailure: /gapless/,
@@ -447,13 +472,10 @@ export const MUTANTS: readonly Mutant[] = [
     name: "shows metrics that are older than the current event",
     file: "lib/events/stream.ts",
     edits: [
+      ["    this.turns.pipe(scan(foldTurn, fold)).subscribe(folds);\n", ""],
       [
-        "    this.metrics.apply(events, atMs, this.publisher.nextSeq);\n    this.metrics.emitTurn();\n",
-        "    const nextSeq = this.publisher.nextSeq;\n",
-      ],
-      [
-        "    // Check `hasFailure` first",
-        "    this.metrics.apply(events, atMs, nextSeq);\n    this.metrics.emitTurn();\n    // Check `hasFailure` first",
+        "    this.fold = fold;\n",
+        "    this.turns.pipe(scan(foldTurn, fold)).subscribe(folds);\n    this.fold = fold;\n",
       ],
     ],
     expectedFailure: /./,
@@ -463,10 +485,55 @@ export const MUTANTS: readonly Mutant[] = [
     file: "lib/events/stream.ts",
     edits: [
       [
-        "    this.metrics.apply(events, atMs, this.publisher.nextSeq);\n",
-        "    this.metrics.apply(events.slice(0, 1), atMs, this.publisher.nextSeq);\n    this.metrics.emitTurn();\n    if (events.length > 1) this.metrics.apply(events.slice(1), atMs, this.publisher.nextSeq + 1);\n",
+        "    this.turns.pipe(scan(foldTurn, fold)).subscribe(folds);\n",
+        "    this.turns.subscribe({ next: ({ events, at }) => events.forEach((event) => folds.next(foldTurn(fold, { events: [event], at }))), error: (fault) => folds.error(fault), complete: () => folds.complete() });\n",
       ],
     ],
     expectedFailure: /metrics are never torn/,
+  },
+  {
+    name: "runs its job on old news of a lease",
+    file: "lib/events/leadership.ts",
+    edits: [["ready === null ? -Infinity : this.leaseDeadline(ready.term)", "Infinity"]],
+    circumstances: BUSY_APPLICATIONS,
+    expectedFailure: /a job starts only while the lease is valid/,
+  },
+  {
+    name: "starts a slot without another look at its lease",
+    file: "lib/store/jobs/on-schedule.ts",
+    edits: [["checkLease(this.node);", ""]],
+    circumstances: BUSY_APPLICATIONS,
+    expectedFailure: /a job starts only while the lease is valid/,
+  },
+  {
+    name: "tells a successor to campaign before its own job has ended",
+    file: "lib/isolate/worker-adapters.ts",
+    edits: [['message.type === "timeoutNow"', "false"]],
+    circumstances: {
+      ...BUSY_APPLICATIONS,
+      plan: { ...BUSY_APPLICATIONS.plan, link: { delayMs: [0, 0] }, syncLatencyMs: [0, 0] },
+    },
+    expectedFailure: /jobs exclude each other/,
+  },
+  {
+    name: "lets slow subscribers hold up answers and commands",
+    file: "lib/events/pace.ts",
+    edits: [["if (this.spentMs < PATIENCE_MS)", "if (true)"]],
+    circumstances: { turns: 600, plan: { threadShare: 1, faults: ["slow subscriber"], faultGapMs: [0, 200] } },
+    expectedFailure: /overtake slow listeners/,
+  },
+  {
+    name: "accepts leadership while its application hangs",
+    file: "lib/core/state.ts",
+    edits: [["return reason === null && !lag.isSlow && ", "return "]],
+    circumstances: { ...BUSY_APPLICATIONS, plan: { ...BUSY_APPLICATIONS.plan, hasPriorities: true } },
+    expectedFailure: /an unfit node declines leadership/,
+  },
+  {
+    name: "loses entries when it merges unheard events",
+    file: "lib/isolate/event-sender.ts",
+    edits: [["first: older.first,", ""]],
+    circumstances: BUSY_APPLICATIONS,
+    expectedFailure: /follows from those before/,
   },
 ];

@@ -3,7 +3,8 @@ import type { PeerMessage } from "../../lib/base/ports.js";
 import { simulate, SimulationError, type SimulationOptions } from "../../lib/testing/simulate.js";
 import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { MEMBERSHIP_OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
-import type { SimulatedNode, SimulatedServer } from "../../lib/testing/simulation/server.js";
+import type { SimulatedNode } from "../../lib/testing/simulation/run.js";
+import type { SimulatedServer } from "../../lib/testing/simulation/server.js";
 import { CHURN } from "./random-simulations.js";
 
 describe("a simulation with frequent membership changes", () => {

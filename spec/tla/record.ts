@@ -59,5 +59,7 @@ function eventfulPlan(seed: number): Partial<SimulationPlan> {
     callGapMs: [20, 100],
     roamingGapMs: [50, 300],
     maxBurst: 3,
+    // The specification needs the events of all nodes in the order in which they happened.
+    threadShare: 0,
   };
 }

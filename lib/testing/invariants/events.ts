@@ -23,6 +23,26 @@ export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus):
   must(told === folded, property, () => `${id}: metrics are ${told}, an independent fold is ${folded}`);
 }
 
+/**
+ * Like `foldEqualsState`, for events that come late: after the last event of a turn, the fold must equal the state that
+ * the core had after that turn. Merged events have lost their turns, so only the log at the end is compared.
+ */
+export function lateFoldEqualsState(id: NodeId, run: RunRecord, event: RaftEvent): void {
+  const compare = (told: unknown, actual: unknown): void => {
+    const difference = differenceOf(told, actual, run.equalConfigurations);
+    must(difference === null, "folding the events gives the state", () => `${id}${String(difference)}`);
+  };
+  const turn = run.unpublished.first;
+  if (turn !== undefined && event.type !== "SubscriberFailed" && --turn.left === 0) {
+    run.unpublished.shift();
+    compare(statusOf(run.fold.snapshot()), turn.status);
+  }
+  if (event.type !== "NodeStopped" || event.reason !== "requested" || run.status === null) return;
+  compare(run.fold.snapshot(), run.metrics());
+  for (const field of ["lastLog", "persisted", "committed", "applied"] as const)
+    compare({ [field]: run.fold.current[field] }, { [field]: run.status[field] });
+}
+
 /** Checks that after each start of a node, the sequence numbers of its events count from 1 without a gap. */
 export function eventsAreGapless(id: NodeId, run: RunRecord, event: RaftEvent): void {
   const property = "events are gapless";

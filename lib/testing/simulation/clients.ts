@@ -9,13 +9,18 @@ import {
   TimeoutError,
 } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
-import { type ClientSession, openSession, type SessionNode } from "../../store/sessions/client-session.js";
+import {
+  type ClientSession,
+  openSession,
+  type SessionNode,
+  StoreSession,
+} from "../../store/sessions/client-session.js";
 import type { SessionCommand, SessionId, SessionResult } from "../../store/sessions/session-machine.js";
 import { type CommandCall, textOf } from "../invariants/clients.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { TaggedCommand } from "./machines.js";
 import { Dice } from "./plan.js";
-import { errorName, type ServerRun } from "./server.js";
+import { errorName, type ServerRun } from "./run.js";
 
 /** The node that a client asks, and how long the client waits. */
 interface Request {
@@ -39,6 +44,8 @@ export class Clients {
   readonly #dice: Dice;
   readonly #roaming: readonly RoamingClient[];
   readonly #sessions = new WeakMap<ServerRun, Session | "opening">();
+  /** On half of the nodes, clients use the session of a store instead, which opens itself. */
+  readonly #stores = new WeakMap<ServerRun, StoreSession<TaggedCommand, unknown> | null>();
   #isActive = true;
 
   constructor(private readonly cluster: SimulatedCluster) {
@@ -66,6 +73,8 @@ export class Clients {
     for (const run of this.cluster.servers.flatMap(({ callable }) => callable ?? [])) {
       const session = this.#sessions.get(run);
       if (session !== undefined && session !== "opening") this.#closeSession(session, run, 500);
+      const store = this.#stores.get(run) ?? null;
+      if (store !== null) this.#followClose(run, store.close(500));
     }
   }
 
@@ -135,22 +144,37 @@ export class Clients {
    */
   #proposeInSession({ run, timeoutMs, dice }: Request): void {
     const { cluster } = this;
+    const store = this.#storeOf(run, dice);
+    if (store !== null) return this.#dispatch(store, { run, timeoutMs, dice });
     const session = this.#sessions.get(run);
     if (session === undefined) this.#openSession({ run, timeoutMs, dice });
     if (session === undefined || session === "opening") return;
     const call = cluster.history.beginCommand(`${run.server.id}/${session.id}`, cluster.machine.nextCommand(dice));
-    // A session retries rejected proposals by itself, so its client must never get a ProposalRejectedError.
-    const isLawful = (error: unknown): boolean => isRefusal(error) && !(error instanceof ProposalRejectedError);
     const answer = session.propose({ id: call.id, command: call.command }, { timeoutMs });
-    this.#follow(run, "propose in session", call, answer, isLawful);
+    this.#follow(run, "propose in session", call, answer, isRefusalOfSession);
     if (dice.chance(0.02) || session.state !== "open") this.#closeSession(session, run, timeoutMs);
+  }
+
+  #storeOf(run: ServerRun, dice: Dice): StoreSession<TaggedCommand, unknown> | null {
+    if (!this.#stores.has(run)) {
+      const settings = { clock: run.clock, requestTimeoutMs: 5000, maxPendingBytes: 1 << 20, maxPendingProposals: 50 };
+      const node = run.node as unknown as SessionNode<TaggedCommand, unknown>;
+      this.#stores.set(run, dice.chance(0.5) ? new StoreSession(node, settings) : null);
+    }
+    return this.#stores.get(run) ?? null;
+  }
+
+  #dispatch(store: StoreSession<TaggedCommand, unknown>, { run, timeoutMs, dice }: Request): void {
+    const call = this.cluster.history.beginCommand(`${run.server.id}/store`, this.cluster.machine.nextCommand(dice));
+    const answer = store.dispatch({ id: call.id, command: call.command }, ACTION_BYTES, { timeoutMs });
+    this.#follow(run, "dispatch", call, answer, isRefusalOfSession);
   }
 
   #openSession({ run, timeoutMs, dice }: Request): void {
     const { cluster } = this;
     this.#sessions.set(run, "opening");
     const opening = openSession(run.node as unknown as SessionNode<TaggedCommand, unknown>, {
-      clock: run.process,
+      clock: run.clock,
       timeoutMs,
       attemptTimeoutMs: dice.pick([20, 100, 500]),
       requestTimeoutMs: 5000,
@@ -172,9 +196,13 @@ export class Clients {
 
   #closeSession(session: Session, run: ServerRun, timeoutMs: number): void {
     this.#sessions.delete(run);
+    this.#followClose(run, session.close({ timeoutMs }));
+  }
+
+  #followClose(run: ServerRun, closing: Promise<void>): void {
     run.follow(
       "closeSession",
-      session.close({ timeoutMs }),
+      closing,
       () => undefined,
       (error) => {
         if (!isRefusal(error) && !(error instanceof ProposalIndeterminateError)) this.cluster.fail(error);
@@ -206,6 +234,14 @@ export class Clients {
       },
     );
   }
+}
+
+/** What a dispatched command counts towards the store's `maxPendingBytes`. */
+const ACTION_BYTES = 4 << 10;
+
+/** A session retries rejected proposals by itself, so its client must never get a ProposalRejectedError. */
+function isRefusalOfSession(error: unknown): boolean {
+  return isRefusal(error) && !(error instanceof ProposalRejectedError);
 }
 
 const REFUSALS = [

@@ -5,7 +5,8 @@ import { isQuorum } from "../invariants/agreed-log.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { canSpareAServer, foreignCluster, lostDisk } from "./mistakes.js";
 import { Dice, type Range } from "./plan.js";
-import type { ServerRun, SimulatedServer } from "./server.js";
+import type { ServerRun } from "./run.js";
+import type { SimulatedServer } from "./server.js";
 
 /** The kinds of faults that a simulation injects. Even between faults, links may lose, duplicate and delay messages. */
 export const FAULT_NAMES = Object.freeze([
@@ -41,6 +42,7 @@ export const FAULT_NAMES = Object.freeze([
   "fickle subscriber",
   "throwing reporter",
   "failing snapshot",
+  "busy application",
 ] as const);
 
 export type FaultName = (typeof FAULT_NAMES)[number];
@@ -92,6 +94,7 @@ export class Faults {
       server.isSnapshotFailing = false;
       if (server.run === null) server.boot();
     }
+    cluster.jobs.end();
   }
 
   /** Calls back after the delay, unless all faults have ended by then. */
@@ -328,6 +331,17 @@ const FAULTS: Readonly<Record<FaultName, Fault>> = {
     cluster.note(`the snapshots of ${server.id} fail`);
     later(cluster, dice, [50, 1000], () => (server.isSnapshotFailing = false));
   }),
+  /** The application computes without a break. A node with a thread of its own goes on meanwhile. */
+  "busy application": onServer((server, cluster, dice) => {
+    const ms = dice.between(
+      dice.pick([
+        [10, 300],
+        [300, 3000],
+      ] as const),
+    );
+    cluster.note(`the application of ${server.id} is busy for ${ms.toFixed(0)} ms`);
+    server.run?.block(ms);
+  }),
 };
 
 function later(cluster: SimulatedCluster, dice: Dice, delayMs: Range, callback: () => void): void {
@@ -438,12 +452,14 @@ function bitRot(cluster: SimulatedCluster, dice: Dice): boolean {
  */
 const MAX_CALLS = 5;
 
-/** An event handler sometimes blocks the thread, which delays all other work of the process. */
+/**
+ * An event handler takes time. If the node has a thread of its own, the handler is slow at every event. Otherwise it
+ * sometimes blocks the whole process.
+ */
 function slowSubscriber(cluster: SimulatedCluster, dice: Dice): boolean {
-  return listen(cluster, dice, "slow", ({ server }) => () => {
-    if (!dice.chance(0.1)) return;
-    server.pause();
-    later(cluster, dice, [1, 300], () => server.resume());
+  return listen(cluster, dice, "slow", (run) => () => {
+    if (run.thread !== null) run.thread.listen(dice.between([0, 40]));
+    else if (dice.chance(0.1)) run.block(dice.between([1, 300]));
   });
 }
 
@@ -477,10 +493,7 @@ function fickleSubscriber(cluster: SimulatedCluster, dice: Dice): boolean {
   });
 }
 
-/**
- * The node's `reporter` throws at every event. There is no similar fault for subscribers of `node.events`: RxJS catches
- * a subscriber's exception, so the node never sees it.
- */
+/** The node's `reporter` throws at every event. */
 function throwingReporter(cluster: SimulatedCluster, dice: Dice): boolean {
   const up = cluster.servers.filter(({ callable }) => callable !== null);
   if (up.length === 0) return false;

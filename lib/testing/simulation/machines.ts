@@ -1,12 +1,19 @@
 import type { Observable } from "rxjs";
-import { type Codec, type Committed, isPromise, type MachineNotice, type StateMachine } from "../../base/ports.js";
+import {
+  type Clock,
+  type Codec,
+  type Committed,
+  isPromise,
+  type MachineNotice,
+  type StateMachine,
+} from "../../base/ports.js";
 import { msgpackCodec } from "../../codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { NodeOptions } from "../../engine/options.js";
 import { sessionCodec, type SessionCommand, withSessions } from "../../store/sessions/session-machine.js";
 import type { Model } from "../linearizability.js";
 import type { Dice } from "./plan.js";
-import type { Process } from "./process.js";
+import { type Process, wait } from "./process.js";
 import { type SimulatedServer, SnapshotFault } from "./server.js";
 
 /**
@@ -62,10 +69,11 @@ export function machineOptions(
   machine: AnyMachine,
   server: SimulatedServer,
   process: Process,
+  application: Clock,
 ): Required<Pick<NodeOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec">> {
   const valueCodec = machine.valueCodec ?? msgpackCodec();
   return {
-    stateMachine: new ObservedMachine(machine.create(), valueCodec, server, process),
+    stateMachine: new ObservedMachine(machine.create(), valueCodec, server, process, application),
     commandCodec: sessionCodec(taggedCodec(machine.commandCodec ?? msgpackCodec())),
   };
 }
@@ -87,6 +95,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
     resultCodec: Codec<unknown>,
     private readonly server: SimulatedServer,
     private readonly process: Process,
+    private readonly clock: Clock,
   ) {
     this.#inner = new UntaggingMachine(machine);
     // Vary the session limits at every start, to test that differently configured servers still agree.
@@ -111,7 +120,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
     const { applyLatencyMs } = cluster.plan;
     cluster.guard(() => cluster.invariants.stateMachineSafety(id, batch));
     if (applyLatencyMs === null) return this.#apply(batch);
-    return this.process.wait(dice.between(applyLatencyMs)).then(() => this.#apply(batch));
+    return wait(this.clock, dice.between(applyLatencyMs)).then(() => this.#apply(batch));
   }
 
   query(query: unknown): unknown {
@@ -119,7 +128,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
   }
 
   snapshot(): AsyncIterable<Uint8Array> {
-    return this.#untilFault(this.server.slowChunks(this.#sessions.snapshot(), this.process));
+    return this.#untilFault(this.server.slowChunks(this.#sessions.snapshot(), this.clock));
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {

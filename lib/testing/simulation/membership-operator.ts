@@ -7,7 +7,7 @@ import type { SimulatedCluster } from "../simulated-cluster.js";
 import { isIntact } from "./mistakes.js";
 import type { MembershipOperationName } from "./operators.js";
 import type { Dice } from "./plan.js";
-import type { ServerRun } from "./server.js";
+import type { ServerRun } from "./run.js";
 
 /** A change that was requested and may still be appended to the log. */
 interface OpenChange {

@@ -10,7 +10,8 @@ import type { NodeId } from "../../core/entry.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { MembershipOperator } from "./membership-operator.js";
 import { Dice } from "./plan.js";
-import { type ServerRun, SnapshotFault } from "./server.js";
+import type { ServerRun } from "./run.js";
+import { SnapshotFault } from "./server.js";
 
 /** The changes of the membership that a simulated operator asks for. */
 export const MEMBERSHIP_OPERATION_NAMES = Object.freeze([

@@ -98,6 +98,13 @@ export interface SimulationPlan {
   readonly forgetsToResume: boolean;
   /** True if the run ends with an election during which every disk sync takes longer than an election timeout. */
   readonly endsWithSlowElection: boolean;
+  /**
+   * The probability that a node starts with a thread of its own, as nodes with a `dataDir` do by default. The two
+   * threads then exchange their messages in memory. Default 0.
+   */
+  readonly threadShare?: number;
+  /** True if every node runs jobs on schedules. Default false. */
+  readonly hasSchedules?: boolean;
   readonly node: SimulatedNodeOptions;
 }
 
@@ -143,6 +150,8 @@ export function planOf(seed: number): SimulationPlan {
     ...operationsOf(seed),
     ...workloadOf(seed),
     ...electionsOf(seed),
+    threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
+    hasSchedules: new Dice(seed, "schedules").chance(0.4),
     node: {
       electionTimeoutMinMs,
       // Thesis §9.3: the range of election timeouts must be wider than a round trip, or every election may end in a

@@ -114,11 +114,6 @@ export class Process implements Clock {
     this.trueClock.yield(() => this.run(callback));
   }
 
-  /** Resolves once `ms` milliseconds have passed on this clock. */
-  wait(ms: number): Promise<void> {
-    return new Promise((resolve) => void this.schedule(ms, resolve));
-  }
-
   /** Sets the speed of the clock from now on. */
   drift(rate: number): void {
     this.#base = this.now();
@@ -243,4 +238,9 @@ export class ProcessTransport implements Transport {
     this.#messages.complete();
     this.#connections.complete();
   }
+}
+
+/** Resolves once `ms` milliseconds have passed on `clock`. */
+export function wait(clock: Clock, ms: number): Promise<void> {
+  return new Promise((resolve) => void clock.schedule(ms, resolve));
 }

@@ -1,24 +1,27 @@
-import { finalize, NEVER } from "rxjs";
-import { ProposalIndeterminateError, textOf } from "../../base/errors.js";
-import type { PeerMessage } from "../../base/ports.js";
-import { type NodeId, ORIGIN, type Term } from "../../core/entry.js";
+import { type FatalError, messageOf } from "../../base/errors.js";
+import type { Clock, PeerMessage } from "../../base/ports.js";
+import { type NodeId, ORIGIN } from "../../core/entry.js";
 import type { RaftEvent } from "../../core/events.js";
 import type { NewNode } from "../../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../../core/options.js";
+import type { NodeOptions } from "../../engine/options.js";
+import type { ObservedTurn } from "../../engine/turn-loop.js";
 import { createNode } from "../../node/node.js";
-import type { RaftNode } from "../../node/raft-node.js";
 import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
-import { whileLeader } from "../../store/jobs/while-leader.js";
 import type { MemoryTransport } from "../../transport/memory.js";
+import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { machineOptions } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
-import { Process, ProcessStorage, ProcessTransport } from "./process.js";
+import { Process, ProcessStorage, ProcessTransport, wait } from "./process.js";
+import { ServerRun } from "./run.js";
+import { ApplicationThread, createSimulatedThreadNode, type ThreadSettings } from "./thread.js";
 
 /** A word in an error message that identifies a disk fault: a failed fsync, a full disk, or corrupt data. */
 type DiskError = "EIO" | "ENOSPC" | "checksum";
 
-export type SimulatedNode = RaftNode<unknown, unknown, unknown, unknown>;
+/** A simulated application counts as hung after this long. */
+const HUNG_MS = 500;
 
 /** The error that a reporter throws on purpose. */
 class ReporterFault extends Error {
@@ -105,9 +108,10 @@ export class SimulatedServer {
     return this.founders !== null;
   }
 
-  /** The current run if its node can accept calls (it is running and not paused); otherwise null. */
+  /** The current run if its node can accept calls (it is running, and neither paused nor busy); otherwise null. */
   get callable(): ServerRun | null {
-    return this.run?.state === "running" && !this.run.process.isPaused ? this.run : null;
+    const { run } = this;
+    return run?.state === "running" && !run.process.isPaused && run.thread?.isFree !== false ? run : null;
   }
 
   /** True if the node believes that it leads. */
@@ -142,10 +146,17 @@ export class SimulatedServer {
     const { cluster, id } = this;
     const runId = `${id}-${(this.#runs += 1)}`;
     const process = new Process(cluster.clock, this.dice.between([0, 1e6]), this.dice.pick(cluster.clockRates));
-    const run = new ServerRun(this, runId, process, this.#createNode(runId, process));
+    const { threadShare = 0 } = cluster.plan;
+    const dice = new Dice(cluster.seed, `thread of ${runId}`);
+    const thread = dice.chance(threadShare) ? new ApplicationThread(process) : null;
+    const settings = thread && this.#threadSettings(thread, process, dice);
+    const options = this.#optionsOf(runId, process, thread ?? process);
+    const node = settings === null ? createNode(options) : createSimulatedThreadNode(options, settings);
+    const run = new ServerRun(this, runId, process, thread, node);
+    const delivery = settings === null ? "at once" : settings.mergesEvents ? "merged" : "late";
     this.run = run;
     cluster.note(`${runId} starts`);
-    cluster.invariants.beginRun(id, { runId, metrics: () => run.node.metrics.value });
+    cluster.invariants.beginRun(id, { runId, delivery, metrics: () => node.metrics.value });
     this.#observe(run);
     run.node.start().then(
       () => {
@@ -156,10 +167,24 @@ export class SimulatedServer {
     );
   }
 
-  #createNode(runId: string, process: Process): SimulatedNode {
+  /** Some threads get a small backlog, to reach its bound. */
+  #threadSettings(application: ApplicationThread, process: Process, dice: Dice): ThreadSettings {
+    const { cluster } = this;
+    const longestDelayMs = dice.pick([0, 0.2, 3]);
+    return {
+      application,
+      process,
+      bounds: { holdBytes: dice.pick([64 << 10, 256 << 10, 64 << 20]), failBytes: Infinity, hungMs: HUNG_MS },
+      delayMs: () => dice.between([0, longestDelayMs]),
+      mergesEvents: dice.chance(0.3),
+      guard: (check) => cluster.guard(check),
+    };
+  }
+
+  #optionsOf(runId: string, process: Process, application: Clock): NodeOptions<unknown, unknown, unknown, unknown> {
     const { cluster, id, disk, founders } = this;
     this.#transport = cluster.network.transport();
-    return createNode({
+    return {
       ...cluster.plan.node,
       ...this.#timeoutsOf(runId),
       id,
@@ -176,7 +201,7 @@ export class SimulatedServer {
       transport: new ProcessTransport(this.#transport, process, cluster.maxPayloadBytes, (to, message) =>
         cluster.observeMessage(id, to, message),
       ),
-      ...machineOptions(cluster.machine, this, process),
+      ...machineOptions(cluster.machine, this, process, application),
       reporter: {
         report: ({ type }) => {
           if (this.isReporterThrowing) throw new ReporterFault(`on purpose, at ${type}`);
@@ -185,8 +210,23 @@ export class SimulatedServer {
       onUnhandledError: (error) => {
         if (!(error instanceof ReporterFault)) cluster.fail(error);
       },
-      turnObserver: (turn) => cluster.observeTurn(id, runId, turn),
-    });
+      turnObserver: (turn) => {
+        cluster.observeTurn(id, runId, turn);
+        cluster.guard(() => this.#checkHungDeclines(turn));
+      },
+    };
+  }
+
+  #checkHungDeclines({ events }: ObservedTurn): void {
+    const blockedMs = this.run?.thread?.blockedMs ?? 0;
+    if (blockedMs < 2 * HUNG_MS || this.run?.resumedAt !== -Infinity) return;
+    must(
+      !events.some(
+        (event) => event.type === "RoleChanged" && event.to === "candidate" && event.reason === "transferred",
+      ),
+      "an unfit node declines leadership",
+      () => `${this.id} takes over, although its application has hung for ${blockedMs.toFixed(0)} ms`,
+    );
   }
 
   /** Picks new timeouts at each start. This imitates an operator who reconfigures the cluster one node at a time. */
@@ -203,30 +243,29 @@ export class SimulatedServer {
 
   #observe(run: ServerRun): void {
     const { cluster, id } = this;
-    whileLeader(run.node, ({ term }) => {
-      run.job = { term, startedAt: cluster.clock.now() };
-      return NEVER.pipe(finalize(() => (run.job = null)));
-    }).subscribe({ error: () => undefined }); // `node.events` fails with the same error, which is handled below
+    cluster.jobs.register(run);
     run.node.metrics.subscribe({
       next: (metrics) => cluster.guard(() => cluster.invariants.observeMetrics(id, metrics)),
-      error: () => undefined, // `node.events` fails with the same error, which is handled below
+      error: (fault: FatalError) => {
+        this.#expectFault(fault.operation, messageOf(fault.cause));
+        this.#exitSoon(run);
+      },
     });
     run.node.events.subscribe({
       next: (event: RaftEvent) => {
         cluster.count("events", event.type);
-        if (event.type === "FatalErrorRaised") this.#expectFault(event.operation, event.error);
         cluster.guard(() => cluster.invariants.observeEvent(id, event));
       },
-      error: () => this.#exitSoon(run),
+      error: () => undefined, // the metrics have failed with the same error
     });
   }
 
   /** Splits the chunks of a snapshot into smaller chunks, and pauses before yielding each one. */
-  async *slowChunks(chunks: AsyncIterable<Uint8Array>, process: Process): AsyncGenerator<Uint8Array> {
+  async *slowChunks(chunks: AsyncIterable<Uint8Array>, clock: Clock): AsyncGenerator<Uint8Array> {
     const { chunkBytes, chunkDelayMs } = this.cluster.plan.snapshot;
     for await (const chunk of chunks) {
       for (let at = 0; at < chunk.length; at += chunkBytes) {
-        await process.wait(this.dice.between(chunkDelayMs));
+        await wait(clock, this.dice.between(chunkDelayMs));
         yield chunk.slice(at, at + chunkBytes);
       }
     }
@@ -276,10 +315,15 @@ export class SimulatedServer {
 
   /** Asks the node to stop, as an operator does. */
   stop(): void {
-    const { run, cluster, id } = this;
+    const { run, cluster } = this;
     if (run === null || run.state === "failed" || run.state === "stopping" || run.process.isPaused) return;
     run.state = "stopping";
     cluster.note(`${run.id} is asked to stop`);
+    run.inApplication(() => this.#stop(run));
+  }
+
+  #stop(run: ServerRun): void {
+    const { cluster, id } = this;
     run.node.stop().then(
       () => {
         if (!run.process.isAlive || run.state === "failed") return;
@@ -308,6 +352,7 @@ export class SimulatedServer {
   resume(): void {
     if (this.run?.process.isPaused !== true) return;
     this.cluster.note(`${this.run.id} goes on`);
+    this.run.resumedAt = this.cluster.clock.now();
     this.run.process.resume();
   }
 
@@ -353,62 +398,4 @@ export class SimulatedServer {
   #losePoisonedWrites(): void {
     if (this.disk.failure !== null) this.disk.crash({ survivingWrites: this.dice.whole(0, this.disk.unsyncedWrites) });
   }
-}
-
-/** One run of a server's node, from its start to its stop or crash. */
-export class ServerRun {
-  state: "starting" | "running" | "stopping" | "failed" = "starting";
-  /** Every simulated node runs a dummy job through `whileLeader`. This field is set while the job is running. */
-  job: { readonly term: Term; readonly startedAt: number } | null = null;
-  /** Names of the calls that wait for an answer. */
-  readonly #calls = new Set<{ readonly name: string }>();
-
-  constructor(
-    readonly server: SimulatedServer,
-    readonly id: string,
-    readonly process: Process,
-    readonly node: SimulatedNode,
-  ) {}
-
-  /**
-   * Tracks a call to the node, and passes its outcome to `onDone` or `onError`. If the node crashes first, neither
-   * callback runs. If the node stops normally without answering, the simulation fails.
-   *
-   * @param name the label for this call in `SimulationCounts.calls`.
-   */
-  follow<T>(name: string, answer: Promise<T>, onDone: (value: T) => void, onError: (error: unknown) => void): void {
-    const { cluster } = this.server;
-    const call = { name };
-    this.#calls.add(call);
-    answer.then(
-      (value) => {
-        if (!this.#calls.delete(call)) return;
-        cluster.count("calls", `${name} done`);
-        onDone(value);
-      },
-      (error: unknown) => {
-        if (!this.#calls.delete(call)) return;
-        cluster.count("calls", `${name}: ${errorName(error)}`);
-        onError(error);
-      },
-    );
-  }
-
-  /** Call this when the node has crashed. Its callers never get an answer. */
-  loseCalls(): void {
-    for (const { name } of this.#calls) this.server.cluster.count("calls", `${name} lost with its node`);
-    this.#calls.clear();
-  }
-
-  /** @throws {Error} when the node has stopped and left a call without an answer. */
-  everyCallIsAnswered(): void {
-    if (this.#calls.size === 0) return;
-    const names = [...this.#calls].map(({ name }) => name);
-    throw new Error(`${this.id} stopped and left calls without an answer: ${names.join(", ")}`);
-  }
-}
-
-export function errorName(error: unknown): string {
-  if (error instanceof ProposalIndeterminateError) return `${error.name} (${error.reason})`;
-  return error instanceof Error ? error.name : textOf(error);
 }
