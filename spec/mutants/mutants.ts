@@ -511,7 +511,11 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [['message.type === "timeoutNow"', "false"]],
     circumstances: {
       ...BUSY_APPLICATIONS,
-      plan: { ...BUSY_APPLICATIONS.plan, link: { delayMs: [0, 0] }, syncLatencyMs: [0, 0] },
+      plan: {
+        ...BUSY_APPLICATIONS.plan,
+        link: { lossRate: 0, duplicateRate: 0, delayMs: [0, 0] },
+        syncLatencyMs: [0, 0],
+      },
     },
     expectedFailure: /jobs exclude each other/,
   },
