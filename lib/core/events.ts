@@ -63,6 +63,7 @@ export interface EventBodies {
    * lists the differences and says what to do.
    */
   PeersIgnored: { readonly message: string };
+  /** The node has taken another role. */
   RoleChanged: { readonly from: Role; readonly to: Role; readonly reason: RoleChangeReason };
   /**
    * The node can't serve well. It declines leadership, hands over if it leads and a fit voter can take over, refuses
@@ -74,6 +75,7 @@ export interface EventBodies {
   NodeFit: object;
   /** The node failed. It acknowledges nothing from now on. */
   FatalErrorRaised: { readonly operation: string; readonly error: string };
+  /** The node has stopped. This is its last event. */
   NodeStopped: { readonly reason: "requested" | "fatalError" };
   /**
    * A timer fired `stalledMs` late, because the thread was blocked or the process was paused. Also emitted if the wall
@@ -82,6 +84,7 @@ export interface EventBodies {
   EventLoopStalled: { readonly stalledMs: number };
 
   // — Elections and leadership —
+  /** The election timer has run out after `timeoutMs`. */
   ElectionTimeoutElapsed: { readonly timeoutMs: number };
   /**
    * The election timer ran `lateMs` late. The process may have been paused, so this node waits for one more election
@@ -98,9 +101,14 @@ export interface EventBodies {
    * transfer of leadership. It still votes and follows. If it leads, it remains the leader.
    */
   ElectionsPaused: { readonly role: Role };
+  /** The pause that `ElectionsPaused` reported has ended. */
   ElectionsResumed: { readonly role: Role };
-  /** `lastLog` is this node's last durable entry. Voters compare their logs with this entry (§5.4.1). */
+  /**
+   * This node asks the voters whether they would elect it (thesis §9.6). `lastLog` is its last durable entry. Voters
+   * compare their logs with this entry (§5.4.1).
+   */
   PreVoteStarted: { readonly forTerm: Term; readonly lastLog: LogId };
+  /** A pre-vote has ended. If it was `granted`, this node starts an election (thesis §9.6). */
   PreVoteConcluded: { readonly granted: boolean; readonly by: readonly NodeId[]; readonly against: readonly NodeId[] };
   /**
    * This node has become a candidate. `trigger` says why:
@@ -131,22 +139,31 @@ export interface EventBodies {
   };
   /** A server answered this node's vote request or pre-vote request. */
   VoteReceived: { readonly from: NodeId; readonly granted: boolean; readonly preVote: boolean };
+  /** A quorum has voted for this node. */
   ElectionWon: { readonly durationMs: number };
-  /** The reason `requested` means that the application started a new election before this one had ended. */
+  /**
+   * This node's election has ended without a win. The reason `requested` means that the application started a new
+   * election before this one had ended.
+   */
   ElectionLost: { readonly reason: "rejected" | "timeout" | "higherTerm" | "otherLeader" | "requested" | "stopped" };
+  /** This node has entered a later term, by an election of its own or because a message had that term. */
   TermAdvanced: { readonly from: Term; readonly to: Term; readonly cause: "election" | "message" };
   /** Term and vote are on disk. */
   HardStatePersisted: { readonly persistedTerm: Term; readonly votedFor: NodeId | null };
+  /** This node has learned who leads. The leader may be this node. */
   NewLeader: { readonly leaderId: NodeId; readonly previousLeaderId: NodeId | null };
+  /** This node no longer knows a leader. */
   LeaderLost: { readonly previousLeaderId: NodeId };
+  /** This node has become the leader. `noopIndex` is the index of the first entry of its term. */
   LeadershipAcquired: { readonly noopIndex: LogIndex };
   /**
    * A quorum has acknowledged this leader, and an entry of its term is committed. From now on this leader can serve
    * reads. While its lease is valid, it also runs the jobs of `whileLeader`.
    */
   LeadershipEstablished: { readonly commitIndex: LogIndex };
-  /** Follows each `LeadershipAcquired` exactly once, unless the process ends first. */
+  /** This node no longer leads. Follows each `LeadershipAcquired` exactly once, unless the process ends first. */
   LeadershipLost: { readonly reason: LeadershipLossReason };
+  /** This leader has begun to hand over to the voter `to` (thesis §3.10). */
   LeadershipTransferStarted: { readonly to: NodeId };
   /** Follows each `LeadershipTransferStarted` exactly once, unless the process ends first. */
   LeadershipTransferEnded: {
@@ -156,6 +173,7 @@ export interface EventBodies {
   };
   /** A transfer was refused before it began. `to` is null if no target was named. */
   TransferRejected: { readonly to: NodeId | null; readonly reason: string };
+  /** This leader's lease has become valid, or has ended (thesis §6.4.1). */
   LeaseChanged: { readonly valid: boolean };
 
   // — Log —
@@ -178,6 +196,7 @@ export interface EventBodies {
   EntriesPersisted: { readonly through: LogId; readonly ioMs: number };
   /** Uncommitted entries were removed, because they conflict with the leader's log. */
   LogTruncated: { readonly after: LogId; readonly removed: number; readonly persisted: LogId };
+  /** This node has refused an append, because its term is old or it doesn't follow this node's log (§5.3). */
   AppendRejected: {
     readonly from: NodeId;
     readonly reason: "staleTerm" | "logMismatch";
@@ -187,6 +206,7 @@ export interface EventBodies {
   CommitAdvanced: { readonly from: LogIndex; readonly to: LogId };
   /** ⊞ The state machine applied entries. */
   EntriesApplied: { readonly from: LogIndex; readonly to: LogId; readonly applyMs: number };
+  /** The log has dropped its entries up to `through`. A snapshot covers them. */
   LogCompacted: { readonly through: LogId };
 
   // — Membership —
@@ -198,6 +218,7 @@ export interface EventBodies {
     readonly entryTerm: Term;
     readonly joint: boolean;
   };
+  /** The configuration at `index` is committed. */
   MembershipCommitted: { readonly configuration: Configuration; readonly index: LogIndex };
   /** The newest configuration was removed from the log. This older configuration is in force again. */
   MembershipReverted: { readonly configuration: Configuration; readonly index: LogIndex };
@@ -228,8 +249,11 @@ export interface EventBodies {
   RemovedFromCluster: { readonly message: string };
 
   // — Replication, on the leader —
+  /** The leader has begun to replicate to a peer. `next` is the first entry to send. */
   ReplicationStarted: { readonly peer: NodeId; readonly next: LogIndex };
+  /** The leader has stopped replicating to a peer. */
   ReplicationStopped: { readonly peer: NodeId; readonly reason: "leadershipLost" | "removed" | "dataLost" };
+  /** The leader has changed how it replicates to a peer. */
   ReplicationStateChanged: { readonly peer: NodeId; readonly state: ReplicationState };
   /**
    * ⊞ The leader's record of a peer changed. `matched`: the last entry that the peer is known to have on disk. `next`:
@@ -250,9 +274,11 @@ export interface EventBodies {
   QuorumAcknowledged: { readonly round: number; readonly since: number };
 
   // — Snapshots —
+  /** This node has begun a snapshot of its state, up to the entry `last`. */
   SnapshotStarted: { readonly trigger: "policy" | "manual"; readonly last: LogId };
   /** This node could not save a snapshot, either its own or the leader's. The previous snapshot remains the latest. */
   SnapshotFailed: { readonly error: string };
+  /** A snapshot up to the entry `last` is on disk. */
   SnapshotSaved: { readonly last: LogId; readonly bytes: number; readonly ms: number };
   /**
    * The transfer of a snapshot to `peer` has ended. `acknowledged`: the peer has the whole snapshot. `superseded`: a
@@ -344,6 +370,7 @@ export interface EventBodies {
   SessionClosed: { readonly session: LogIndex; readonly index: LogIndex };
 
   // — Storage, network and reporter —
+  /** A write has been waiting for the disk for `ms`, which is at least `storageStallMs`. */
   StorageStalled: { readonly ms: number };
   /** The disk has no space for the log to grow. The node refuses commands until `StorageFreed`. */
   StorageFull: { readonly error: string };
@@ -355,6 +382,7 @@ export interface EventBodies {
    * entries.
    */
   ApplyingStopped: { readonly version: number; readonly neededVersion: number; readonly index: LogIndex | null };
+  /** Stored or received data is damaged. `action` says what the node has done about it. */
   CorruptionDetected: { readonly where: string; readonly action: "refusedToStart" | "stopped" | "discarded" };
   /**
    * The transport lost its connection to a member, or could not make one. Not reported again before `PeerRecovered`,
@@ -366,16 +394,16 @@ export interface EventBodies {
     /** True if this node has not learned of any leader since it started. The peer may then simply not be up yet. */
     readonly atStart: boolean;
   };
+  /** The transport has a connection to the member again, after `PeerUnreachable`. */
   PeerRecovered: { readonly peer: NodeId };
+  /** This node has refused a message or a connection. `from` is null if the sender is unknown. */
   MessageRejected: { readonly from: NodeId | null; readonly reason: string };
   /** ⊞ A queue was full, so messages were dropped. */
   MessagesDropped: { readonly count: number; readonly queue: "inbound" | "outbound" };
   /**
-   * ⊞ The `reporter` (an option of the node) threw `count` exceptions since the last event of this kind. The reporter
-   * still receives events.
-   *
-   * Exceptions from subscribers of `events` are normally not counted, because RxJS catches them first. They are counted
-   * only if the subscriber is an instance of RxJS's class `Subscriber`, rather than a callback or a plain observer.
+   * ⊞ Listeners threw `count` exceptions since the last event of this kind. `error` is the message of the latest. The
+   * listeners are the `reporter`, and the handlers of the node's streams and of pipes that start there. They still
+   * receive values. Subscribers of an application's own Subject are not counted, because RxJS catches their exceptions.
    */
   SubscriberFailed: { readonly error: string; readonly count: number };
 }
