@@ -30,8 +30,9 @@ const store = await openReplicated({
     return free - seats;
   },
   initial: 100,
+  result: (free) => free,
 });
-store.node.events.subscribe({
+store.events.subscribe({
   error: (error) => {
     console.error("the node has failed; the process manager starts it again:", error);
     process.exit(1);
@@ -49,9 +50,8 @@ const server = createServer((request, response) => {
 async function book(request: IncomingMessage): Promise<number> {
   const seats = Number(new URL(request.url ?? "/", "http://localhost").searchParams.get("seats") ?? 1);
   if (!Number.isInteger(seats) || seats < 1) throw new RangeError(`seats must be a whole number from 1, not ${seats}`);
-  if (request.method !== "POST") return await store.node.read();
-  await store.dispatch(seats);
-  return store.state.value; // a read could fail, and the client would think that the seats are not booked
+  if (request.method !== "POST") return await store.read();
+  return (await store.dispatch(seats)).value;
 }
 
 /** With status 504, the seats may or may not be booked. With 409 and 503, they are not booked. */
@@ -66,7 +66,7 @@ function answer(response: ServerResponse, status: number, text: string): void {
   response.writeHead(status, { "content-type": "text/plain" }).end(`${text}\n`);
 }
 
-await waitFor(store.node, ({ leaderId }) => leaderId !== null);
+await waitFor(store, ({ leaderId }) => leaderId !== null);
 const [host, port] = nodes[id].http.split(":");
 server.listen(Number(port), host, () => console.log(`open for bookings at http://${nodes[id].http}/book`));
 

@@ -25,14 +25,14 @@ const stores = await Promise.all(
 /** Emits a store whenever the job starts on its node. */
 const jobs = merge(
   ...stores.map((store) =>
-    whileLeader(store.node, ({ fencingToken }) => {
+    whileLeader(store, ({ fencingToken }) => {
       console.log(`${store.node.id} runs the job with token ${fencingToken}`);
       return of(store);
     }),
   ),
 );
 
-const events = merge(...stores.map(({ node }) => node.events));
+const events = merge(...stores.map((store) => store.events));
 const takeover = firstValueFrom(
   events.pipe(
     ofType("LeadershipTransferStarted"),

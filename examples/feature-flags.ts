@@ -33,7 +33,7 @@ const app = Fastify({ forceCloseConnections: true }); // event streams never end
 app.addHook("onClose", () => store.stop());
 
 const token = process.env.RXRAFT_TOKEN;
-const ops = opsHandler(store.node, { basePath: "/raft", ...(token && { authorize: bearerTokens({ admin: token }) }) });
+const ops = opsHandler(store, { basePath: "/raft", ...(token && { authorize: bearerTokens({ admin: token }) }) });
 app.all("/raft", ops).all("/raft/*", ops);
 
 const schema = {

@@ -26,7 +26,7 @@ const store = await openReplicated({
     clusterId: "visits",
     peers,
     dataDir: `./data/visits-${id}`,
-    reporter: { report: (event) => logger[severityOf(event)](event, describeEvent(event)) },
+    reporter: (event) => logger[severityOf(event)](event, describeEvent(event)),
   },
   reducer: (visits: number, more: number) => visits + more,
   initial: 0,
@@ -34,7 +34,7 @@ const store = await openReplicated({
 
 const registry = new Registry();
 collectDefaultMetrics({ register: registry });
-registerMetrics(store.node, { registry });
+registerMetrics(store, { registry });
 
 async function answer({ method, url }: IncomingMessage): Promise<string> {
   if (url === "/metrics") return registry.metrics();

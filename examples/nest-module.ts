@@ -45,7 +45,7 @@ class VisitsController {
 
   @Get()
   count(): Promise<number> {
-    return this.store.node.read();
+    return this.store.read();
   }
 
   @Post()
@@ -68,7 +68,7 @@ class VisitsModule implements NestModule, OnApplicationBootstrap, OnApplicationS
 
   configure(consumer: MiddlewareConsumer): void {
     const authorize = bearerTokens({ admin: process.env.RXRAFT_TOKEN });
-    consumer.apply(opsHandler(this.store.node, { authorize })).forRoutes("raft");
+    consumer.apply(opsHandler(this.store, { authorize })).forRoutes("raft");
   }
 
   onApplicationBootstrap(): void {
