@@ -13,10 +13,13 @@ const documents = readDocuments().map((document) => ({
   programs: programsOf(document),
   commands: shellCommandsOf(document),
 }));
-/** The commands of this page use its program, so it has a test of its own. */
+/** The commands of this page use its service, so they have a test of their own. */
 const gettingStarted = defined(documents.find(({ path }) => path === "docs/getting-started.md"));
+const service = defined(gettingStarted.programs.find(({ source }) => source.includes("NODE_ID")));
 const otherDocuments = documents.filter((document) => document !== gettingStarted);
-const programs = [...otherDocuments.flatMap((document) => document.programs), ...readExamples()];
+const programs = [...documents.flatMap((document) => document.programs), ...readExamples()].filter(
+  (program) => program !== service,
+);
 const sessions = otherDocuments
   .map(({ path, commands }) => ({ path, commands: commands.filter(({ line }) => !isSetUp(line)) }))
   .filter(({ commands }) => commands.length > 0);
@@ -33,7 +36,7 @@ describe("the examples of the documentation", () => {
   let project: UserProject;
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {
-    project = await openUserProject([...programs, ...gettingStarted.programs]);
+    project = await openUserProject([...programs, service]);
     outputs = startAll(programs, (program) => project.execute(program, EXAMPLE_CLIENTS[program.name]));
   });
   afterAll(() => project.dispose());
@@ -47,8 +50,7 @@ describe("the examples of the documentation", () => {
   });
 
   it("lead a new user to three processes whose job survives the leader", async () => {
-    expect(gettingStarted.programs).toHaveLength(1);
-    await followGettingStarted(project, defined(gettingStarted.programs[0]), gettingStarted.commands);
+    await followGettingStarted(project, service, gettingStarted.commands);
   });
 
   it.each(sessions.filter(({ commands }) => commands.every(isInstalled)))(

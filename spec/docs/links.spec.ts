@@ -1,6 +1,6 @@
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { dirname, join, normalize } from "node:path";
-import { ROOT, readDocuments, type Document } from "./markdown.js";
+import { ROOT, isFragment, readDocuments, type Document } from "./markdown.js";
 
 const documents = readDocuments();
 
@@ -44,9 +44,16 @@ describe.each(documents)("$path", (document) => {
   });
 
   it("has code blocks of the languages that the suite checks", () => {
-    expect(
-      document.blocks.map(({ language }) => language).filter((language) => !["ts", "sh", "text"].includes(language)),
-    ).toEqual([]);
+    const languages = document.blocks.filter((block) => !isFragment(block)).map(({ language }) => language);
+    expect(languages.filter((language) => !["ts", "sh", "text"].includes(language))).toEqual([]);
+  });
+
+  it("quotes source files as they are", () => {
+    const unindented = (text: string): string => text.replaceAll(/^ +/gm, "");
+    for (const { note, code } of document.blocks) {
+      const path = /^quotes (.+)/.exec(note)?.[1];
+      if (path !== undefined) expect(unindented(readFileSync(join(ROOT, path), "utf8"))).toContain(unindented(code));
+    }
   });
 });
 

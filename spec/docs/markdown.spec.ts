@@ -33,6 +33,11 @@ describe("the reader of code blocks", () => {
     ]);
   });
 
+  it.each(["quotes lib/a.ts", "not run: needs React"])("takes no program from a block after the note %p", (note) => {
+    const blocks = blocksOf(`<!-- ${note} -->\n\n${"```ts\na\n```\n```text\n1\n```"}`);
+    expect(programsOf({ path: "docs/a.md", blocks })).toEqual([]);
+  });
+
   it("reads commands without comments, and joins continued lines", () => {
     const [block] = blocksOf("```sh\n# one\nnpm ci   # two\ncurl \\\n  -s x#y\n```");
     expect(block === undefined ? [] : commandsOf(block)).toEqual(["npm ci", "curl -s x#y"]);

@@ -17,8 +17,14 @@ export interface Block {
   /** The number of the line in the document where the code begins, from 1. */
   readonly line: number;
   readonly code: string;
-  /** True if `<!-- continues -->` stands before the block. It then continues the last block of its language. */
-  readonly continues: boolean;
+  /**
+   * The text of the HTML comment before the block; empty if there is none.
+   *
+   * - `continues`: the block continues the last program.
+   * - `quotes <path>`: the block is no program, but lines of this file.
+   * - `not run: <why>`: the block is no program.
+   */
+  readonly note: string;
 }
 
 /** A `ts` block, joined with the blocks that continue it. */
@@ -41,6 +47,7 @@ export function readDocuments(): Document[] {
     "README.md",
     "CONTRIBUTING.md",
     "lib/README.md",
+    "spec/releases/README.md",
     "spec/scenarios/README.md",
     ...inFolder("docs"),
     ...inFolder("examples"),
@@ -66,7 +73,7 @@ export function blocksOf(markdown: string): Block[] {
       language,
       line: at + 2,
       code: lines.slice(at + 1, end).join("\n"),
-      continues: before === "<!-- continues -->",
+      note: /^<!-- (.+) -->$/.exec(before ?? "")?.[1] ?? "",
     });
     at = end;
   }
@@ -79,12 +86,12 @@ export function programsOf({ path, blocks }: Pick<Document, "path" | "blocks">):
   let previous: Block | undefined;
   for (const block of blocks) {
     const last = programs.at(-1);
-    if (block.language === "ts" && block.continues) {
+    if (block.language === "ts" && block.note === "continues") {
       if (last === undefined) throw new Error(`${path}:${block.line} continues no program`);
       last.parts.push(block);
-    } else if (block.language === "ts") {
+    } else if (block.language === "ts" && !isFragment(block)) {
       programs.push({ parts: [block], outputs: [] });
-    } else if (block.language === "text" && previous?.language === "ts") {
+    } else if (block.language === "text" && previous?.language === "ts" && !isFragment(previous)) {
       last?.outputs.push(block.code);
     }
     previous = block;
@@ -94,6 +101,11 @@ export function programsOf({ path, blocks }: Pick<Document, "path" | "blocks">):
     source: atTheirLines(parts),
     output: outputs.length > 0 ? outputs.join("\n") : null,
   }));
+}
+
+/** True if the block's note says that it is no program. */
+export function isFragment({ note }: Block): boolean {
+  return /^(quotes|not run:) /.test(note);
 }
 
 function atTheirLines(parts: readonly Block[]): string {

@@ -108,6 +108,11 @@ describe("the event reference", () => {
     expect([...kinds].map(([, kind]) => kind).toSorted()).toEqual(EVENT_TYPES.toSorted());
   });
 
+  it("says of every kind what it means", () => {
+    const kinds = page.slice(0, page.indexOf("## Types of fields"));
+    expect(kinds.match(/^### .+(?=\n\n(- |No fields))/gm)).toBeNull();
+  });
+
   it("shows a kind with its comment and its fields, and explains the types of the fields", () => {
     expect(page).toMatch(
       /^### `LogTruncated`\n\nUncommitted entries .+\n\n- `after`: `LogId`\n- `removed`: `number`$/m,
@@ -139,7 +144,7 @@ describe("the reference", () => {
     const listed = rowsOf("| command | what it does |")
       .flatMap(([command]) => codeIn(command))
       .map((command) => command.replace(/^npm (run )?/, ""));
-    const internal = ["build:tools", "prepublishOnly"];
+    const internal = ["build:tools", "prepare"];
     expect(Object.keys(scripts).filter((name) => !listed.includes(name) && !internal.includes(name))).toEqual([]);
   });
 
@@ -177,5 +182,9 @@ it("every example that subscribes has an error handler, so that a failed node do
     (text) => text.match(/\.subscribe\([^]*?\);$/gm) ?? [],
   );
   expect(calls.length).toBeGreaterThan(0);
-  expect(calls.filter((call) => !call.includes("error:"))).toEqual([]);
+  // A Subject passes the error on to its own subscribers.
+  const subjects = [...allText.matchAll(/const (\w+) = new (?:\w*Subject|Broadcast)\b/g)].map(([, name]) => name);
+  const isHandled = (call: string): boolean =>
+    call.includes("error:") || subjects.some((name) => call === `.subscribe(${name});`);
+  expect(calls.filter((call) => !isHandled(call))).toEqual([]);
 });
