@@ -43,13 +43,16 @@ export interface ObservedNode {
  */
 export function ofType<K extends EventType>(...types: readonly [K, ...K[]]): OperatorFunction<RaftEvent, EventOf<K>> {
   const wanted: readonly string[] = types;
-  for (const value of types as readonly unknown[]) {
-    if (typeof value === "string" && isEventType(value)) continue;
-    const nearest = typeof value === "string" ? nearestName(value, EVENT_TYPES) : null;
-    const advice = nearest === null ? "pass each kind as an argument of its own" : `did you mean ${nearest}?`;
-    throw new ConfigError([{ option: "type", value, allowed: `a kind of event from EVENT_TYPES; ${advice}` }]);
-  }
+  for (const type of types) checkEventType(type, "pass each kind as an argument of its own");
   return filter((event): event is EventOf<K> & RaftEvent => wanted.includes(event.type));
+}
+
+/** @param advice is given if no kind has a similar name. */
+export function checkEventType(value: unknown, advice = "for example NewLeader"): void {
+  if (typeof value === "string" && isEventType(value)) return;
+  const nearest = typeof value === "string" ? nearestName(value, EVENT_TYPES) : null;
+  const hint = nearest === null ? advice : `did you mean ${nearest}?`;
+  throw new ConfigError([{ option: "type", value, allowed: `a kind of event from EVENT_TYPES; ${hint}` }]);
 }
 
 /** The current leader and term, as this node knows them. `leaderId` is null while this node knows no leader. */

@@ -1,7 +1,9 @@
 /**
- * Tools to test your service, state machine or adapter: a cluster in memory, test suites for adapters and state
- * machines, a virtual clock, reproducible simulations of clusters with faults, and a linearizability checker.
+ * Tools to test your service, state machine or adapter: a cluster in memory, a fake node and events for marble tests,
+ * test suites for adapters and state machines, a virtual clock, reproducible simulations of clusters with faults, and a
+ * linearizability checker.
  */
+export { FakeNode, type FakeNodeOptions } from "./fake-node.js";
 export { type DiskImage, Invariants, InvariantViolation, type ObservedRun } from "./invariants.js";
 export {
   type KeyValueExpectation,
@@ -49,5 +51,6 @@ export {
   type TestNodesOptions,
   type TestStoresOptions,
 } from "./test-cluster.js";
+export { testEvent } from "./test-event.js";
 export { type TransportFixture, transportSuite } from "./transport-suite.js";
 export { settled, VirtualClock, type VirtualClockOptions } from "./virtual-clock.js";

@@ -1,0 +1,161 @@
+import { unknownOptions } from "../base/check.js";
+import { ConfigError, type ConfigProblem } from "../base/errors.js";
+import { type Configuration, configurationOf } from "../core/configuration.js";
+import { ORIGIN } from "../core/entry.js";
+import type { EventOf, EventType } from "../core/events.js";
+import { deepFrozen } from "../events/metrics-fold.js";
+import type { BodyOf } from "../events/metrics-rules.js";
+import { checkEventType } from "../events/operators.js";
+
+export const TEST_RUN_ID = "run-1";
+/** The wall time of a test event whose `at` is 0. */
+export const TEST_EPOCH_MS = 1_700_000_000_000;
+
+/**
+ * Returns a complete event of one kind, for the test of a pipe or a reporter. By default it is the first event of node
+ * `a` in term 1, in a cluster of `a`, `b` and `c`. `at` is 10 × `seq`. Equal arguments give equal events.
+ * @throws {ConfigError} if the kind or a field is unknown, or a field has the wrong type.
+ * @example
+ * const events = cold("-a-b", { a: testEvent("NewLeader", { leaderId: "b" }), b: testEvent("LeaderLost") });
+ */
+export function testEvent<K extends EventType>(type: K, fields: Partial<Omit<EventOf<K>, "type">> = {}): EventOf<K> {
+  const { seq = 1, at = 10 * seq } = Object(fields) as { readonly seq?: number; readonly at?: number };
+  const envelope = { seq, runId: TEST_RUN_ID, nodeId: "a", at, wallTime: TEST_EPOCH_MS + at };
+  return testBody(type, fields as Partial<BodyOf<K>>, envelope) as unknown as EventOf<K>;
+}
+
+/**
+ * Like `testEvent`, but without the fields that a node adds when it publishes the event.
+ * @param defaults replace the example's fields, or add to them.
+ */
+export function testBody<K extends EventType>(
+  type: K,
+  fields: Partial<Omit<BodyOf<K>, "type">> | Partial<BodyOf<K>> = {},
+  defaults: object = {},
+): BodyOf<K> {
+  checkEventType(type);
+  const body: Record<string, unknown> = { term: 1, ...deepFrozen(EXAMPLES[type]), ...defaults };
+  const problems: ConfigProblem[] = unknownOptions(fields, Object.keys(body), "fields");
+  for (const [name, value] of Object.entries<unknown>(problems.length === 0 ? fields : {})) {
+    if (value === undefined) continue;
+    const example = body[name];
+    if (value !== null && example !== null && typeof value !== typeof example)
+      problems.push({ option: `fields.${name}`, value, allowed: `a value like ${JSON.stringify(example)}` });
+    body[name] = value;
+  }
+  if (problems.length > 0) throw new ConfigError(problems);
+  return { type, ...body } as BodyOf<K>;
+}
+
+/** Three voters: a, b and c. */
+export const THREE_VOTERS: Configuration = configurationOf({ a: "a:1", b: "b:1", c: "c:1" });
+
+/** The default fields of every kind of event. */
+export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "term"> } = {
+  NodeStarted: {
+    incarnation: 1,
+    role: "follower",
+    votedFor: null,
+    lastLog: ORIGIN,
+    snapshot: ORIGIN,
+    compacted: ORIGIN,
+    committed: ORIGIN,
+    applied: ORIGIN,
+    configuration: THREE_VOTERS,
+    configurationIndex: 0,
+    committedConfiguration: THREE_VOTERS,
+    committedConfigurationIndex: 0,
+  },
+  FoundingDelayed: { silent: ["b"], members: [], disagreeing: [], message: "No answer: b" },
+  PeersIgnored: { message: "Not in the cluster: d" },
+  ClusterBootstrapped: { configuration: THREE_VOTERS },
+  RoleChanged: { from: "follower", to: "candidate", reason: "electionTimeout" },
+  FatalErrorRaised: { operation: "append", error: "disk is full" },
+  NodeStopped: { reason: "requested" },
+  EventLoopStalled: { stalledMs: 120 },
+  ElectionTimeoutElapsed: { timeoutMs: 200 },
+  ElectionTimeoutExtended: { lateMs: 900 },
+  QuorumCheckExtended: { sleptMs: 900 },
+  ElectionsPaused: { role: "follower" },
+  ElectionsResumed: { role: "follower" },
+  PreVoteStarted: { forTerm: 2, lastLog: ORIGIN },
+  PreVoteConcluded: { granted: true, by: ["a", "b"], against: [] },
+  ElectionStarted: { trigger: "timeout", lastLog: ORIGIN },
+  VoteGranted: { to: "b", forTerm: 1, preVote: false },
+  VoteRejected: { to: "b", forTerm: 1, preVote: false, reason: "logBehind" },
+  VoteReceived: { from: "b", granted: true, preVote: false },
+  ElectionWon: { durationMs: 12 },
+  ElectionLost: { reason: "timeout" },
+  TermAdvanced: { from: 0, to: 1, cause: "election" },
+  HardStatePersisted: { persistedTerm: 1, votedFor: "a" },
+  NewLeader: { leaderId: "a", previousLeaderId: null },
+  LeaderLost: { previousLeaderId: "a" },
+  LeadershipAcquired: { noopIndex: 1 },
+  LeadershipEstablished: { commitIndex: 1 },
+  LeadershipLost: { reason: "higherTerm" },
+  LeaseChanged: { valid: true },
+  LatestLog: { logId: { index: 1, term: 1 }, first: 1, count: 1, bytes: 32, checksum: 7, origin: "proposal" },
+  EntriesPersisted: { through: { index: 1, term: 1 }, ioMs: 2 },
+  LogTruncated: { after: ORIGIN, removed: 1, persisted: ORIGIN },
+  AppendRejected: { from: "b", reason: "logMismatch", conflict: ORIGIN },
+  CommitAdvanced: { from: 0, to: { index: 1, term: 1 } },
+  EntriesApplied: { from: 1, to: { index: 1, term: 1 }, applyMs: 1 },
+  LogCompacted: { through: { index: 1, term: 1 } },
+  MembershipAppended: { configuration: THREE_VOTERS, index: 1, entryTerm: 1, joint: false },
+  MembershipCommitted: { configuration: THREE_VOTERS, index: 1 },
+  MemberLostData: { member: "b", lost: "everything", message: "b has lost its data" },
+  RemovedFromCluster: { message: "the cluster has removed a" },
+  MembershipRejected: { reason: "another change is under way" },
+  LearnerHeldBack: { learner: "d", reason: "slow", rounds: 10 },
+  LearnerPromoted: { learner: "d", index: 9 },
+  LeadershipTransferStarted: { to: "b" },
+  TransferRejected: { to: "z", reason: "z is not a voter" },
+  LeadershipTransferEnded: { to: "b", outcome: "transferred", reason: "" },
+  SnapshotStarted: { trigger: "policy", last: { index: 9, term: 1 } },
+  SnapshotFailed: { error: "disk full" },
+  MembershipReverted: { configuration: THREE_VOTERS, index: 0 },
+  ReplicationStarted: { peer: "b", next: 2 },
+  ReplicationStopped: { peer: "b", reason: "leadershipLost" },
+  ReplicationStateChanged: { peer: "b", state: "replicate" },
+  ReplicationProgressed: { peer: "b", matched: 1, next: 2, inFlight: 0 },
+  PeerContacted: { peer: "b", rttMs: 0.5 },
+  PeerUnreachable: { peer: "b", error: "connection refused", atStart: false },
+  PeerRecovered: { peer: "b" },
+  QuorumAcknowledged: { round: 1, since: 90 },
+  SnapshotSaved: { last: { index: 1, term: 1 }, bytes: 100, ms: 3 },
+  SnapshotSent: { peer: "b", outcome: "acknowledged", ms: 5 },
+  SnapshotReceived: { from: "b", last: { index: 9, term: 1 }, receivedBytes: 50, bytes: 100 },
+  SnapshotInstalled: {
+    last: { index: 9, term: 1 },
+    lastLog: { index: 9, term: 1 },
+    persisted: { index: 9, term: 1 },
+    configuration: THREE_VOTERS,
+    configurationIndex: 4,
+  },
+  ProposalsAccepted: { count: 2, first: 1 },
+  ProposalForwarded: { to: "b", outcome: "accepted", ms: 2 },
+  TracedProposalAnswered: {
+    from: "b",
+    traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01`,
+    index: 3,
+    refusal: null,
+    ms: 1,
+  },
+  ProposalRejected: { count: 1, reason: "notLeader", leaderHint: null },
+  ProposalsDropped: { count: 1, reason: "superseded" },
+  ProposalsCommitted: { count: 1, commitMs: 4 },
+  ReadServed: { mode: "linearizable", count: 3 },
+  SessionOpened: { session: 7 },
+  SessionExpired: { session: 7, index: 9, reason: "idle", idleMs: 60_001 },
+  SessionClosed: { session: 7, index: 9 },
+  StorageFull: { error: "ENOSPC" },
+  NodeUnfit: { reason: "storageStalled" },
+  NodeFit: {},
+  StorageFreed: {},
+  ApplyingStopped: { version: 1, neededVersion: 2, index: 7 },
+  StorageStalled: { ms: 700 },
+  CorruptionDetected: { where: "log", action: "stopped" },
+  MessageRejected: { from: "b", reason: "unknown type" },
+  MessagesDropped: { count: 5, queue: "outbound" },
+  SubscriberFailed: { error: "boom", count: 1 },
+};
