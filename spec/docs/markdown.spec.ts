@@ -34,7 +34,7 @@ describe("the reader of code blocks", () => {
   });
 
   it.each(["quotes lib/a.ts", "not run: needs React"])("takes no program from a block after the note %p", (note) => {
-    const blocks = blocksOf(`<!-- ${note} -->\n\n${"```ts\na\n```\n```text\n1\n```"}`);
+    const blocks = blocksOf(`<!-- ${note} -->\n\n` + "```ts\na\n```\n```text\n1\n```");
     expect(programsOf({ path: "docs/a.md", blocks })).toEqual([]);
   });
 

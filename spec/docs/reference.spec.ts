@@ -177,7 +177,9 @@ it("every example that subscribes has an error handler, so that a failed node do
     readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" })
       .filter((path) => path.endsWith(".ts"))
       .map((path) => readFileSync(join(ROOT, folder, path), "utf8"));
-  const comments = sourcesIn("lib").flatMap((source) => source.match(/@example[^]*?\*\//g) ?? []);
+  const comments = sourcesIn("lib")
+    .flatMap((source) => source.match(/@example[^]*?\*\//g) ?? [])
+    .filter((example) => !example.includes("FakeNode")); // in a test, an error should be thrown
   const calls = [allText, ...sourcesIn("examples"), ...comments].flatMap(
     (text) => text.match(/\.subscribe\([^]*?\);$/gm) ?? [],
   );

@@ -2,8 +2,8 @@ import { execFile } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
+import { build } from "esbuild";
 import { Child } from "../support/child.js";
-import { installBundledRxjs } from "../support/transpile.js";
 import { Addresses } from "./addresses.js";
 import { ROOT, type Program } from "./markdown.js";
 
@@ -51,7 +51,7 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
     () => [],
     (failure: unknown) => errorsIn(failure, programs),
   );
-  installBundledRxjs(project); // only now, because the bundle has no types
+  await installBundledRxjs(project); // only now, because the bundle has no types
 
   const scriptOf = (program: Program): string => join(project, "out", `${fileNameOf(program)}.js`);
   const emptyDirectory = (): string => mkdtempSync(join(project, "run-"));
@@ -63,6 +63,16 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
     emptyDirectory,
     dispose: () => rmSync(project, { recursive: true, force: true }),
   };
+}
+
+/** Programs start sooner with RxJS in one file. It includes `rxjs/testing`, which works only with its own copy of RxJS. */
+async function installBundledRxjs(project: string): Promise<void> {
+  const installed = join(project, "node_modules/rxjs");
+  const contents = 'export * from "./index.js"; export * from "./testing/index.js";';
+  const stdin = { contents, resolveDir: join(ROOT, "node_modules/rxjs/dist/esm") };
+  await build({ stdin, bundle: true, format: "esm", outfile: join(installed, "index.js") });
+  const exports = { ".": "./index.js", "./testing": "./index.js" };
+  writeFileSync(join(installed, "package.json"), JSON.stringify({ type: "module", exports }));
 }
 
 /**
