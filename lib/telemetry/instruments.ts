@@ -104,7 +104,7 @@ export const READINGS: readonly Reading[] = [
     snapshotsReceived: ["snapshots.received", "{snapshot}", "Snapshots that the node has received from a leader."],
     messagesRejected: ["messages.rejected", "{message}", "Messages that the node has refused."],
     messagesDropped: ["messages.dropped", "{message}", "Messages that did not fit into a queue."],
-    subscriberErrors: ["subscriber.errors", "{error}", "Exceptions that the reporter has thrown."],
+    subscriberErrors: ["subscriber.errors", "{error}", "Exceptions that the reporter and the subscribers have thrown."],
     entriesTruncated: ["log.truncated_entries", "{entry}", "Uncommitted entries that a leader has replaced."],
     storageStalls: ["storage.stalls", "{stall}", "Disk writes that stalled."],
   }),
