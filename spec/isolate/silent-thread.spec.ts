@@ -1,0 +1,65 @@
+import { type CallOptions, OverloadedError, TimeoutError } from "../../lib/index.js";
+import { outcomeOf } from "../support/memory-cluster.js";
+import { listen, type Member, ThreadedCluster } from "../support/threaded-cluster.js";
+
+describe("a node whose thread is silent", () => {
+  let cluster: ThreadedCluster;
+  let member: Member;
+  let node: Member["node"];
+
+  beforeEach(async () => {
+    cluster = new ThreadedCluster({ ids: ["a"] });
+    [member] = await cluster.start();
+    node = member.node;
+    await cluster.result(node.propose("one"));
+  });
+
+  /** Returns the error of the call, and how long the call took. */
+  async function failure(call: Promise<unknown>): Promise<{ readonly error: unknown; readonly ms: number }> {
+    const startedAt = cluster.clock.now();
+    const outcome = outcomeOf(call);
+    await cluster.until(() => outcome.state === "rejected");
+    return { error: outcome.error, ms: cluster.clock.now() - startedAt };
+  }
+
+  it.each<[string, (options: CallOptions) => Promise<unknown>, object]>([
+    ["propose", (options) => node.propose("x", options), { name: "ProposalIndeterminateError", reason: "timeout" }],
+    ["read", (options) => node.read("all", options), { name: "TimeoutError" }],
+    ["changeMembership", (options) => node.changeMembership({ voters: ["a"] }, options), { outcome: "indeterminate" }],
+    ["transferLeadership", (options) => node.transferLeadership(null, options), { outcome: "timedOut" }],
+    ["takeSnapshot", (options) => node.takeSnapshot(options), { name: "TimeoutError" }],
+    ["exportSnapshot", (options) => node.exportSnapshot(options), { name: "TimeoutError" }],
+  ])("ends %s soon after its time limit", async (_, call, expected) => {
+    member.worker.freeze();
+    const { error, ms } = await failure(call({ timeoutMs: 3000 }));
+    expect(error).toMatchObject(expected);
+    expect(ms).toBeGreaterThanOrEqual(3000);
+    expect(ms).toBeLessThanOrEqual(4500);
+  });
+
+  it("refuses further calls at once, and works again when the thread answers", async () => {
+    member.worker.freeze();
+    const { error } = await failure(node.propose("two", { timeoutMs: 100 }));
+    expect(String(error)).toContain("the node's thread does not answer");
+    expect(await failure(node.propose("refused"))).toEqual({ error: expect.any(OverloadedError) as Error, ms: 0 });
+    expect(await failure(node.read("all"))).toEqual({ error: expect.any(OverloadedError) as Error, ms: 0 });
+    member.worker.thaw();
+    await cluster.clock.advance(10);
+    await cluster.result(node.propose("three"));
+    expect(await cluster.result(node.read("all"))).toEqual(["one", "two", "three"]);
+  });
+
+  it("is not taken for silent if the application was blocked past the time limit", async () => {
+    const calls = Promise.all([node.propose("two", { timeoutMs: 100 }), node.read("all", { timeoutMs: 100 })]);
+    member.application.block(5000);
+    expect(await cluster.result(calls)).toMatchObject([{ value: 2 }, expect.arrayContaining(["one"])]);
+  });
+
+  it("ends an aborted read at once", async () => {
+    member.worker.freeze();
+    const aborter = new AbortController();
+    const read = node.read("all", { signal: aborter.signal });
+    aborter.abort(new TimeoutError("read", 1));
+    expect(await failure(read)).toEqual({ error: aborter.signal.reason as Error, ms: 0 });
+  });
+});
