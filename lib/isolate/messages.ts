@@ -53,6 +53,8 @@ export type ToWorker =
   /** Asks for applied entries. The answer is `entries` or `readFailed`. */
   | { readonly type: "readLog"; readonly from: LogIndex; readonly maxBytes: number }
   | { readonly type: "pong" }
+  /** Asks for `probed`, which proves that the node's thread has handled all earlier messages. */
+  | { readonly type: "probe" }
   | { readonly type: "stop" }
   | StreamMessage;
 
@@ -76,6 +78,7 @@ export type ToApplication =
   | { readonly type: "readFailed"; readonly error: EncodedError }
   /** Asks for a `pong`, which proves that the application has handled all earlier messages. */
   | { readonly type: "ping" }
+  | { readonly type: "probed" }
   /** `error` is null unless the start has failed. */
   | { readonly type: "started"; readonly error: EncodedError | null }
   /** The node has taken its last turn. `error` is null unless it has failed. */

@@ -22,6 +22,7 @@ import { MachineHost } from "./machine-host.js";
 import type { ToApplication, ToWorker } from "./messages.js";
 import { RemoteLog } from "./remote-log.js";
 import { ThreadCalls } from "./thread-calls.js";
+import { ThreadWatch } from "./thread-watch.js";
 
 /** The other end of a `ThreadBackend`: a worker thread, or its double in a simulation. It runs a `WorkerNode`. */
 export interface NodeThread {
@@ -89,6 +90,7 @@ class ThreadBackend implements Backend {
   private readonly errors = new ErrorCodec(true);
   private readonly post = (message: ToWorker): void => this.channel?.post(message);
   private readonly streams = new ByteStreams(this.errors, this.post);
+  private readonly watch: ThreadWatch;
   private readonly calls: ThreadCalls;
   private readonly host: MachineHost;
   private readonly started = new PendingCall<void>(0, Infinity);
@@ -109,7 +111,8 @@ class ThreadBackend implements Backend {
     const { post, errors, streams } = this;
     const { stateMachine: machine, commandCodec, clock } = parts;
     const abort = (id: number): void => post({ type: "abort", id });
-    this.calls = new ThreadCalls(clock, errors, abort, () => stream.fold.current.membership.effective);
+    this.watch = new ThreadWatch(() => post({ type: "probe" }));
+    this.calls = new ThreadCalls(clock, errors, this.watch, abort, () => stream.fold.current.membership.effective);
     this.host = new MachineHost({ machine, commandCodec, clock, calls: this.calls, post, errors, streams });
     this.log = new RemoteLog(stream, clock, errors, post);
     stream.isHeard.subscribe((isHeard) => (turns.board.isHeard = isHeard));
@@ -140,14 +143,14 @@ class ThreadBackend implements Backend {
   }
 
   propose(proposal: Proposal, signal: CallSignal | undefined, command: unknown): void {
-    if (this.calls.isSilent) return proposal.reject(new OverloadedError("the node's thread", Infinity));
+    if (this.watch.isSilent) return proposal.reject(new OverloadedError("the node's thread", Infinity));
     const id = this.calls.add("propose", proposal, signal, command);
     const { payload, timeoutMs, traceparent } = proposal;
     this.post({ type: "propose", id, timeoutMs, isAbortable: signal !== undefined, payload, traceparent });
   }
 
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void {
-    if (this.calls.isSilent) return read.reject(new OverloadedError("the node's thread", Infinity));
+    if (this.watch.isSilent) return read.reject(new OverloadedError("the node's thread", Infinity));
     const id = this.calls.add("read", read, signal, read.query);
     const { timeoutMs, consistency } = read;
     this.post({ type: "read", id, timeoutMs, isAbortable: signal !== undefined, consistency, maxStalenessMs });
@@ -202,6 +205,8 @@ class ThreadBackend implements Backend {
         return this.log.handle(message);
       case "ping":
         return this.post({ type: "pong" });
+      case "probed":
+        return this.watch.handleAnswer();
       case "started":
         return message.error === null ? this.started.resolve() : this.started.reject(this.errors.decode(message.error));
       case "ended":

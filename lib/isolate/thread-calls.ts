@@ -11,6 +11,7 @@ import { SlotMap } from "../base/slot-map.js";
 import type { Configuration } from "../core/configuration.js";
 import type { BackendRequest } from "../engine/backend.js";
 import type { EncodedError, ErrorCodec } from "./error-codec.js";
+import type { ThreadWatch } from "./thread-watch.js";
 
 /** A call of the application that the node's thread has not answered yet. */
 export interface ThreadCall {
@@ -41,21 +42,15 @@ export class ThreadCalls {
   /** Reads that the node has allowed, and that wait for an asynchronous query of the state machine. */
   private readonly querying = new Set<PendingCall<unknown>>();
   private readonly deadlines: Deadlines;
-  /** The number of calls that have ended here, but that the node's thread has not let go of yet. */
-  private abandoned = 0;
 
   constructor(
     clock: Clock,
     private readonly errors: ErrorCodec,
+    private readonly watch: ThreadWatch,
     private readonly abort: (id: number) => void,
     private readonly configuration: () => Configuration,
   ) {
     this.deadlines = new Deadlines(clock, (now) => this.expire(now));
-  }
-
-  /** True while calls that were given up are still on their way. More calls would only pile up behind them. */
-  get isSilent(): boolean {
-    return this.abandoned > 0;
   }
 
   /** Returns the id of the call. */
@@ -81,7 +76,6 @@ export class ThreadCalls {
   take(id: number): ThreadCall | undefined {
     const pending = this.calls.get(id);
     this.calls.delete(id);
-    if (pending?.giveUpAt === -Infinity) this.abandoned -= 1;
     return pending;
   }
 
@@ -150,10 +144,9 @@ export class ThreadCalls {
       }
       const key = `${kind} ${call.timeoutMs}`;
       if (!errors.has(key)) errors.set(key, this.silenceError(pending));
-      pending.giveUpAt = -Infinity;
-      this.abandoned += 1;
       call.reject(errors.get(key));
     }
+    if (errors.size > 0) this.watch.suspect();
     return Math.max(next, now + Math.floor(this.calls.size / CALLS_PER_PAUSE_MS));
   }
 

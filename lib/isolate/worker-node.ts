@@ -132,6 +132,8 @@ export class WorkerNode {
         );
       case "pong":
         return this.#application.handlePong();
+      case "probe":
+        return this.#post({ type: "probed" });
       case "stop":
         return this.#stop();
       default:

@@ -62,4 +62,12 @@ describe("a node whose thread is silent", () => {
     aborter.abort(new TimeoutError("read", 1));
     expect(await failure(read)).toEqual({ error: aborter.signal.reason as Error, ms: 0 });
   });
+
+  it("works again as soon as the thread answers, even if the thread still works on a call that was given up", async () => {
+    member.worker.freeze();
+    await failure(node.changeMembership({ voters: ["a", "b"], nodes: { b: "b:1" } }, { timeoutMs: 20_000 }));
+    member.worker.thaw();
+    await cluster.clock.advance(10);
+    await expect(cluster.result(node.propose("two"))).resolves.toMatchObject({ value: 2 });
+  });
 });
