@@ -20,7 +20,7 @@ export interface ThreadCall {
   readonly signal: CallSignal | undefined;
   /** The command of a proposal, or the query of a read. */
   readonly content: unknown;
-  /** When this thread ends the call by itself. Infinity until it has noticed that the call is overdue. */
+  /** When this thread ends the call by itself. Infinity until it has noticed that the call is overdue or aborted. */
   giveUpAt: number;
 }
 
@@ -44,7 +44,7 @@ export class ThreadCalls {
   private readonly deadlines: Deadlines;
 
   constructor(
-    clock: Clock,
+    private readonly clock: Clock,
     private readonly errors: ErrorCodec,
     private readonly watch: ThreadWatch,
     private readonly abort: (id: number) => void,
@@ -60,8 +60,9 @@ export class ThreadCalls {
     if (signal !== undefined)
       call.watch(signal, () => {
         this.abort(id);
-        // Only the node knows whether an aborted command may still take effect.
-        if (kind !== "propose") call.reject(signal.reason);
+        // Only the node knows whether an aborted command may still take effect, so its answer gets some time.
+        if (kind === "propose") this.deadlines.watch(this.clock.now() + GRACE_MS);
+        else call.reject(signal.reason);
       });
     return id;
   }
@@ -133,16 +134,17 @@ export class ThreadCalls {
       if (read.deadline > now) next = Math.min(next, read.deadline);
       else read.reject(new TimeoutError("read", read.timeoutMs, { diagnosis }));
     }
-    const errors = new Map<string, Error>();
+    const errors = new Map<string | CallSignal, Error>();
     for (const pending of this.calls.values()) {
-      const { kind, call } = pending;
+      const { kind, call, signal } = pending;
       if (call.isDone) continue;
-      if (call.deadline <= now) pending.giveUpAt = Math.min(pending.giveUpAt, now + GRACE_MS);
+      const isAborted = signal?.aborted === true;
+      if (call.deadline <= now || isAborted) pending.giveUpAt = Math.min(pending.giveUpAt, now + GRACE_MS);
       if (pending.giveUpAt > now) {
-        next = Math.min(next, call.deadline > now ? call.deadline : pending.giveUpAt);
+        next = Math.min(next, pending.giveUpAt === Infinity ? call.deadline : pending.giveUpAt);
         continue;
       }
-      const key = `${kind} ${call.timeoutMs}`;
+      const key = isAborted ? signal : `${kind} ${call.timeoutMs}`;
       if (!errors.has(key)) errors.set(key, this.silenceError(pending));
       call.reject(errors.get(key));
     }
@@ -150,7 +152,8 @@ export class ThreadCalls {
     return Math.max(next, now + Math.floor(this.calls.size / CALLS_PER_PAUSE_MS));
   }
 
-  private silenceError({ kind, call }: ThreadCall): Error {
+  private silenceError({ kind, call, signal }: ThreadCall): Error {
+    if (signal?.aborted === true) return new ProposalIndeterminateError("aborted", { cause: signal.reason });
     if (kind === "propose") return new ProposalIndeterminateError("timeout", { diagnosis: SILENT });
     if (kind === "changeMembership") return new MembershipChangeError(SILENT, this.configuration(), "indeterminate");
     if (kind === "transfer") return new TransferError("timedOut", SILENT);

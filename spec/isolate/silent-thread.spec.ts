@@ -70,4 +70,14 @@ describe("a node whose thread is silent", () => {
     await cluster.clock.advance(10);
     await expect(cluster.result(node.propose("two"))).resolves.toMatchObject({ value: 2 });
   });
+
+  it("ends an aborted proposal without waiting for its time limit", async () => {
+    member.worker.freeze();
+    const aborter = new AbortController();
+    const proposal = node.propose("two", { signal: aborter.signal, timeoutMs: 50_000 });
+    aborter.abort("enough");
+    const { error, ms } = await failure(proposal);
+    expect(error).toMatchObject({ name: "ProposalIndeterminateError", reason: "aborted", cause: "enough" });
+    expect(ms).toBeLessThanOrEqual(1000);
+  });
 });
