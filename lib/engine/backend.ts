@@ -14,6 +14,8 @@ import type { PendingRead } from "./calls/reads.js";
 export interface Backend {
   /** Resolves after the first turn. If it rejects, the backend has ended. */
   start(): Promise<void>;
+  /** Called once, as soon as the node is asked to stop. `start` may still be pending. */
+  expectStop?(): void;
   /** Called once, after `start` has settled or instead of it. Resolves when transport and storage are closed. */
   stop(): Promise<void>;
 

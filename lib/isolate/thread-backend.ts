@@ -22,7 +22,7 @@ import { MachineHost } from "./machine-host.js";
 import type { ToApplication, ToWorker } from "./messages.js";
 import { RemoteLog } from "./remote-log.js";
 import { ThreadCalls } from "./thread-calls.js";
-import { ThreadWatch } from "./thread-watch.js";
+import { MAX_SILENCE_MS, ThreadWatch } from "./thread-watch.js";
 
 /** The other end of a `ThreadBackend`: a worker thread, or its double in a simulation. It runs a `WorkerNode`. */
 export interface NodeThread {
@@ -100,6 +100,8 @@ class ThreadBackend implements Backend {
   private channel: Channel<ToApplication, ToWorker> | null = null;
   /** Null until the node has ended. `fault` is null unless it has failed. */
   private outcome: { readonly fault: Error | null } | null = null;
+  /** Null unless `stop` has given up on the thread. */
+  private silence: Error | null = null;
   /** When the state machine was last known to be up to date. Only the wall clock runs while the computer is suspended. */
   private fresh = { at: -Infinity, wallTime: -Infinity };
 
@@ -111,7 +113,7 @@ class ThreadBackend implements Backend {
     const { post, errors, streams } = this;
     const { stateMachine: machine, commandCodec, clock } = parts;
     const abort = (id: number): void => post({ type: "abort", id });
-    this.watch = new ThreadWatch(() => post({ type: "probe" }));
+    this.watch = new ThreadWatch(clock, () => post({ type: "probe" }));
     this.calls = new ThreadCalls(clock, errors, this.watch, abort, () => stream.fold.current.membership.effective);
     this.host = new MachineHost({ machine, commandCodec, clock, calls: this.calls, post, errors, streams });
     this.log = new RemoteLog(stream, clock, errors, post);
@@ -130,13 +132,23 @@ class ThreadBackend implements Backend {
     return promise;
   }
 
+  expectStop(): void {
+    if (this.thread === null || this.closed.isDone) return;
+    this.watch.follow(() => {
+      const message = `the node's thread has not answered for ${MAX_SILENCE_MS} ms and is terminated; its port and directory stay in use until it exits`;
+      this.silence = new Error(message);
+      this.thread?.terminate();
+      this.release(this.silence);
+    });
+  }
+
   async stop(): Promise<void> {
     if (this.thread !== null) this.post({ type: "stop" });
     else if (this.outcome === null) {
       this.publishOwn([{ type: "NodeStopped", term: 0, reason: "requested" }]);
       this.release(null);
     }
-    const error = await this.closed.promise;
+    const error = (await this.closed.promise) ?? this.silence;
     await this.thread?.closeSnapshots();
     await this.turns.pace.whenIdle();
     if (error !== null) throw error;
@@ -251,6 +263,7 @@ class ThreadBackend implements Backend {
   private release(error: Error | null): void {
     if (this.closed.isDone) return;
     this.channel?.close();
+    this.watch.close();
     if (this.outcome === null) this.endWithoutThread(error ?? new Error("the node's thread ended unexpectedly"));
     const fault = this.outcome?.fault ?? null;
     const reason = fault ?? new StoppedError("stopped");

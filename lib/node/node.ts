@@ -254,6 +254,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   private async finish(): Promise<void> {
+    this.backend.expectStop?.();
     await this.starting?.catch(() => undefined); // the promise of `start()` reports this error
     await this.backend.stop();
   }

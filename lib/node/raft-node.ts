@@ -53,6 +53,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * are still pending, publishes `NodeStopped`, completes its streams, and closes transport and storage. A second call
    * returns the same promise.
    * @throws the error of a transport or storage that fails to close. The node has stopped nevertheless.
+   * @throws an Error if the node's thread (`isolate`) is silent for 10 s. The thread is terminated, and the node fails.
    */
   stop(): Promise<void>;
   /** Calls `stop()` at the end of the block of an `await using`. */

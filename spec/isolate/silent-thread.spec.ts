@@ -1,4 +1,6 @@
 import { type CallOptions, OverloadedError, TimeoutError } from "../../lib/index.js";
+import { defined } from "../support/defined.js";
+import { ListMachine } from "../support/list-machine.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { listen, type Member, ThreadedCluster } from "../support/threaded-cluster.js";
 
@@ -79,5 +81,43 @@ describe("a node whose thread is silent", () => {
     const { error, ms } = await failure(proposal);
     expect(error).toMatchObject({ name: "ProposalIndeterminateError", reason: "aborted", cause: "enough" });
     expect(ms).toBeLessThanOrEqual(1000);
+  });
+
+  it("ends `stop()` with an error, terminates the thread, and ends its calls and streams", async () => {
+    const events = listen(member);
+    member.worker.freeze();
+    const proposal = outcomeOf(node.propose("two", { timeoutMs: 600_000 }));
+    const { error, ms } = await failure(node.stop());
+    expect(String(error)).toContain("the node's thread has not answered for 10000 ms");
+    expect(ms).toBeGreaterThanOrEqual(10_000);
+    expect(ms).toBeLessThanOrEqual(11_000);
+    expect(member.isTerminated).toBe(true);
+    expect(proposal.error).toMatchObject({ name: "ProposalIndeterminateError" });
+    expect(events.slice(-2).map(({ type }) => type)).toEqual(["FatalErrorRaised", "NodeStopped"]);
+    expect(node.metrics.value).toMatchObject({ runningState: "failed", leadership: null });
+  });
+
+  it("ends `stop()` and `start()` if the thread never began", async () => {
+    cluster = new ThreadedCluster({ ids: ["a"] });
+    const { node: late, worker } = defined(cluster.members[0]);
+    worker.freeze();
+    const start = outcomeOf(late.start());
+    expect((await failure(late.stop())).ms).toBeLessThanOrEqual(11_000);
+    expect(start.error).toMatchObject({ name: "FatalError" });
+  });
+
+  it("lets `stop()` take its time while the thread answers, or while the application is blocked", async () => {
+    const stateMachine = new ListMachine();
+    stateMachine.apply = () => new Promise(() => undefined);
+    cluster = new ThreadedCluster({ ids: ["a"], settings: () => ({ stateMachine, drainTimeoutMs: 40_000 }) });
+    [member] = await cluster.start();
+    outcomeOf(member.node.propose("x", { timeoutMs: 600_000 }));
+    const stopped = outcomeOf(member.node.stop());
+    await cluster.clock.advance(15_000);
+    member.application.block(20_000);
+    await cluster.clock.advance(24_000);
+    expect(stopped.state).toBe("pending");
+    await cluster.clock.advance(1100);
+    expect([stopped.state, member.node.metrics.value.runningState]).toEqual(["resolved", "stopped"]);
   });
 });
