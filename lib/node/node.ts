@@ -7,6 +7,7 @@ import {
   type ReadOptions,
   timeoutOf,
 } from "../base/call.js";
+import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
 import { ConfigError, StoppedError, StorageError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
@@ -163,7 +164,8 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     }
   }
 
-  proposeBatch(commands: readonly C[], options: CallOptions = {}): Promise<Applied<R>[]> {
+  async proposeBatch(commands: readonly C[], options: CallOptions = {}): Promise<Applied<R>[]> {
+    refuseWithout("map", "commands", commands, "an array; for a single command, call propose");
     return Promise.all(commands.map((command) => this.propose(command, options)));
   }
 

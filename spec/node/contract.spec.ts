@@ -230,6 +230,11 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
       await expect(node.read("all")).rejects.toBe(error);
     });
 
+    it("rejects a batch that is no array", async () => {
+      const node = await leader();
+      await expect(node.proposeBatch("one" as never)).rejects.toThrow("for a single command, call propose");
+    });
+
     it("applies a command as it was at the time of the call", async () => {
       const node = await leader();
       const command = ["before"];
