@@ -22,6 +22,7 @@ import { MachineHost } from "./machine-host.js";
 import type { ToApplication, ToWorker } from "./messages.js";
 import { RemoteLog } from "./remote-log.js";
 import { ThreadCalls } from "./thread-calls.js";
+import { MAX_SILENCE_MS, ThreadWatch } from "./thread-watch.js";
 
 /** The other end of a `ThreadBackend`: a worker thread, or its double in a simulation. It runs a `WorkerNode`. */
 export interface NodeThread {
@@ -89,6 +90,7 @@ class ThreadBackend implements Backend {
   private readonly errors = new ErrorCodec(true);
   private readonly post = (message: ToWorker): void => this.channel?.post(message);
   private readonly streams = new ByteStreams(this.errors, this.post);
+  private readonly watch: ThreadWatch;
   private readonly calls: ThreadCalls;
   private readonly host: MachineHost;
   private readonly started = new PendingCall<void>(0, Infinity);
@@ -98,6 +100,8 @@ class ThreadBackend implements Backend {
   private channel: Channel<ToApplication, ToWorker> | null = null;
   /** Null until the node has ended. `fault` is null unless it has failed. */
   private outcome: { readonly fault: Error | null } | null = null;
+  /** Null unless `stop` has given up on the thread. */
+  private silence: Error | null = null;
   /** When the state machine was last known to be up to date. Only the wall clock runs while the computer is suspended. */
   private fresh = { at: -Infinity, wallTime: -Infinity };
 
@@ -109,7 +113,8 @@ class ThreadBackend implements Backend {
     const { post, errors, streams } = this;
     const { stateMachine: machine, commandCodec, clock } = parts;
     const abort = (id: number): void => post({ type: "abort", id });
-    this.calls = new ThreadCalls(clock, errors, abort, () => stream.fold.current.membership.effective);
+    this.watch = new ThreadWatch(clock, () => post({ type: "probe" }));
+    this.calls = new ThreadCalls(clock, errors, this.watch, abort, () => stream.fold.current.membership.effective);
     this.host = new MachineHost({ machine, commandCodec, clock, calls: this.calls, post, errors, streams });
     this.log = new RemoteLog(stream, clock, errors, post);
     stream.isHeard.subscribe((isHeard) => (turns.board.isHeard = isHeard));
@@ -127,27 +132,37 @@ class ThreadBackend implements Backend {
     return promise;
   }
 
+  expectStop(): void {
+    if (this.thread === null || this.closed.isDone) return;
+    this.watch.follow(() => {
+      const message = `the node's thread has not answered for ${MAX_SILENCE_MS} ms and is terminated; its port and directory stay in use until it exits`;
+      this.silence = new Error(message);
+      this.thread?.terminate();
+      this.release(this.silence);
+    });
+  }
+
   async stop(): Promise<void> {
     if (this.thread !== null) this.post({ type: "stop" });
     else if (this.outcome === null) {
       this.publishOwn([{ type: "NodeStopped", term: 0, reason: "requested" }]);
       this.release(null);
     }
-    const error = await this.closed.promise;
+    const error = (await this.closed.promise) ?? this.silence;
     await this.thread?.closeSnapshots();
     await this.turns.pace.whenIdle();
     if (error !== null) throw error;
   }
 
   propose(proposal: Proposal, signal: CallSignal | undefined, command: unknown): void {
-    if (this.calls.isSilent) return proposal.reject(new OverloadedError("the node's thread", Infinity));
+    if (this.watch.isSilent) return proposal.reject(new OverloadedError("the node's thread", Infinity));
     const id = this.calls.add("propose", proposal, signal, command);
     const { payload, timeoutMs, traceparent } = proposal;
     this.post({ type: "propose", id, timeoutMs, isAbortable: signal !== undefined, payload, traceparent });
   }
 
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void {
-    if (this.calls.isSilent) return read.reject(new OverloadedError("the node's thread", Infinity));
+    if (this.watch.isSilent) return read.reject(new OverloadedError("the node's thread", Infinity));
     const id = this.calls.add("read", read, signal, read.query);
     const { timeoutMs, consistency } = read;
     this.post({ type: "read", id, timeoutMs, isAbortable: signal !== undefined, consistency, maxStalenessMs });
@@ -202,6 +217,8 @@ class ThreadBackend implements Backend {
         return this.log.handle(message);
       case "ping":
         return this.post({ type: "pong" });
+      case "probed":
+        return this.watch.handleAnswer();
       case "started":
         return message.error === null ? this.started.resolve() : this.started.reject(this.errors.decode(message.error));
       case "ended":
@@ -246,6 +263,7 @@ class ThreadBackend implements Backend {
   private release(error: Error | null): void {
     if (this.closed.isDone) return;
     this.channel?.close();
+    this.watch.close();
     if (this.outcome === null) this.endWithoutThread(error ?? new Error("the node's thread ended unexpectedly"));
     const fault = this.outcome?.fault ?? null;
     const reason = fault ?? new StoppedError("stopped");

@@ -11,6 +11,7 @@ import { SlotMap } from "../base/slot-map.js";
 import type { Configuration } from "../core/configuration.js";
 import type { BackendRequest } from "../engine/backend.js";
 import type { EncodedError, ErrorCodec } from "./error-codec.js";
+import type { ThreadWatch } from "./thread-watch.js";
 
 /** A call of the application that the node's thread has not answered yet. */
 export interface ThreadCall {
@@ -19,7 +20,7 @@ export interface ThreadCall {
   readonly signal: CallSignal | undefined;
   /** The command of a proposal, or the query of a read. */
   readonly content: unknown;
-  /** When this thread ends the call by itself. Infinity until it has noticed that the call is overdue. */
+  /** When this thread ends the call by itself. Infinity until it has noticed that the call is overdue or aborted. */
   giveUpAt: number;
 }
 
@@ -41,21 +42,15 @@ export class ThreadCalls {
   /** Reads that the node has allowed, and that wait for an asynchronous query of the state machine. */
   private readonly querying = new Set<PendingCall<unknown>>();
   private readonly deadlines: Deadlines;
-  /** The number of calls that have ended here, but that the node's thread has not let go of yet. */
-  private abandoned = 0;
 
   constructor(
-    clock: Clock,
+    private readonly clock: Clock,
     private readonly errors: ErrorCodec,
+    private readonly watch: ThreadWatch,
     private readonly abort: (id: number) => void,
     private readonly configuration: () => Configuration,
   ) {
     this.deadlines = new Deadlines(clock, (now) => this.expire(now));
-  }
-
-  /** True while calls that were given up are still on their way. More calls would only pile up behind them. */
-  get isSilent(): boolean {
-    return this.abandoned > 0;
   }
 
   /** Returns the id of the call. */
@@ -65,8 +60,9 @@ export class ThreadCalls {
     if (signal !== undefined)
       call.watch(signal, () => {
         this.abort(id);
-        // Only the node knows whether an aborted command may still take effect.
-        if (kind !== "propose") call.reject(signal.reason);
+        // Only the node knows whether an aborted command may still take effect, so its answer gets some time.
+        if (kind === "propose") this.deadlines.watch(this.clock.now() + GRACE_MS);
+        else call.reject(signal.reason);
       });
     return id;
   }
@@ -81,7 +77,6 @@ export class ThreadCalls {
   take(id: number): ThreadCall | undefined {
     const pending = this.calls.get(id);
     this.calls.delete(id);
-    if (pending?.giveUpAt === -Infinity) this.abandoned -= 1;
     return pending;
   }
 
@@ -139,25 +134,26 @@ export class ThreadCalls {
       if (read.deadline > now) next = Math.min(next, read.deadline);
       else read.reject(new TimeoutError("read", read.timeoutMs, { diagnosis }));
     }
-    const errors = new Map<string, Error>();
+    const errors = new Map<string | CallSignal, Error>();
     for (const pending of this.calls.values()) {
-      const { kind, call } = pending;
+      const { kind, call, signal } = pending;
       if (call.isDone) continue;
-      if (call.deadline <= now) pending.giveUpAt = Math.min(pending.giveUpAt, now + GRACE_MS);
+      const isAborted = signal?.aborted === true;
+      if (call.deadline <= now || isAborted) pending.giveUpAt = Math.min(pending.giveUpAt, now + GRACE_MS);
       if (pending.giveUpAt > now) {
-        next = Math.min(next, call.deadline > now ? call.deadline : pending.giveUpAt);
+        next = Math.min(next, pending.giveUpAt === Infinity ? call.deadline : pending.giveUpAt);
         continue;
       }
-      const key = `${kind} ${call.timeoutMs}`;
+      const key = isAborted ? signal : `${kind} ${call.timeoutMs}`;
       if (!errors.has(key)) errors.set(key, this.silenceError(pending));
-      pending.giveUpAt = -Infinity;
-      this.abandoned += 1;
       call.reject(errors.get(key));
     }
+    if (errors.size > 0) this.watch.suspect();
     return Math.max(next, now + Math.floor(this.calls.size / CALLS_PER_PAUSE_MS));
   }
 
-  private silenceError({ kind, call }: ThreadCall): Error {
+  private silenceError({ kind, call, signal }: ThreadCall): Error {
+    if (signal?.aborted === true) return new ProposalIndeterminateError("aborted", { cause: signal.reason });
     if (kind === "propose") return new ProposalIndeterminateError("timeout", { diagnosis: SILENT });
     if (kind === "changeMembership") return new MembershipChangeError(SILENT, this.configuration(), "indeterminate");
     if (kind === "transfer") return new TransferError("timedOut", SILENT);
