@@ -86,6 +86,12 @@ export interface Committed<C> {
   readonly index: LogIndex;
   readonly term: Term;
   readonly command: C;
+  /**
+   * True if a store must apply the action without its checks of the state. The mark is part of the entry, so all nodes
+   * agree on it.
+   * @internal
+   */
+  readonly isUnchecked?: true;
 }
 
 type NoticeKind = "SessionOpened" | "SessionExpired" | "SessionClosed";

@@ -54,10 +54,11 @@ export function notPlainData(path: readonly (string | number)[], problem: string
  * @param previous an earlier, already checked state. An object is not checked again if `previous` has it at the same
  * path, or at a path that differs only in the last key or index. For example, the elements that remain in
  * `state.todos` after a `filter` are skipped. An element that moves from `state.todos` to `state.done` is checked.
+ * @param tolerated objects that pass wherever they are.
  * @throws {EncodingError} if a snapshot could not restore the state exactly.
  */
-export function freezeState<S>(state: S, previous?: S): S {
-  if (state !== previous) freeze(state, previous, { path: ["state"], depths: new Map() });
+export function freezeState<S>(state: S, previous?: S, tolerated?: WeakSet<object>): S {
+  if (state !== previous) freeze(state, previous, { path: ["state"], depths: new Map(), tolerated });
   return state;
 }
 
@@ -71,6 +72,7 @@ interface Walk {
    * needs another check only if it occurs deeper than before, where it might exceed `MAX_DEPTH`.
    */
   readonly depths: Map<object, number>;
+  readonly tolerated: WeakSet<object> | undefined;
 }
 
 function freeze(value: unknown, previous: unknown, walk: Walk): void {
@@ -80,13 +82,17 @@ function freeze(value: unknown, previous: unknown, walk: Walk): void {
   // and an ordinary object. A node that restores a snapshot would then have a different state than the other nodes.
   // Commands may contain both, because every node decodes a command and so gets the same value.
   if (kind === null || (kind === "bytes" && classOf(value as object) === "Buffer"))
-    throw notPlainData(path, problemOf(value));
+    return refuse(value, problemOf(value), walk);
   if (kind !== "array" && kind !== "object") return;
-  if (Object.getPrototypeOf(value) === null) throw notPlainData(path, "is an object without a prototype");
+  if (Object.getPrototypeOf(value) === null) return refuse(value, "is an object without a prototype", walk);
   if (Object.hasOwn(value as object, "__proto__")) throw notPlainData(path, PROTO_KEY);
   if (path.length > MAX_DEPTH) throw notPlainData(path, TOO_DEEP);
   freezeChildren(value as Container, (kindOf(previous) === kind ? previous : {}) as Container, walk);
   Object.freeze(value);
+}
+
+function refuse(value: unknown, problem: string, { path, tolerated }: Walk): void {
+  if (tolerated?.has(value as object) !== true) throw notPlainData(path, problem);
 }
 
 function freezeChildren(container: Container, previous: Container, walk: Walk): void {

@@ -5,6 +5,7 @@ import { type Codec, type Committed, encodeToBytes, type StateMachine } from "..
 import { decodeFrozen, encodeInSlices, msgpackCodec } from "../codec/index.js";
 import { freezeState } from "../codec/plain-data.js";
 import type { LogIndex } from "../core/entry.js";
+import { StateGuard } from "./unchecked-state.js";
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
 export type Reducer<S, A> = (state: S, action: A) => S;
@@ -70,6 +71,10 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
   const current = new BehaviorSubject({ state: initial, index: 0 });
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new Map<LogIndex, unknown>();
+  const guard = codec === undefined ? new StateGuard() : null;
+
+  const checked = (state: S, previous: S): S =>
+    guard === null ? checkedState(state) : guard.checked(checkedState(state), previous);
 
   /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
   const accepted = (state: S, { index, command }: Committed<A>, previous: S): Reduced => {
@@ -90,11 +95,13 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
       dropOldest(exceptions, KEPT_EXCEPTIONS);
       let { state, index } = current.value;
       const outcomes = batch.map((action): Reduced => {
+        if (action.isUnchecked !== true) guard?.freeze(state);
+        else if (guard !== null) state = guard.thawed(state);
         const previous = state;
         index = action.index;
         try {
-          const next = checkedState(reducer(previous, action.command));
-          state = codec === undefined ? freezeState(next, previous) : next;
+          const next = reducer(previous, action.command);
+          state = action.isUnchecked === true ? next : checked(next, previous);
         } catch (error) {
           exceptions.set(index, error);
           return { ok: false, message: messageOf(error) };
@@ -107,6 +114,7 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
     query: () => current.value.state,
     snapshot() {
       const { state, index } = current.value;
+      guard?.freeze(state);
       // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
       return withIndex(index, codec === undefined ? encodeInSlices(state) : [encodeToBytes(codec, state)]);
     },
@@ -117,12 +125,16 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
         const index = reader.count();
         const rest = reader.rest();
         const state = codec === undefined ? ((await decodeFrozen(rest)) as S) : codec.decode(await allBytes(rest));
+        guard?.reset();
         current.next({ state, index });
       } finally {
         await reader.close();
       }
     },
-    reset: () => current.next({ state: initial, index: 0 }),
+    reset() {
+      guard?.reset();
+      current.next({ state: initial, index: 0 });
+    },
   };
 }
 

@@ -212,12 +212,12 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
         table.close(command.session, index);
         return { type: "closed" };
       case "plain":
-        inner.push({ index, term, command: command.command });
+        inner.push(innerEntry(entry, command));
         return { type: "first", entry, record: null, position: inner.length - 1 };
       case "command": {
         const admission = table.admit(command.session, command.sequence, command.ackedThrough, index, term);
         if (admission.kind === "first") {
-          inner.push({ index, term, command: command.command });
+          inner.push(innerEntry(entry, command));
           return { type: "first", entry, record: admission.result, position: inner.length - 1 };
         }
         if (admission.kind !== "again") return this.refuse(index, admission.kind);
@@ -293,6 +293,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 }
 
+function innerEntry<C>(
+  { index, term }: Committed<unknown>,
+  { command, isUnchecked }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+): Committed<C> {
+  return isUnchecked === true ? { index, term, command, isUnchecked } : { index, term, command };
+}
+
 function hasTime<C>(command: SessionCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
   return FIELDS[command.type][0] === "wallTime";
 }
@@ -337,6 +344,8 @@ export type SessionCommand<C> =
       readonly ackedThrough: number;
       readonly wallTime: number;
       readonly version?: number;
+      /** @internal */
+      readonly isUnchecked?: true;
       readonly command: C;
     }
   | {
@@ -347,7 +356,13 @@ export type SessionCommand<C> =
     }
   | { readonly type: "closeSession"; readonly session: SessionId; readonly wallTime: number }
   /** A command without a session. If the log contains the command twice, it is applied twice. */
-  | { readonly type: "plain"; readonly version?: number; readonly command: C }
+  | {
+      readonly type: "plain";
+      readonly version?: number;
+      /** @internal */
+      readonly isUnchecked?: true;
+      readonly command: C;
+    }
   | ScheduleCommand;
 
 /** The result of a session command. */
@@ -439,7 +454,11 @@ function isTime(value: unknown): value is number {
  *   openSchedule  6  slot  name…
  *   startSlot     7  slot  attempt  term  name…
  *   finishSlot    8  slot  name…
+ *
+ * A `command` or `plain` with `isUnchecked` (see `Committed`) adds 128 to its first byte. A build that doesn't know the
+ * mark can't decode such an entry, so it stops instead of applying the action by other rules.
  */
+export const UNCHECKED = 128;
 const KINDS = [
   "openSession",
   "command",
@@ -482,7 +501,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       const headBytes = 1 + 8 * fields.length;
       const bytes = new Uint8Array(headBytes + (payload?.length ?? 0));
       const view = new DataView(bytes.buffer);
-      bytes[0] = 1 + KINDS.indexOf(command.type);
+      const isUnchecked = "command" in command && command.isUnchecked === true;
+      bytes[0] = 1 + KINDS.indexOf(command.type) + (isUnchecked ? UNCHECKED : 0);
       fields.forEach((field, i) =>
         view.setFloat64(1 + 8 * i, (command as unknown as Readonly<Record<string, number>>)[field] ?? NaN),
       );
@@ -490,7 +510,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       return bytes;
     },
     decode(bytes) {
-      const type = KINDS[(bytes[0] ?? 0) - 1];
+      const first = bytes[0] ?? 0;
+      const type = KINDS[(first % UNCHECKED) - 1];
       const fields: readonly string[] = type === undefined ? [] : FIELDS[type];
       const headBytes = 1 + 8 * fields.length;
       const hasPayload = type === "command" || type === "plain";
@@ -503,6 +524,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
         const value = view.getFloat64(1 + 8 * i);
         if (!Number.isNaN(value)) command[field] = value;
       });
+      if (first > UNCHECKED && !hasPayload) throw new EncodingError("the bytes are not a session command");
+      if (first > UNCHECKED) command["isUnchecked"] = true;
       if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
       const isNewer = Number(command["version"]) > version;
       if (hasPayload) command["command"] = isNewer ? undefined : inner.decode(bytes.subarray(headBytes));

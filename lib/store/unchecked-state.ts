@@ -1,0 +1,71 @@
+import { freezeState, kindOf } from "../codec/plain-data.js";
+
+/**
+ * Moves the state of a store without a `stateCodec` between two kinds of actions (see `Committed.isUnchecked`). An
+ * unchecked action gets a state that it may change, and may return anything. Any other action gets a frozen state, and
+ * must add only plain data.
+ *
+ * Freezing again matters for more than snapshots. A node that has restored a snapshot has a frozen state of plain data.
+ * A node that has applied the unchecked actions itself must accept and refuse the same actions as that node.
+ */
+export class StateGuard {
+  private isThawed = false;
+  /** What unchecked actions have put into the state although it is not plain data, such as a `Buffer`. */
+  private readonly tolerated = new WeakSet<object>();
+
+  /** Returns the state for an unchecked action. */
+  thawed<S>(state: S): S {
+    if (this.isThawed) return state;
+    const copy = thaw(state, new Map()) as S;
+    this.isThawed = true;
+    return copy;
+  }
+
+  /** Freezes the state, if an unchecked action has made it. */
+  freeze(state: unknown): void {
+    if (this.isThawed) this.freezeAny(state, new Set());
+    this.isThawed = false;
+  }
+
+  /** Like `freezeState`. `previous` must be frozen. */
+  checked<S>(state: S, previous: S): S {
+    return freezeState(state, previous, this.tolerated);
+  }
+
+  /** Notes that a frozen state has replaced the state. */
+  reset(): void {
+    this.isThawed = false;
+  }
+
+  private freezeAny(value: unknown, seen: Set<unknown>): void {
+    if (typeof value !== "object" || value === null || seen.has(value)) return;
+    seen.add(value);
+    if (!isContainer(value) || Object.getPrototypeOf(value) === null) this.tolerated.add(value);
+    if (isContainer(value)) for (const child of Object.values(Object.freeze(value))) this.freezeAny(child, seen);
+  }
+}
+
+/** Copies all arrays and objects. One that occurs twice is copied once. */
+function thaw(value: unknown, copies: Map<unknown, object>): unknown {
+  if (!isContainer(value)) return value;
+  const known = copies.get(value);
+  if (known !== undefined) return known;
+  const copy = Array.isArray(value)
+    ? new Array<unknown>(value.length)
+    : (Object.create(Object.getPrototypeOf(value) as object | null) as object);
+  copies.set(value, copy);
+  // An assignment would take the key `__proto__` for the prototype.
+  for (const [key, child] of Object.entries(value))
+    Object.defineProperty(copy, key, {
+      value: thaw(child, copies),
+      writable: true,
+      enumerable: true,
+      configurable: true,
+    });
+  return copy;
+}
+
+function isContainer(value: unknown): value is object {
+  const kind = kindOf(value);
+  return kind === "array" || kind === "object";
+}
