@@ -14,6 +14,7 @@ const LAYERS = [
   ["engine", "storage", "transport"],
   ["node"],
   ["store", "isolate", "recovery", "telemetry"],
+  ["migration"],
   ["open", "not-in-browsers"],
   ["index"],
   ["testing"],

@@ -13,6 +13,8 @@ export {
   refuse as tcpSettings,
   refuse as FileStorage,
   refuse as createIsolatedNode,
+  refuse as migrateDirectory,
+  refuse as openIfOld,
   refuse as realClock,
   refuse as TcpTransport,
 };

@@ -8,6 +8,7 @@ import type { ObservedNode } from "./events/operators.js";
 import { createNode, type ReadWrapper } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
+import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
 import {
   sessionCodec,
@@ -41,7 +42,8 @@ function nodeOnAdapters<C, R, Q, A>(
   wrapRead?: ReadWrapper<C, R, Q, A>,
 ): RaftNode<C, R, Q, A> {
   checkCreateOptions(options);
-  return createNode({ ...options, commandCodec: options.commandCodec ?? msgpackCodec<C>(), wrapRead });
+  const complete = { ...options, commandCodec: options.commandCodec ?? msgpackCodec<C>() };
+  return createNode({ ...complete, ...migrationFor(complete), wrapRead });
 }
 
 /** The options of a node that stores its data in files and communicates over TCP. */
@@ -110,9 +112,11 @@ async function durableNode<C, R, Q, A>(
   await checkOpenOptions(options);
   const { isolate = options.clock === undefined && options.turnObserver === undefined, dataDir, tls } = options;
   const { commandCodec = msgpackCodec<C>(), listen = addressOf(options.peers?.[options.id]) } = options;
+  const migration = migrationFor({ ...options, commandCodec });
   if (isolate) {
     const { createIsolatedNode } = await import("./isolate/node-thread.js");
-    return createIsolatedNode({ ...options, commandCodec, listen, wrapRead });
+    await migrateBeforeThread(options, migration);
+    return createIsolatedNode({ ...options, ...migration, commandCodec, listen, wrapRead });
   }
   const [{ FileStorage }, { TcpTransport }, { realClock }] = await Promise.all([
     import("./storage/file.js"),
@@ -121,7 +125,8 @@ async function durableNode<C, R, Q, A>(
   ]);
   const storage = new FileStorage({ path: dataDir });
   const transport = new TcpTransport({ listen, ...(tls === undefined ? {} : { tls }) });
-  return createNode({ ...options, clock: options.clock ?? realClock, commandCodec, storage, transport, wrapRead });
+  const clock = options.clock ?? realClock;
+  return createNode({ ...options, ...migration, clock, commandCodec, storage, transport, wrapRead });
 }
 
 function addressOf(node: NewNode | undefined): string {

@@ -158,6 +158,25 @@ export interface StorageIdentity {
   readonly nodeId: NodeId;
 }
 
+const MIGRATE = Symbol.for("rxraft.migrate");
+
+/**
+ * Lets `FileStorage.open` call `migrate` for a directory of an older format, while it holds the lock. The function
+ * travels with the identity, so that it passes through wrappers of the storage. Other storages don't see it.
+ * @internal
+ */
+export function withMigration(
+  identity: StorageIdentity,
+  migrate?: (directory: string) => Promise<void>,
+): StorageIdentity {
+  return Object.defineProperty({ ...identity }, MIGRATE, { value: migrate });
+}
+
+/** @internal */
+export function migrationOf(identity: StorageIdentity): ((directory: string) => Promise<void>) | undefined {
+  return (identity as { readonly [MIGRATE]?: (directory: string) => Promise<void> })[MIGRATE];
+}
+
 /** The first entry of a term in the log. */
 export interface TermStart {
   readonly term: Term;

@@ -377,6 +377,11 @@ export interface EventBodies {
   /** The disk has space again after `StorageFull`. */
   StorageFreed: object;
   /**
+   * The node has migrated its data directory from an older format, with `entries` entries of the log. The old files are
+   * in the folder `keptIn`. Comes before `NodeStarted`.
+   */
+  DataMigrated: { readonly fromFormat: number; readonly entries: number; readonly keptIn: string };
+  /**
    * An entry or a snapshot needs a newer version of the reducer or state machine. `index` is the entry's index, or null
    * for a snapshot. The node applies nothing and refuses calls until it is restarted. It still votes and stores
    * entries.

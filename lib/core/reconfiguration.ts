@@ -138,6 +138,8 @@ export function advanceMembership(raft: RaftState, leadership: LeaderState): voi
   } else if (isCommitted && isBeforeMove(effective.configuration, raft.move)) {
     // An operator has set new addresses that are not in the log yet (see `move.ts`).
     if (mayAppend) appendConfiguration(raft, leadership, effective.configuration);
+  } else if (isCommitted && mayAppend && leadership.change === null && hasUnlistedVoter(raft, leadership)) {
+    appendConfiguration(raft, leadership, effective.configuration);
   } else if (isCommitted) {
     if (leadership.change !== null) answerChange(raft, leadership.change, null);
     leadership.change = null;
@@ -146,6 +148,19 @@ export function advanceMembership(raft: RaftState, leadership: LeaderState): voi
     if (!hasDemoted && !beginNextChange(raft, leadership)) promoteCaughtUp(raft, leadership);
   }
   if (raft.now >= changeDeadline(leadership)) expireChanges(raft, leadership);
+}
+
+/**
+ * True if the leader knows the incarnation of a voter, but the configuration lacks it, as after a migration. Until it is
+ * listed, nobody would notice if that voter lost its data.
+ */
+function hasUnlistedVoter({ configuration, id, incarnation }: RaftState, { peers }: LeaderState): boolean {
+  if (configuration.identity === undefined) return false;
+  for (const voter of configuration.voters) {
+    if (incarnationOf(configuration, voter) !== 0) continue;
+    if ((voter === id ? incarnation : (peers.get(voter)?.incarnation ?? 0)) !== 0) return true;
+  }
+  return false;
 }
 
 /** The earliest deadline of the running change and the queued changes, monotonic ms. */

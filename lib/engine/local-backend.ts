@@ -1,13 +1,14 @@
 import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import { CorruptLogError, FatalError, messageOf, type OutdatedError, StoppedError } from "../base/errors.js";
-import type {
-  CallSignal,
-  Clock,
-  ExportedSnapshot,
-  RecoveredState,
-  StateMachine,
-  Storage,
-  StorageIdentity,
+import {
+  type CallSignal,
+  type Clock,
+  type ExportedSnapshot,
+  type RecoveredState,
+  type StateMachine,
+  type Storage,
+  type StorageIdentity,
+  withMigration,
 } from "../base/ports.js";
 import type { Configuration } from "../core/configuration.js";
 import type { NodeId, Term } from "../core/entry.js";
@@ -30,6 +31,8 @@ export interface LocalBackendParts extends Pick<
 > {
   readonly peers?: NodeOptions<unknown, unknown>["peers"];
   readonly turnObserver?: TurnObserver | undefined;
+  /** See `withMigration`. */
+  readonly migrate?: (directory: string) => Promise<void>;
   readonly resolved: ResolvedOptions;
   readonly clock: Clock;
 }
@@ -52,7 +55,7 @@ export class LocalBackend implements Backend {
     const { resolved, clock, peers } = parts;
     this.state = "open";
     try {
-      const identity = { clusterId: resolved.clusterId, nodeId: resolved.core.id };
+      const identity = withMigration({ clusterId: resolved.clusterId, nodeId: resolved.core.id }, parts.migrate);
       const { state, outdated } = await recover(parts.storage, parts.stateMachine, identity, clock);
       await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({

@@ -68,6 +68,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   StorageFull(draft) {
     draft.isStorageFull = true;
   },
+  DataMigrated: changesNothing,
   StorageFreed(draft) {
     draft.isStorageFull = false;
   },

@@ -248,6 +248,11 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     (e, node) => `${node} refuses commands, because its disk is full (${e.error}); free space or enlarge the volume`,
   ],
   StorageFreed: ["info", (_, node) => `${node} has disk space again`],
+  DataMigrated: [
+    "info",
+    (e, node) =>
+      `${node} has migrated its data from format ${e.fromFormat} (entries in the log: ${e.entries}); the old files are in ${e.keptIn}, which you may delete once the cluster works`,
+  ],
   ApplyingStopped: [
     "error",
     (e, node) =>

@@ -20,14 +20,14 @@ import {
   systemClock,
 } from "../base/ports.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
-import type { RaftEvent } from "../core/events.js";
+import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { Backend } from "../engine/backend.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/admin-calls.js";
 import { checkCommandSize } from "../engine/calls/proposals.js";
 import { NO_QUERY, READ_OPTIONS, readTimeoutOf } from "../engine/calls/reads.js";
-import { LocalBackend } from "../engine/local-backend.js";
+import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
 import { committedEntries } from "../events/committed.js";
 import { guarded } from "../events/guard.js";
@@ -50,7 +50,11 @@ export type ReadWrapper<C, R, Q, A> = (
 export type FrontOptions<C, R, Q, A> = Pick<
   NodeOptions<C, R, Q, A>,
   "stateMachine" | "commandCodec" | "reporter" | "onUnhandledError"
-> & { readonly wrapRead?: ReadWrapper<C, R, Q, A> | undefined };
+> & {
+  readonly wrapRead?: ReadWrapper<C, R, Q, A> | undefined;
+  /** Reports the migration of the node's directory, which comes before all events of the engine. */
+  readonly migrated?: Observable<RaftEventBody>;
+};
 
 /** Where the engine of a node runs. */
 export interface Placement {
@@ -66,7 +70,7 @@ export interface Placement {
  * @throws {ConfigError} if an option is invalid. The error lists every invalid option.
  */
 export function createNode<C, R, Q = never, A = never>(
-  options: NodeOptions<C, R, Q, A> & FrontOptions<C, R, Q, A>,
+  options: NodeOptions<C, R, Q, A> & FrontOptions<C, R, Q, A> & Pick<LocalBackendParts, "migrate">,
 ): RaftNode<C, R, Q, A> {
   const resolved = resolveOptions(options);
   const { clock = defaultClock() } = options;
@@ -129,7 +133,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
   start(): Promise<void> {
     const { state } = this;
-    if (state === "not started") return (this.starting = this.backend.start());
+    if (state === "not started") {
+      this.starting = this.backend.start();
+      this.options.migrated?.subscribe((event) => this.stream.publish({ events: [event], at: this.clock.now() }));
+      return this.starting;
+    }
     if (state === "stopping" && this.starting === null) return Promise.reject(new StoppedError(state));
     const message = `this node is ${state}, and a node starts only once; create a new node to start again`;
     return Promise.reject(new StoppedError(state, message));

@@ -2,11 +2,11 @@ import { resolve } from "node:path";
 import type { Observable } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../base/errors.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import { migrationOf, type RecoveredState, type Storage, type StorageIdentity } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
-import { DirectoryLock, doAll, makeDirectory } from "./file/directory.js";
+import { DirectoryLock, doAll, makeDirectory, OldFormatError } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
 import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
@@ -47,6 +47,7 @@ type State =
  * log-0000000002
  * snapshot         the latest snapshot                                 file/snapshots.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
+ * before-migration only after a migration: the old files               ../migration/directory.ts
  * lock-…           a socket that keeps other processes out             file/directory.ts
  * ```
  *
@@ -208,7 +209,7 @@ export class FileStorage implements Storage {
     try {
       await makeDirectory(this.#directory, this.#disk.thread("log"));
       lock = await DirectoryLock.acquire(this.#directory, this.#disk.thread("log"));
-      const { store, state } = await recover(this.#directory, identity, this.#aroundWrite, this.#disk);
+      const { store, state } = await this.#recover(identity);
       this.#state = { type: "open", store, lock };
       this.#disk.shortages.open();
       return state;
@@ -219,6 +220,17 @@ export class FileStorage implements Storage {
       if (isOutOfSpace(error))
         throw new StorageFullError(`${this.#directory} can't be opened (${error.message})`, { cause: error });
       throw toRaftError("open", error);
+    }
+  }
+
+  async #recover(identity: StorageIdentity): ReturnType<typeof recover> {
+    try {
+      return await recover(this.#directory, identity, this.#aroundWrite, this.#disk);
+    } catch (error) {
+      const migrate = migrationOf(identity);
+      if (!(error instanceof OldFormatError) || migrate === undefined) throw error;
+      await migrate(this.#directory);
+      return await recover(this.#directory, identity, this.#aroundWrite, this.#disk);
     }
   }
 

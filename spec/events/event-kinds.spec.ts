@@ -2,8 +2,11 @@ import type { EventType, RaftEvent } from "../../lib/core/events.js";
 import { EVENT_SCENARIOS, type EventScenario } from "../support/event-scenarios.js";
 import { EVENT_TYPES } from "../support/events.js";
 
+/** Needs files and real time, so spec/migration/directories.spec.ts checks it. */
+const ON_FILES = "DataMigrated";
+
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
-const REACHED_BY: Readonly<Record<EventType, EventScenario>> = {
+const REACHED_BY: Readonly<Record<Exclude<EventType, typeof ON_FILES>, EventScenario>> = {
   NodeStarted: "a cluster starts, is given commands and queries, and stops",
   ClusterBootstrapped: "a cluster is founded late, and a server loses its data",
   FoundingDelayed: "a cluster is founded late, and a server loses its data",
@@ -100,7 +103,7 @@ describe("every kind of event", () => {
 
   const typesIn = (scene: string): Set<string> => new Set(published.get(scene)?.map(({ type }) => type));
 
-  test.each(EVENT_TYPES.map((type) => [type, REACHED_BY[type]] as const))("%s is published when %s", (type, scene) => {
+  test.each(Object.entries(REACHED_BY))("%s is published when %s", (type, scene) => {
     expect(typesIn(scene)).toContain(type);
   });
 

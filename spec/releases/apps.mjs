@@ -29,6 +29,11 @@ export const APPS = {
   ledger,
   floats: { ...sum, node: { commandCodec: bigEndianFloats } },
   patient: { ...sum, options: { sessions: { sessionTimeoutMs: 3_600_000 } } },
+  blobs: {
+    initial: {},
+    reducer: (state, { name, hex }) => ({ ...state, [name]: hex === null ? null : Buffer.from(hex, "hex") }),
+    next: { name: "later", hex: null },
+  },
   versioned: { ...sum, options: { version: 3 } },
 };
 

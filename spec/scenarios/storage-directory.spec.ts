@@ -112,9 +112,9 @@ describe("data directories", () => {
     const content = readFileSync(file, "utf8");
     writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 4'));
     await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(/format 4.*newer rxraft: upgrade/);
-    writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 2'));
+    writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 1'));
     await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(
-      /format 2.*older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster/,
+      /format 1.*older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster/,
     );
     writeFileSync(file, content);
     const again = new FileStorage({ path });

@@ -116,7 +116,8 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // A simulated full disk fails its writes. spec/node/full-disk.spec.ts covers a storage that waits for space.
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
-      (type) => !["ApplyingStopped", "StorageFull", "StorageFreed", "TracedProposalAnswered"].includes(type),
+      (type) =>
+        !["ApplyingStopped", "DataMigrated", "StorageFull", "StorageFreed", "TracedProposalAnswered"].includes(type),
     ).map((type) => ({
       family: "events" as const,
       name: type,

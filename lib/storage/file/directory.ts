@@ -235,12 +235,23 @@ export async function readIdentity(file: string, files = POOL): Promise<StoredId
   if (text === null) return null;
   const { formatVersion, clusterId, nodeId, incarnation, checksum } = parse(text);
   // Check the version first, because other versions may have other fields.
+  if (formatVersion === 2) throw new OldFormatError(file);
   if (typeof formatVersion === "number" && formatVersion !== FORMAT_VERSION) throw otherVersion(file, formatVersion);
   const isComplete = typeof clusterId === "string" && typeof nodeId === "string" && typeof incarnation === "number";
   if (!isComplete || checksum !== checksumOf({ clusterId, nodeId, incarnation })) {
     throw damage("identity", null, `${file} does not match its checksum`);
   }
   return { clusterId, nodeId, incarnation };
+}
+
+/** The directory has a format that a node migrates when it starts (../../migration/directory.ts). */
+export class OldFormatError extends StorageError {
+  constructor(file: string) {
+    super(
+      "open",
+      `${file} has format 2, which an older rxraft wrote. Only a node can migrate it, because that takes its state machine and its codec: start the node once on this directory, stop it, and try again. The migration needs no other node`,
+    );
+  }
 }
 
 /** Writes `rxraft.json` for a new directory, with a new incarnation (a random number that identifies the data). */

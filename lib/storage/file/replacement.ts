@@ -19,6 +19,9 @@ import { segmentNumber } from "./segment.js";
 
 const INCOMPLETE = "recovery.tmp";
 
+/** Stands for the term in the migration of an older format. No recovery has this term. */
+export const MIGRATION: Term = 0;
+
 /**
  * Calls `write` to fill the subfolder with the new data. The next `FileStorage.open` of the directory replaces the old
  * data with the new data. The caller must hold the lock of the directory, and must not write to the old data
@@ -35,9 +38,15 @@ export async function prepareReplacement(
   await syncDirectory(directory, files);
 }
 
+/** Undoes `prepareReplacement`, however far it has come. */
+export async function discardReplacement(directory: string, term: Term, files = POOL): Promise<void> {
+  for (const name of [INCOMPLETE, `recovery-${term}.ready`])
+    await files.rm(join(directory, name), { recursive: true, force: true });
+}
+
 /** The folder that keeps the old data. It is a complete data directory. */
 export function oldDataFolder(directory: string, term: Term): string {
-  return join(directory, `before-recovery-${term}`);
+  return join(directory, term === MIGRATION ? "before-migration" : `before-recovery-${term}`);
 }
 
 /**
@@ -54,7 +63,13 @@ export async function finishReplacement(directory: string, files: Files): Promis
     if (step === "ready") {
       const old = oldDataFolder(directory, Number(term));
       await makeDirectory(old, files);
-      await replaceFile(join(old, IDENTITY_FILE), await files.readFile(join(directory, IDENTITY_FILE), "utf8"), files);
+      // A migration has replaced rxraft.json by now, and has kept the old one itself.
+      if (Number(term) !== MIGRATION)
+        await replaceFile(
+          join(old, IDENTITY_FILE),
+          await files.readFile(join(directory, IDENTITY_FILE), "utf8"),
+          files,
+        );
       await moveData(directory, old, files);
       await files.rename(join(directory, name), moving);
       await syncDirectory(directory, files);
