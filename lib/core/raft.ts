@@ -33,7 +33,7 @@ import { finishLeaderTurn, handlePropose, leaderWakeAt } from "./leader.js";
 import { checkLeadershipDeadlines, handleRead, handleSuspended } from "./lease.js";
 import type { MessageHeader, RaftMessage, SnapshotMeta } from "./messages.js";
 import type { CoreOptions } from "./options.js";
-import { handleChangeMembership, handleWithdrawChange } from "./reconfiguration.js";
+import { handleChangeMembership, handleWithdrawChange, isNeededForChange } from "./reconfiguration.js";
 import {
   handleAppendRejected,
   handleAppendReply,
@@ -189,6 +189,11 @@ export class RaftCore {
   /** The configuration in force. Each new configuration is a new object. */
   get configuration(): Configuration {
     return this.#raft.configuration;
+  }
+
+  /** True if a change of the voters is under way, and might never end if this server stopped now. */
+  get isNeededForChange(): boolean {
+    return isNeededForChange(this.#raft);
   }
 
   /** The newest committed configuration and its index. */

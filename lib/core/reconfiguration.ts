@@ -375,6 +375,23 @@ export function stepDownWhenRemoved(raft: RaftState): void {
   becomeFollower(raft, raft.term, "membership");
 }
 
+/**
+ * True if a change of the voters is under way and may be unable to end without this server. A joint configuration needs
+ * two majorities, so it may not survive a stop that both the old and the new voters would survive.
+ *
+ * A leader is needed until the final configuration is committed. A follower is needed until it has stored the last
+ * configuration in which it votes. It must not wait for more: the leader tells a removed server nothing further.
+ */
+export function isNeededForChange(raft: RaftState): boolean {
+  const { effective, committed } = raft.membership;
+  const { configuration } = effective;
+  if (!isJoint(configuration) && !isJoint(committed.configuration)) return false;
+  if (raft.leadership !== null) return true;
+  if (raft.isRemoved || !isVoter(configuration, raft.id, raft.incarnation)) return false;
+  const awaitsFinal = isJoint(configuration) && configuration.voters.includes(raft.id);
+  return awaitsFinal || raft.durability.persistedIndex < effective.index;
+}
+
 /** Puts a configuration in force as soon as its entry is appended (thesis §4.1). */
 export function adoptConfiguration(raft: RaftState, index: LogIndex, configuration: Configuration): void {
   const role = visibleRole(raft);

@@ -62,8 +62,8 @@ export class Engine {
   readonly snapshots: SnapshotKeeper;
   /**
    * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
-   * changes, because each of these may end pending calls. Timeouts and aborts go to `calls.interrupted` instead.
-   * Completes when the node stops, and errors if the node fails.
+   * changes, because each of these may end pending calls. Timeouts and aborts go to `calls.interrupted` instead. Also
+   * emits when `core.isNeededForChange` changes. Completes when the node stops, and errors if the node fails.
    */
   readonly progress: Observable<void>;
   /** True once the node has stopped or failed. */
@@ -81,6 +81,7 @@ export class Engine {
   private peers = new Map<NodeId, string>();
   private cancelDisconnect = (): void => undefined;
   private knownApplied: LogIndex = 0;
+  private wasNeededForChange = false;
   /**
    * Applied entries whose callers have no results yet. The next turn tells the core that these entries are applied,
    * then gives the callers their results.
@@ -243,8 +244,14 @@ export class Engine {
     for (const read of output.logReads) this.readLog(read);
     this.transferSnapshots(output, now);
     if (output.apply !== null) this.applier.apply(output.apply);
-    if (core.appliedIndex !== this.knownApplied || output.proposals.length > 0) {
-      this.knownApplied = core.appliedIndex;
+    const { appliedIndex, isNeededForChange } = core;
+    if (
+      appliedIndex !== this.knownApplied ||
+      output.proposals.length > 0 ||
+      isNeededForChange !== this.wasNeededForChange
+    ) {
+      this.knownApplied = appliedIndex;
+      this.wasNeededForChange = isNeededForChange;
       if (this.progressed.observed) this.progressed.next();
     }
     this.reportStalls(now);

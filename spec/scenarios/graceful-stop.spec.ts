@@ -1,5 +1,5 @@
 import { defined } from "../support/defined.js";
-import { MemoryCluster, outcomeOf, type NodeRun } from "../support/memory-cluster.js";
+import { MemoryCluster, type NodeRun, type Outcome, outcomeOf } from "../support/memory-cluster.js";
 import { rejectionsReported } from "../support/unhandled.js";
 
 describe("stopping a node", () => {
@@ -169,5 +169,95 @@ describe("stopping a node", () => {
     expect(read.state).toBe("resolved");
     expect(cluster.eventsOf(leader.id, "ReadServed")).toMatchObject([{ mode: "stale", count: 1 }]);
     expect(node.metrics.value.counters.readsServed).toBe(1);
+  });
+});
+
+describe("stopping a node during a change of the voters", () => {
+  let cluster: MemoryCluster;
+  let leader: NodeRun;
+  let other: NodeRun;
+  const open = async (ids: readonly string[]): Promise<void> => {
+    cluster = await MemoryCluster.started({ ids });
+    leader = await cluster.leader();
+    other = defined(cluster.others(leader)[0]);
+    cluster.network.setFaults({ delayMs: [5, 5] });
+    await cluster.advance(300);
+  };
+  afterEach(() => cluster.stop());
+
+  /** Stops the node as soon as it has a joint configuration. Returns the outcome of `stop()`. */
+  const stopWhenJoint = ({ node }: NodeRun): Outcome<void> =>
+    outcomeOf(
+      new Promise((resolve) =>
+        node.events.subscribe((event) => {
+          if (event.type === "MembershipAppended" && event.joint) resolve(node.stop());
+        }),
+      ),
+    );
+
+  test.each(["leader", "follower"])("a %s that is being removed leaves the other node able to lead", async (role) => {
+    await open(["a", "b"]);
+    const [leaving, staying] = role === "leader" ? [leader, other] : [other, leader];
+    const stopped = stopWhenJoint(leaving);
+    const change = outcomeOf(other.node.changeMembership({ remove: [leaving.id] }));
+    await cluster.advance(100);
+    expect(stopped.state).toBe("resolved");
+    if (staying === other) expect(change.state).toBe("resolved");
+    expect(staying.node.metrics.value.role).toBe("leader");
+    expect(staying.node.metrics.value.membership.committed).toMatchObject({ voters: [staying.id], votersOutgoing: [] });
+  });
+
+  test("a follower that stays a voter stores the final configuration first", async () => {
+    await open(["a", "b", "c"]);
+    const stopped = stopWhenJoint(other);
+    const change = outcomeOf(leader.node.changeMembership({ remove: [defined(cluster.others(leader)[1]).id] }));
+    await cluster.advance(100);
+    expect([stopped.state, change.state]).toEqual(["resolved", "resolved"]);
+  });
+
+  test("a leader waits for a change that begins while it hands over", async () => {
+    await open(["a", "b", "c"]);
+    const [removed, successor] = [other, defined(cluster.others(leader)[1])];
+    removed.node.pauseElections();
+    await cluster.advance(200);
+    // The successor lacks an entry, so the transfer lasts until the change has begun.
+    cluster.disk(successor.id).holdSync();
+    const write = outcomeOf(leader.node.propose("x"));
+    await cluster.until(() => write.state === "resolved");
+    outcomeOf(leader.node.changeMembership({ demote: [removed.id] }));
+    const stopped = outcomeOf(leader.node.stop());
+    await cluster.advance(50);
+    // The joint configuration needs the leader's disk, so it is not committed when the successor campaigns.
+    cluster.disk(leader.id).holdSync();
+    cluster.disk(successor.id).releaseSync();
+    await cluster.advance(50);
+    cluster.disk(leader.id).releaseSync();
+    await cluster.advance(200);
+    expect(stopped.state).toBe("resolved");
+    expect(successor.node.metrics.value.membership.committed).toMatchObject({
+      learners: [removed.id],
+      votersOutgoing: [],
+    });
+  });
+
+  test("a removed follower stops at once", async () => {
+    await open(["a", "b", "c"]);
+    const change = outcomeOf(leader.node.changeMembership({ remove: [other.id] }));
+    await cluster.until(() => change.state === "resolved");
+    const stopped = outcomeOf(other.node.stop());
+    await cluster.settle();
+    expect(stopped.state).toBe("resolved");
+  });
+
+  test("a change that can't end delays the stop by `drainTimeoutMs` and no longer", async () => {
+    await open(["a", "b", "c"]);
+    cluster.network.intercept((_from, _to, { type }) => (type === "append" ? "drop" : "deliver"));
+    outcomeOf(leader.node.changeMembership({ remove: [other.id] }, { force: true }));
+    await cluster.settle();
+    const stopped = outcomeOf(leader.node.stop());
+    await cluster.advance(1_999);
+    expect(stopped.state).toBe("pending");
+    await cluster.advance(1);
+    expect(stopped.state).toBe("resolved");
   });
 });

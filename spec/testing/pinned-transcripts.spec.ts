@@ -10,7 +10,7 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "2c48784a019d0f0e", committed: 175 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6af797e28856efc4", committed: 175 },
   {
     seed: 12,
     turns: 500,
@@ -22,7 +22,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "88e33726d553c28e",
+    digest: "ad7fc84ce80e9cee",
     committed: 214,
   },
 ];
