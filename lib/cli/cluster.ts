@@ -339,7 +339,18 @@ export function tailOf(file: string, lines: number): string {
 }
 
 function openLog(file: string): number {
-  mkdirSync(dirname(file), { recursive: true, mode: 0o700 });
+  makeFolder(dirname(file));
   if (existsSync(file) && statSync(file).size > MAX_LOG_BYTES) renameSync(file, `${file}.old`);
   return openSync(file, "a");
+}
+
+/** Creates a folder and its parents. `recursive: true` would loop for ever in a file system such as /proc. */
+function makeFolder(folder: string): void {
+  if (existsSync(folder)) return;
+  if (dirname(folder) !== folder) makeFolder(dirname(folder));
+  try {
+    mkdirSync(folder, { mode: 0o700 });
+  } catch (error) {
+    if (!existsSync(folder)) throw error; // another process may have created it meanwhile
+  }
 }

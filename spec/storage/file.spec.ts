@@ -1,6 +1,8 @@
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { FileStorage } from "../../lib/storage/file.js";
+import { makeDirectory } from "../../lib/storage/file/directory.js";
+import type { Files } from "../../lib/storage/file/disk.js";
 import {
   assertEntries,
   bytesOf,
@@ -92,6 +94,24 @@ describe("FileStorage", () => {
         /^compact: .*log-0000000001 can't be deleted \(.*directory.*\); nothing more is written: .* start the node again$/,
       );
     }));
+
+  it("creates the missing parents of its directory", async () => {
+    const root = temporaryDirectory();
+    const storage = new FileStorage({ path: join(root, "one", "two", "data") });
+    await storage.open(IDENTITY);
+    await storage.close();
+    expect(readdirSync(join(root, "one", "two"))).toEqual(["data"]);
+    rmSync(root, { recursive: true });
+  });
+
+  it("gives up where a file system finds no parent for a new directory, although the parent exists", async () => {
+    const mkdir = jest.fn((path: string) =>
+      Promise.reject(Object.assign(new Error(path), { code: path === "/virtual" ? "EEXIST" : "ENOENT" })),
+    );
+    const files = { mkdir, readdir: () => Promise.resolve([]) } as unknown as Files;
+    await expect(makeDirectory("/virtual/x/data", files)).rejects.toMatchObject({ code: "ENOENT" });
+    expect(mkdir.mock.calls.map(([path]) => path)).toEqual(["/virtual/x/data", "/virtual/x", "/virtual", "/virtual/x"]);
+  });
 
   it("can be closed while it is being opened", async () => {
     const path = temporaryDirectory();

@@ -327,12 +327,37 @@ async function readText(file: string, files: Files): Promise<string | null> {
   }
 }
 
-/** Creates a directory and its parents, durably, if they are missing. */
+/**
+ * Creates a directory and its parents, durably, if they are missing. Node's `recursive: true` is not used, because it
+ * loops for ever where a file system answers ENOENT although the parent exists, as /proc does.
+ */
 export async function makeDirectory(directory: string, files: Files): Promise<void> {
-  const made = await files.mkdir(directory, { recursive: true, mode: DIRECTORY_MODE });
-  if (made === undefined) return;
-  for (let name = directory; name.length >= made.length; name = dirname(name))
-    await syncDirectory(dirname(name), files);
+  const parent = dirname(directory);
+  const isNew = await makeOneDirectory(directory, files).catch(async (error: unknown) => {
+    if ((error as NodeJS.ErrnoException).code !== "ENOENT" || parent === directory) throw error;
+    await makeDirectory(parent, files);
+    return makeOneDirectory(directory, files);
+  });
+  if (isNew) await syncDirectory(parent, files);
+}
+
+/** Depending on the system, `mkdir` fails with one of these codes if the directory exists. */
+const MAY_EXIST: readonly unknown[] = ["EEXIST", "EISDIR", "EPERM", "EACCES", "EROFS"];
+
+/** Returns false if the directory exists already. */
+async function makeOneDirectory(directory: string, files: Files): Promise<boolean> {
+  try {
+    await files.mkdir(directory, { mode: DIRECTORY_MODE });
+    return true;
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (!MAY_EXIST.includes(code)) throw error;
+    await files.readdir(directory).catch((reason: unknown) => {
+      // If something has this name but can't be read, that is the more telling error.
+      throw code === "EEXIST" ? reason : error;
+    });
+    return false;
+  }
 }
 
 /** Makes creations, renames and removals inside a directory durable. */

@@ -11,7 +11,7 @@ export interface Files {
   open(path: string, flags: string | number, mode?: number): Promise<OpenFile>;
   readFile(path: string, encoding: "utf8"): Promise<string>;
   readdir(path: string): Promise<string[]>;
-  mkdir(path: string, options: { recursive: true; mode: number }): Promise<string | undefined>;
+  mkdir(path: string, options: { mode: number }): Promise<void>;
   mkdtemp(prefix: string): Promise<string>;
   realpath(path: string): Promise<string>;
   symlink(target: string, path: string): Promise<void>;
@@ -79,7 +79,7 @@ class DiskThread implements Files {
 
   readonly readFile = this.#method<string>("readFile");
   readonly readdir = this.#method<string[]>("readdir");
-  readonly mkdir = this.#method<string | undefined>("mkdir");
+  readonly mkdir = this.#method<undefined>("mkdir");
   readonly mkdtemp = this.#method<string>("mkdtemp");
   readonly realpath = this.#method<string>("realpath");
   readonly symlink = this.#method<undefined>("symlink");
