@@ -1,12 +1,14 @@
 import { createHash, randomUUID } from "node:crypto";
 import { createReadStream } from "node:fs";
-import { open, rename, rm, writeFile } from "node:fs/promises";
+import { type FileHandle, open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
-import type { ReadOptions } from "../base/call.js";
+import { listen, type ReadOptions } from "../base/call.js";
 import { refuseNonNode } from "../base/check.js";
-import { messageOf, StorageError } from "../base/errors.js";
+import { messageOf, StorageError, TimeoutError } from "../base/errors.js";
+import { type CallSignal, systemClock } from "../base/ports.js";
 import type { LogId } from "../core/entry.js";
+import { readTimeoutOf } from "../engine/calls/reads.js";
 import type { ExportedSnapshot, RaftNode } from "../node/raft-node.js";
 import { syncDirectory } from "../storage/file/directory.js";
 
@@ -36,7 +38,11 @@ export interface BackupInfo {
  * Saves the state of a running node to a file. The backup contains every write that was acknowledged before the call.
  * With `consistency: 'stale'`, the call needs no leader, but the backup contains only the entries that this node has
  * applied. An existing file is replaced only by a complete backup.
+ *
+ * `timeoutMs` and `signal` apply to the whole call. Without `timeoutMs`, writing the file may take any time.
  * @throws the errors of `node.exportSnapshot()`.
+ * @throws {TimeoutError} after `timeoutMs`.
+ * @throws the signal's reason if the signal aborts.
  * @throws {StorageError} if the file can't be written.
  */
 export async function saveBackup(
@@ -45,9 +51,21 @@ export async function saveBackup(
   options: ReadOptions = {},
 ): Promise<BackupInfo> {
   refuseNonNode(node, "exportSnapshot");
-  return writeBackup(file, async () => encodeBackup(await node.exportSnapshot(options))).catch((error: unknown) => {
+  const timeoutMs = readTimeoutOf(options, Infinity);
+  const { signal } = options;
+  signal?.throwIfAborted();
+  const limit = new AbortController();
+  const stopListening = listen(signal, () => limit.abort(signal?.reason));
+  const timeOut = (): void => limit.abort(new TimeoutError("saveBackup", timeoutMs));
+  const cancelTimer = timeoutMs === Infinity ? undefined : systemClock.schedule(timeoutMs, timeOut);
+  try {
+    return await writeBackup(file, async () => encodeBackup(await node.exportSnapshot(options)), limit.signal);
+  } catch (error) {
     throw fileError(error, `can't write ${file}; check its directory, the permissions and the free space`);
-  });
+  } finally {
+    cancelTimer?.();
+    stopListening();
+  }
 }
 
 /** Turns an error of the file system into a StorageError. Returns other errors unchanged. */
@@ -71,24 +89,69 @@ export async function* encodeBackup({ meta, chunks }: ExportedSnapshot): AsyncGe
   yield Buffer.concat([header, hash.digest()]);
 }
 
-/** Writes a backup to a temporary file, verifies the written data, and only then renames the file to `file`. */
-export async function writeBackup(file: string, take: () => Promise<AsyncIterable<Uint8Array>>): Promise<BackupInfo> {
+/**
+ * Writes a backup to a temporary file, verifies the written data, and only then renames the file to `file`. If `signal`
+ * aborts, the call ends soon even if the source or the file system hangs.
+ */
+export async function writeBackup(
+  file: string,
+  take: () => Promise<AsyncIterable<Uint8Array>>,
+  signal?: CallSignal,
+): Promise<BackupInfo> {
   const temporary = `${file}.tmp-${randomUUID().slice(0, 8)}`;
-  const handle = await open(temporary, "wx", 0o600);
-  try {
+  const write = async (): Promise<BackupInfo> => {
+    const handle = await open(temporary, "wx", 0o600);
     try {
-      await writeFile(handle, await take());
-      await handle.sync();
+      await fill(handle, take, signal).finally(() => handle.close());
+      const { info } = await openBackup(temporary, signal);
+      signal?.throwIfAborted();
+      await rename(temporary, file);
+      await syncDirectory(dirname(file));
+      return info;
     } finally {
-      await handle.close();
+      await rm(temporary, { force: true });
     }
-    const info = await checkBackup(temporary);
-    await rename(temporary, file);
-    await syncDirectory(dirname(file));
-    return info;
+  };
+  try {
+    return await unlessAbandoned(write(), signal);
   } finally {
-    await rm(temporary, { force: true });
+    // An abandoned `write` may never get as far as removing its file.
+    if (signal?.aborted === true) await unlessAbandoned(rm(temporary, { force: true }), signal);
   }
+}
+
+async function fill(
+  handle: FileHandle,
+  take: () => Promise<AsyncIterable<Uint8Array>>,
+  signal: CallSignal | undefined,
+): Promise<void> {
+  for await (const chunk of await take()) {
+    signal?.throwIfAborted();
+    await handle.writeFile(chunk);
+  }
+  await handle.sync();
+}
+
+/**
+ * After an abort, a step has this long to end by itself. It can then clean up, and the node's own error, which says why
+ * there is no snapshot, reaches the caller.
+ */
+const GRACE_MS = 100;
+
+/** Settles like `work`, but rejects with the signal's reason if `work` is still pending `GRACE_MS` after an abort. */
+function unlessAbandoned<T>(work: Promise<T>, signal: CallSignal | undefined): Promise<T> {
+  return new Promise((resolve, reject) => {
+    let cancelTimer: (() => void) | undefined;
+    const abandonSoon = (): void => {
+      cancelTimer = systemClock.schedule(GRACE_MS, () => reject(signal?.reason as Error));
+    };
+    const stopListening = listen(signal, abandonSoon);
+    if (signal?.aborted === true) abandonSoon();
+    void work.then(resolve, reject).finally(() => {
+      cancelTimer?.();
+      stopListening();
+    });
+  });
 }
 
 /**
@@ -105,13 +168,14 @@ export async function checkBackup(file: string): Promise<BackupInfo> {
  */
 export async function openBackup(
   file: string,
+  signal?: CallSignal,
 ): Promise<{ readonly info: BackupInfo; readonly state: AsyncIterable<Uint8Array> }> {
   const start = await buffer(createReadStream(file, { end: MAX_HEADER_BYTES - 1 })).catch((error: unknown) => {
     throw fileError(error, `can't read ${file}; check the path and the permissions`);
   });
   const header = start.subarray(0, start.indexOf("\n") + 1);
   const info = parseHeader(file, header.toString());
-  for await (const _ of readState(file, header, info.bytes));
+  for await (const _ of readState(file, header, info.bytes)) signal?.throwIfAborted();
   return { info, state: readState(file, header, info.bytes) };
 }
 
