@@ -469,4 +469,11 @@ export const MUTANTS: readonly Mutant[] = [
     ],
     expectedFailure: /metrics are never torn/,
   },
+  {
+    name: "forgets the incarnations of the outgoing voters in a joint configuration",
+    file: "lib/core/reconfiguration.ts",
+    edits: [["of [...configuration.voters, ...configuration.votersOutgoing])", "of configuration.voters)"]],
+    circumstances: JOINT_CONFIGURATIONS,
+    expectedFailure: /voters keep their incarnations/,
+  },
 ];

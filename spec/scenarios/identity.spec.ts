@@ -121,6 +121,21 @@ describe("S80 a member that restarts with an empty disk", () => {
     expect(wordsOf("a", "b", "c")).toEqual(["first second", "first second", "first second"]);
   });
 
+  test("does not count for the old majority of a joint configuration that removes it", async () => {
+    await found();
+    cluster.network.intercept((_from, _to, { type }) => (type === "append" ? "drop" : "deliver"));
+    outcomeOf(cluster.node("a").changeMembership({ voters: ["a"] }));
+    await cluster.until(() => cluster.node("a").metrics.value.membership.effective.votersOutgoing.length > 0);
+    cluster.crash("c");
+    cluster.empty("b");
+    cluster.network.intercept(null);
+    await cluster.start("b");
+    await cluster.advance(10_000);
+    expect([votersOf("a"), cluster.node("a").metrics.value.leaderId]).toEqual(["abc", null]);
+    await cluster.start("c");
+    await cluster.until(() => votersOf("a") === "a");
+  });
+
   test("votes again when its old disk is back", async () => {
     await found(["a", "b"]);
     const disk = cluster.disk("b");

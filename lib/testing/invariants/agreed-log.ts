@@ -7,7 +7,7 @@ import {
   membersOf,
   NO_CONFIGURATION,
 } from "../../core/configuration.js";
-import type { Entry, LogId, LogIndex, NodeId, Term } from "../../core/entry.js";
+import { type Entry, type LogId, type LogIndex, type NodeId, ofNode, type Term } from "../../core/entry.js";
 import { type MembershipChange, planChange } from "../../core/membership.js";
 import type { CommittedMembership } from "../../engine/calls/admin-calls.js";
 import { must } from "../invariants.js";
@@ -159,6 +159,27 @@ export function decisionsOverlap(server: string, before: Configuration, { index,
     "old and new configuration never decide independently (§6)",
     () => `${server} holds ${describeConfiguration(configuration)} at ${index}, after ${describeConfiguration(before)}`,
   );
+}
+
+/**
+ * A voter that has lost its data must not count, and only the incarnation in the configuration reveals the loss. So a
+ * server keeps its listed incarnation for as long as it votes, also as an outgoing voter.
+ */
+export function votersKeepTheirIncarnations(
+  server: string,
+  before: Configuration,
+  { index, configuration }: Membership,
+): void {
+  for (const id of [...configuration.voters, ...configuration.votersOutgoing]) {
+    const earlier = ofNode(before.identity?.incarnations, id);
+    const listed = ofNode(configuration.identity?.incarnations, id);
+    must(
+      earlier === undefined || listed === earlier,
+      "voters keep their incarnations",
+      () =>
+        `${server} holds ${describeConfiguration(configuration)} at ${index}, where ${id} has the incarnation ${String(listed)} instead of ${String(earlier)}`,
+    );
+  }
 }
 
 /**

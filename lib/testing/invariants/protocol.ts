@@ -6,7 +6,15 @@ import type { CoreStatus } from "../../core/state.js";
 import type { TurnOutput } from "../../core/turn.js";
 import type { ObservedTurn } from "../../engine/turn-loop.js";
 import { must, type RunRecord, type ServerRecord, type ShadowLog } from "../invariants.js";
-import { type AgreedLog, decisionsOverlap, describeConfiguration, isQuorum, isSame, nameOf } from "./agreed-log.js";
+import {
+  type AgreedLog,
+  decisionsOverlap,
+  describeConfiguration,
+  isQuorum,
+  isSame,
+  nameOf,
+  votersKeepTheirIncarnations,
+} from "./agreed-log.js";
 
 /** Election Safety (§5.2): "at most one leader can be elected in a given term". Adds new leaders to `leaders`. */
 export function electionSafety(leaders: Map<Term, NodeId>, id: NodeId, { output, now }: ObservedTurn): void {
@@ -352,7 +360,10 @@ export class Quorums {
   ): void {
     let isLeader = before?.role === "leader";
     for (const event of output.events) {
-      if (event.type === "MembershipAppended") decisionsOverlap(server.id, run.inForce, event);
+      if (event.type === "MembershipAppended") {
+        decisionsOverlap(server.id, run.inForce, event);
+        votersKeepTheirIncarnations(server.id, run.inForce, event);
+      }
       run.inForce = configurationAfter(run.inForce, event);
       if (event.type === "LeadershipAcquired") {
         isLeader = true;
