@@ -17,6 +17,10 @@ export function commitByCounting(raft: RaftState, leadership: LeaderState): void
   const index = quorumReached(raft.configuration, (id) =>
     id === raft.id ? raft.durability.persistedIndex : (leadership.peers.get(id)?.match ?? 0),
   );
+  invariant(
+    index <= raft.log.last.index,
+    () => `a quorum has entry ${index}, but the log ends at ${raft.log.last.index}`,
+  );
   if (index > raft.commitIndex && raft.log.termAt(index) === raft.term) {
     // Report the peers' acknowledgements first, so that subscribers see them before the resulting commit.
     for (const peer of leadership.peers.values()) if (peer.match >= index) reportProgress(raft, peer);
@@ -61,6 +65,10 @@ export function applyCommitted(raft: RaftState): void {
 /** Records that the state machine has applied every entry through `through`. */
 export function handleApplied(raft: RaftState, { through, applyMs }: AppliedInput): void {
   if (through <= raft.appliedIndex) return;
+  invariant(
+    through <= raft.commitIndex,
+    () => `entry ${through} was applied, but only ${raft.commitIndex} is committed`,
+  );
   const from = raft.appliedIndex + 1;
   raft.appliedIndex = through;
   raft.applyingThrough = Math.max(raft.applyingThrough, through);

@@ -100,6 +100,7 @@ export class Durability {
 
   /** Records that write `id`, and every earlier one, is durable. */
   complete(id: number): Completion {
+    invariant(id < this.#nextWriteId, () => `write ${id} is reported as durable, but was never issued`);
     let hardState: HardState | null = null;
     let through = this.persistedIndex;
     for (let write = this.#pending.first; write !== undefined && write.id <= id; write = this.#pending.first) {

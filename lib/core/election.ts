@@ -2,6 +2,7 @@ import { type Configuration, isVoter, priorityOf, voteResult } from "./configura
 import { isAtLeastAsUpToDate, type NodeId } from "./entry.js";
 import type { RoleChangeReason, VoteRejection } from "./events.js";
 import { askIfRemoved, introduce, isOutsider } from "./identity.js";
+import { invariant } from "./invariant.js";
 import { becomeLeader } from "./leader.js";
 import type { PreVoteReply, PreVoteRequest, VoteReply, VoteRequest } from "./messages.js";
 import {
@@ -250,6 +251,7 @@ function concludePreVote(raft: RaftState, votes: ReadonlyMap<NodeId, boolean>, t
  * This server sends the requests and counts its own vote only once term and vote are durable.
  */
 function startElection(raft: RaftState, trigger: "timeout" | "requested" | "transfer", reason: RoleChangeReason): void {
+  invariant(raft.leadership === null, () => `this server would campaign while it leads term ${raft.term}`);
   setLeader(raft, null);
   advanceTerm(raft, raft.term + 1, raft.id, "election");
   const isTransfer = trigger === "transfer";

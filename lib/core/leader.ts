@@ -4,6 +4,7 @@ import { campaignAfterFailedTransfer } from "./election.js";
 import { EMPTY_PAYLOAD, entriesChecksum, type Entry, ENTRY_OVERHEAD_BYTES, entryBytes, type NodeId } from "./entry.js";
 import type { EventBodies } from "./events.js";
 import { fullStorageRefusal } from "./full-storage.js";
+import { invariant } from "./invariant.js";
 import { beginRound, checkQuorumDeadline, confirmReads, updateLease } from "./lease.js";
 import { PeerProgress } from "./progress.js";
 import { advanceMembership, changeDeadline, stepDownWhenRemoved } from "./reconfiguration.js";
@@ -18,6 +19,7 @@ import type { ProposalOutcome, ProposeInput } from "./turn.js";
  * no-op entry, because entries of older terms are committed only together with an entry of the new term (§5.4.2, §8).
  */
 export function becomeLeader(raft: RaftState): void {
+  invariant(raft.votedFor === raft.id, () => `this server would lead term ${raft.term} without its own vote`);
   const leadership = new LeaderState(raft.log.last.index + 1, raft.now, raft.options.electionTimeoutMinMs);
   enterRole(raft, { type: "leader", leadership }, "electionWon");
   setLeader(raft, raft.id);
@@ -65,6 +67,10 @@ export function appendOwnEntries(
   entries: readonly Entry[],
   origin: EventBodies["LatestLog"]["origin"],
 ): void {
+  invariant(
+    raft.leadership === leadership,
+    () => `this server would create entries in term ${raft.term} without leading it`,
+  );
   const first = raft.log.last.index + 1;
   appendEntries(raft, entries);
   const logId = plainLogId(raft.log.last);

@@ -14,6 +14,7 @@ import {
 import type { Entry, Incarnation, LogIndex, NodeId } from "./entry.js";
 import type { Role } from "./events.js";
 import { isReplaced } from "./identity.js";
+import { invariant } from "./invariant.js";
 import { appendOwnEntries, syncPeers } from "./leader.js";
 import { afterJoint, jointOf, type Plan, planChange } from "./membership.js";
 import { isBeforeMove } from "./move.js";
@@ -93,6 +94,11 @@ function answerChange(
 }
 
 function appendConfiguration(raft: RaftState, leadership: LeaderState, configuration: Configuration): void {
+  // Otherwise two configurations could each have a majority that the other one does not overlap (thesis §4.1).
+  invariant(
+    raft.commitIndex >= Math.max(leadership.noopIndex, raft.membership.effective.index),
+    () => "a configuration would be appended before the previous one and an entry of this term are committed",
+  );
   const index = raft.log.last.index + 1;
   const payload = encodeConfiguration(withIncarnations(raft, leadership, configuration));
   const entry: Entry = { index, term: raft.term, kind: "configuration", payload };

@@ -1,7 +1,8 @@
 import { membersOf } from "./configuration.js";
-import { type Entry, type LogIndex, type NodeId } from "./entry.js";
+import type { Entry, LogIndex, NodeId } from "./entry.js";
 import { rejectMessage } from "./follower.js";
 import { isReplaced, progressOf, startOver } from "./identity.js";
+import { invariant } from "./invariant.js";
 import { recordEcho, recordPromise } from "./lease.js";
 import type { AppendRejected, AppendReply, HeartbeatReply, MessageHeader } from "./messages.js";
 import { Inflight, type PeerProgress, type PeerState, type Probing, type Replicating } from "./progress.js";
@@ -143,6 +144,10 @@ function sendNext(raft: RaftState, leadership: LeaderState, peer: PeerProgress, 
 
 /** Sends one AppendEntries. An append without entries asks whether the peer has the entry before `next`. */
 function sendAppend(raft: RaftState, leadership: LeaderState, peer: PeerProgress, entries: readonly Entry[]): void {
+  invariant(
+    peer.next > peer.match,
+    () => `${peer.id} would get entry ${peer.next}, but has acknowledged ${peer.match}`,
+  );
   const previous = plainLogId(raft.log.idAt(peer.next - 1));
   const round = leadership.rounds.current;
   const { term, commitIndex: commit } = raft;

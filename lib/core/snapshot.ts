@@ -1,6 +1,7 @@
 import { advanceCommit } from "./commit.js";
 import type { LogId, LogIndex, NodeId } from "./entry.js";
 import { checkLeaderCompleteness, hearLeader } from "./follower.js";
+import { invariant } from "./invariant.js";
 import type { InstallSnapshot, InstallSnapshotReply, SnapshotMeta } from "./messages.js";
 import { withMove } from "./move.js";
 import { followConfiguration } from "./reconfiguration.js";
@@ -14,6 +15,10 @@ import type { SnapshotSavedInput, SnapshotSendEndedInput } from "./turn.js";
  */
 export function handleSnapshotSaved(raft: RaftState, { snapshot, ms }: SnapshotSavedInput): void {
   if (raft.snapshot !== null && snapshot.last.index <= raft.snapshot.last.index) return;
+  invariant(
+    snapshot.last.index <= raft.commitIndex,
+    () => `a snapshot covers entry ${snapshot.last.index}, but only ${raft.commitIndex} is committed`,
+  );
   raft.snapshot = snapshot;
   raft.emit({ type: "SnapshotSaved", term: raft.term, last: plainLogId(snapshot.last), bytes: snapshot.bytes, ms });
 }
