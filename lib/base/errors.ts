@@ -253,6 +253,8 @@ export class StoppedError extends RaftError {
  * An operation of the storage failed, or the log no longer has the requested entries. After a failed write to the log,
  * the storage accepts no more writes, and the node stops. Remove the cause of the failure, then start a new node with
  * the same data.
+ *
+ * If `operation` is `"propose"`, a stalled disk has made the node refuse a command. That command has no effect.
  */
 export class StorageError extends RaftError {
   override readonly name = "StorageError";

@@ -6,6 +6,7 @@ import {
   ProposalIndeterminateError,
   ProposalRejectedError,
   StoppedError,
+  StorageError,
   StorageFullError,
   TimeoutError,
 } from "../base/errors.js";
@@ -136,9 +137,10 @@ export class Retrier {
 
   /** True if a retry may succeed. */
   private isTemporary(error: unknown, isUncertain: boolean): boolean {
-    // A StorageFullError tells the caller that the command has no effect. But if an earlier attempt had an unknown
-    // outcome, the command may have taken effect, so keep retrying instead of throwing this error.
+    // The refusal by a full or stalled disk tells the caller that the command has no effect. But if an earlier attempt
+    // had an unknown outcome, the command may have taken effect, so keep retrying instead of throwing this error.
     if (error instanceof StorageFullError) return isUncertain;
+    if (error instanceof StorageError) return isUncertain && error.operation === "propose";
     // If this node still runs, it has forwarded the call to a leader that is stopping. Another leader will follow.
     if (error instanceof StoppedError) return !this.hasEnded && this.node.metrics.value.runningState === "running";
     return (

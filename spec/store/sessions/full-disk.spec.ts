@@ -1,14 +1,15 @@
-import { openSession, ProposalIndeterminateError, StorageFullError } from "../../../lib/index.js";
+import { openSession, ProposalIndeterminateError, StorageError, StorageFullError } from "../../../lib/index.js";
 import { SessionCluster } from "../../support/session-cluster.js";
 
-test("after an attempt with an unknown outcome, a session waits for space", async () => {
+test.each([
+  ["full", new StorageFullError("the disk is full")],
+  ["stalled", new StorageError("propose", "the disk has not finished a write")],
+])("after an attempt with an unknown outcome, a session waits for a %s disk", async (_, refusal) => {
   const cluster = await SessionCluster.started();
   const { node, clock } = await cluster.leader();
   const propose = jest.spyOn(node, "propose");
   const failTwice = () =>
-    propose
-      .mockRejectedValueOnce(new ProposalIndeterminateError("leadershipLost"))
-      .mockRejectedValueOnce(new StorageFullError("the disk is full"));
+    propose.mockRejectedValueOnce(new ProposalIndeterminateError("leadershipLost")).mockRejectedValueOnce(refusal);
   failTwice();
   const session = await cluster.during(openSession(node, { clock }));
   failTwice();
