@@ -1,10 +1,10 @@
-import { spawn, type ChildProcess } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { ChaosReport } from "./report.js";
 import { RunningCommand } from "../support/rxraft-command.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
+import type { ChaosReport } from "./report.js";
 
 /** Long enough for the slowest machine. The tests assert no durations. */
 const BOUND_MS = 400_000;
@@ -57,6 +57,8 @@ describe("npm run chaos", () => {
         expect.stringMatching(/^the same [\d,]+ keys on all nodes$/),
         expect.stringMatching(/^each of [\d,]+ acknowledged entries is on each node/),
         "the metrics of each node are the fold of its events",
+        expect.stringMatching(/^each of [\d,]+ dispatches took effect once and got its own result$/),
+        expect.stringMatching(/^[\d,]+ fencing tokens never went back, and none of [\d,]+ finished slots/),
         expect.stringMatching(/^[\d,]+ calls on [\d,]+ keys are linearizable$/),
       ]);
       expect(report.events.gaps).toBe(0);

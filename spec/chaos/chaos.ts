@@ -1,6 +1,6 @@
 import { ClusterClient } from "../../lib/cli/cluster-client.js";
+import { metricsOf, poll, untilReady } from "../../lib/cli/cluster.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
-import { untilReady, poll, metricsOf } from "../../lib/cli/cluster.js";
 import { messageOf, pause, type Terminal } from "../../lib/cli/terminal.js";
 import type { KeyValueOperation, KeyValueResult } from "../../lib/testing/linearizability-models.js";
 import { History } from "../../lib/testing/linearizability.js";
@@ -18,6 +18,7 @@ import { Network } from "./network.js";
 import type { ChaosFlags } from "./options.js";
 import { type ChaosReport, Failovers } from "./report.js";
 import { type FaultKind, type PlannedFault, schedule, type Step } from "./schedule.js";
+import { StoreClients } from "./store-clients.js";
 
 interface ChaosParts {
   readonly flags: ChaosFlags;
@@ -55,6 +56,7 @@ export class Chaos {
   readonly #failovers: Failovers;
   readonly #cluster: ChaosCluster;
   readonly #clients: Clients;
+  readonly #store: StoreClients;
   readonly #problems: string[] = [];
   readonly #verified: string[] = [];
   readonly #done: Partial<Record<FaultKind, number>> = {};
@@ -83,7 +85,9 @@ export class Chaos {
       guard,
       client: this.#admin,
       onDied: (sentence) => this.#problem(sentence),
+      onRecord: (record) => this.#store.record(record),
     });
+    this.#store = new StoreClients(this.#cluster, flags.seed);
     this.#clients = new Clients({
       http: this.#http,
       seed: flags.seed,
@@ -127,7 +131,9 @@ export class Chaos {
     this.#parts.terminal.line(
       `  ${this.#cluster.members.map(({ id }) => id).join(", ")} are ready, pids ${this.#cluster.pids.join(", ")}; ${leader.id} leads`,
     );
+    await this.#store.settle(SERVES_WITHIN_MS);
     this.#clients.start();
+    this.#store.start();
   }
 
   async #injectFaults(): Promise<void> {
@@ -153,6 +159,7 @@ export class Chaos {
     this.#isInterrupted = interrupt.aborted;
     await this.#clients.stop();
     this.#loadMs = performance.now() - startedAt;
+    await this.#store.stop();
   }
 
   async #take(step: Step, ending: AbortSignal): Promise<void> {
@@ -171,6 +178,7 @@ export class Chaos {
       throw new Error(
         `no write was acknowledged within ${SERVES_WITHIN_MS / 1000} s of the end of step ${step.number}`,
       );
+    await this.#store.settle(SERVES_WITHIN_MS);
     for (const problem of await foldProblems(this.#cluster)) this.#problem(problem);
     this.#parts.terminal.line(
       `        repaired; the next write was acknowledged ${seconds(servedAt - healedAt)} later`,
@@ -227,6 +235,9 @@ export class Chaos {
     const folds = await foldProblems(this.#cluster);
     for (const problem of folds) this.#problem(problem);
     if (folds.length === 0) this.#verified.push("the metrics of each node are the fold of its events");
+    const store = await this.#store.judge(SERVES_WITHIN_MS);
+    for (const problem of store.problems) this.#problem(problem);
+    this.#verified.push(...store.verified);
     await this.#followAll();
     await this.#stopInOrder();
     const { calls } = this.#history;
@@ -267,7 +278,7 @@ export class Chaos {
   async #close(): Promise<void> {
     await this.#clients.stop();
     this.#events.close();
-    await this.#cluster.close();
+    await Promise.all([this.#store.stop(), this.#cluster.close()]); // the end of a process ends its draws
     await this.#network.close();
     this.#http.close();
     this.#admin.close();

@@ -1,21 +1,23 @@
 import { join } from "node:path";
-import type { HttpClient } from "../../lib/cli/http-client.js";
 import {
-  findFree,
-  type NodePlan,
-  LocalCluster,
-  leaderOf,
   type Exit,
   exitText,
+  findFree,
+  leaderOf,
+  LocalCluster,
+  type NodePlan,
   type NodeProcess,
 } from "../../lib/cli/cluster.js";
+import type { HttpClient } from "../../lib/cli/http-client.js";
 import { messageOf } from "../../lib/cli/terminal.js";
 import type { NodeInfo } from "../../lib/core/configuration.js";
 import { HTTP_LABEL } from "../../lib/ops/member-report.js";
 import type { Guard } from "./guard.js";
 import type { Network } from "./network.js";
-import type { ChildAnswer, ChildOptions, ChildOrder } from "./node.js";
+import type { ChildAnswer, ChildMessage, ChildOptions, ChildOrder } from "./node.js";
 import type { SessionAnswer, SessionWrite } from "./sessions.js";
+import type { JobRecord } from "./store-checks.js";
+import type { StoreAnswer, StoreOrder } from "./store-host.js";
 
 interface ChaosClusterParts {
   readonly plan: MemberPlan;
@@ -27,6 +29,7 @@ interface ChaosClusterParts {
   readonly client: HttpClient;
   /** Called with a sentence when a process ends unexpectedly. */
   readonly onDied: (sentence: string) => void;
+  readonly onRecord: (record: JobRecord) => void;
 }
 
 /** The current members and their processes. Each process is behind a proxy. */
@@ -78,8 +81,9 @@ export class ChaosCluster {
     const process = this.#processes.processOf(member.id);
     if (process.pid !== null) this.#parts.guard.watch(process.pid);
     process.onMessage((message) => {
-      const answer = message as ChildAnswer | { readonly type: "ready" };
-      if (answer.type !== "ready") this.#answers.get(answer.request)?.(answer);
+      const answer = message as ChildMessage;
+      if (answer.type === "record") this.#parts.onRecord(answer.record);
+      else if (answer.type !== "ready") this.#answers.get(answer.request)?.(answer);
     });
     await ready;
     this.#mayExit.delete(member.id);
@@ -165,6 +169,11 @@ export class ChaosCluster {
       : { answer: { type: "unknown", why: "session: the node's process ended" }, resent: 0 };
   }
 
+  async askStore(member: ChaosMember, order: StoreOrder): Promise<StoreAnswer> {
+    const answer = await this.#request(member, (request) => ({ type: "store", request, order }));
+    return answer.type === "stored" ? answer.answer : { type: "unknown", why: "the node's process ended" };
+  }
+
   /** Resolves with the answer of the member's process, or with its exit if it ends first. */
   async #request(
     member: ChaosMember,
@@ -191,8 +200,9 @@ export class ChaosCluster {
     await this.#processes.kill();
   }
 
-  #connect({ id, proxyPort, raftPort }: ChaosMember): Promise<void> {
-    return this.#parts.network.add(id, proxyPort, raftPort);
+  async #connect({ id, proxyPort, raftPort, storeProxyPort, storePort }: ChaosMember): Promise<void> {
+    await this.#parts.network.add(id, proxyPort, raftPort);
+    await this.#parts.network.addSide(id, storeProxyPort, storePort);
   }
 
   #ended(process: NodeProcess, exit: Exit): void {
@@ -205,12 +215,19 @@ export class ChaosCluster {
 /** A node that its peers reach through a proxy. */
 export interface ChaosMember extends NodePlan {
   readonly proxyPort: number;
+  readonly storeDir: string;
+  readonly storePort: number;
+  readonly storeProxyPort: number;
+  /** The address under which the peers know the store's node. */
+  readonly storeAddress: string;
 }
 
 interface Ports {
   readonly proxy: number;
   readonly raft: number;
   readonly http: number;
+  readonly store: number;
+  readonly storeProxy: number;
 }
 
 const CLUSTER_ID = "rxraft-chaos";
@@ -236,11 +253,13 @@ export class MemberPlan {
 
   /** Looks for free ports. @param directory of all nodes' data and logs. */
   static async open(directory: string, nodes: number): Promise<MemberPlan> {
-    const free = await findFree(3 * (nodes + SPARE));
+    const free = await findFree(5 * (nodes + SPARE));
     const ports = Array.from({ length: nodes + SPARE }, (_, i) => ({
-      proxy: free[3 * i] ?? 0,
-      raft: free[3 * i + 1] ?? 0,
-      http: free[3 * i + 2] ?? 0,
+      proxy: free[5 * i] ?? 0,
+      raft: free[5 * i + 1] ?? 0,
+      http: free[5 * i + 2] ?? 0,
+      store: free[5 * i + 3] ?? 0,
+      storeProxy: free[5 * i + 4] ?? 0,
     }));
     return new MemberPlan(directory, ports);
   }
@@ -248,8 +267,7 @@ export class MemberPlan {
   /** The nodes of the new cluster. */
   founders(count: number): readonly ChaosMember[] {
     const planned = Array.from({ length: count }, () => this.#next());
-    const peers = Object.fromEntries(planned.map(([id, ports]) => [id, infoOf(ports)]));
-    return planned.map(([id, ports]) => this.#member(id, ports, peers));
+    return planned.map(([id, ports]) => this.#member(id, ports, planned));
   }
 
   /** A node that waits to be added. */
@@ -260,7 +278,7 @@ export class MemberPlan {
 
   /** The node's addresses, as the cluster's configuration lists them. */
   infoOf(member: ChaosMember): NodeInfo {
-    return infoOf({ proxy: member.proxyPort, raft: member.raftPort, http: member.httpPort });
+    return infoOf({ proxy: member.proxyPort, http: member.httpPort });
   }
 
   /** Frees the ports of a node that was removed. */
@@ -279,24 +297,31 @@ export class MemberPlan {
     return [id, ports];
   }
 
-  #member(id: string, ports: Ports, peers: Readonly<Record<string, NodeInfo>> | null): ChaosMember {
+  #member(id: string, ports: Ports, founders: readonly (readonly [string, Ports])[] | null): ChaosMember {
+    const peersBy = <T>(entryOf: (ports: Ports) => T): Record<string, T> | null =>
+      founders && Object.fromEntries(founders.map(([founder, its]) => [founder, entryOf(its)]));
     const dataDir = join(this.#directory, id);
     const options: ChildOptions = {
       id,
       clusterId: CLUSTER_ID,
-      peers,
+      peers: peersBy(infoOf),
       listen: `${HOST}:${ports.raft}`,
       httpPort: ports.http,
       dataDir,
       eventBuffer: EVENT_BUFFER,
       snapshotEntries: SNAPSHOT_ENTRIES,
       keepEntries: KEEP_ENTRIES,
+      store: { id, peers: peersBy(storeAddressOf), listen: `${HOST}:${ports.store}`, dataDir: `${dataDir}-store` },
     };
     return {
       id,
       raftPort: ports.raft,
       httpPort: ports.http,
       proxyPort: ports.proxy,
+      storeDir: options.store.dataDir,
+      storePort: ports.store,
+      storeProxyPort: ports.storeProxy,
+      storeAddress: storeAddressOf(ports),
       url: `http://${HOST}:${ports.http}`,
       args: [JSON.stringify(options)],
       dataDir,
@@ -305,6 +330,10 @@ export class MemberPlan {
   }
 }
 
-function infoOf({ proxy, http }: Ports): NodeInfo {
+function storeAddressOf({ storeProxy }: Ports): string {
+  return `${HOST}:${storeProxy}`;
+}
+
+function infoOf({ proxy, http }: Pick<Ports, "proxy" | "http">): NodeInfo {
   return { address: `${HOST}:${proxy}`, metadata: { [HTTP_LABEL]: `${HOST}:${http}` } };
 }

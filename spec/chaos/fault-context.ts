@@ -97,7 +97,7 @@ export async function replaceMember(context: FaultContext, lost: ChaosMember): P
   await change(context, { remove: [lost.id] }, (voters) => !voters.includes(lost.id));
   await cluster.forget(lost);
   events.unfollow(lost.id);
-  rmSync(lost.dataDir, { recursive: true, force: true });
+  for (const directory of [lost.dataDir, lost.storeDir]) rmSync(directory, { recursive: true, force: true });
   return joiner;
 }
 

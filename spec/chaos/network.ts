@@ -6,6 +6,8 @@ import { Connection, type LinkCondition, OPEN } from "./connection.js";
 export class Network {
   readonly #conditions = new Conditions();
   readonly #proxies = new Map<string, Proxy>();
+  /** Of the second cluster that the same processes run. */
+  readonly #sideProxies = new Map<string, Proxy>();
 
   constructor(
     /** Returns a random number from 0 to 1. It is used for jitter and damaged bits. */
@@ -19,10 +21,18 @@ export class Network {
     this.#proxies.set(node, proxy);
   }
 
+  /** Starts a second proxy for a node. It shares the conditions and resets of the first, but damages no bytes. */
+  async addSide(node: string, port: number, nodePort: number): Promise<void> {
+    const proxy = new Proxy(node, nodePort, this.#conditions.of, this.random);
+    await proxy.listen(port);
+    this.#sideProxies.set(node, proxy);
+  }
+
   async remove(node: string): Promise<void> {
-    const proxy = this.#proxies.get(node);
+    const proxies = this.#proxiesOf(node);
     this.#proxies.delete(node);
-    await proxy?.close();
+    this.#sideProxies.delete(node);
+    await Promise.all(proxies.map((proxy) => proxy.close()));
   }
 
   /** Sets the condition of the direction `from` → `to`. */
@@ -48,7 +58,11 @@ export class Network {
 
   /** Resets the connections between two nodes; returns how many there were. */
   reset(a: string, b: string): number {
-    return (this.#proxies.get(a)?.reset(b) ?? 0) + (this.#proxies.get(b)?.reset(a) ?? 0);
+    const counts = [
+      ...this.#proxiesOf(a).map((each) => each.reset(b)),
+      ...this.#proxiesOf(b).map((each) => each.reset(a)),
+    ];
+    return counts.reduce((sum, count) => sum + count, 0);
   }
 
   /** Damages the next chunks from one node to another. Returns false if they are not connected. */
@@ -67,8 +81,12 @@ export class Network {
 
   /** A pair has two connections, since each node opens one. */
   #update(a: string, b: string): void {
-    this.#proxies.get(a)?.update(b);
-    this.#proxies.get(b)?.update(a);
+    for (const proxy of this.#proxiesOf(a)) proxy.update(b);
+    for (const proxy of this.#proxiesOf(b)) proxy.update(a);
+  }
+
+  #proxiesOf(node: string): Proxy[] {
+    return [this.#proxies, this.#sideProxies].flatMap((proxies) => proxies.get(node) ?? []);
   }
 }
 

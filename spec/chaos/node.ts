@@ -5,6 +5,8 @@ import { reduceMetrics } from "../../lib/events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../../lib/events/metrics.js";
 import { type KvNode, type KvStateMachine, openKvServer } from "../../lib/server/kv-server.js";
 import { type SessionAnswer, SessionedStore, SessionHost, type SessionWrite } from "./sessions.js";
+import type { JobRecord } from "./store-checks.js";
+import { type StoreAnswer, StoreHost, type StoreOptions, type StoreOrder } from "./store-host.js";
 
 /** The options of a node's process: JSON in its first argument. */
 export interface ChildOptions {
@@ -19,6 +21,8 @@ export interface ChildOptions {
   readonly eventBuffer: number;
   readonly snapshotEntries: number;
   readonly keepEntries: number;
+  /** The process also runs a store, which is a Raft cluster of its own. */
+  readonly store: StoreOptions;
 }
 
 /** Requests to a node's process over IPC. */
@@ -28,12 +32,18 @@ export type ChildOrder =
   /** Compares the metrics with the fold of all events. */
   | { readonly type: "fold"; readonly request: number }
   /** Writes through a session of this process. */
-  | { readonly type: "write"; readonly request: number; readonly write: SessionWrite };
+  | { readonly type: "write"; readonly request: number; readonly write: SessionWrite }
+  | { readonly type: "store"; readonly request: number; readonly order: StoreOrder };
 
-/** The answers to `fold` and `write`. `difference` is null if the metrics equal the fold of the events. */
+/** The answers to the requests. `difference` is null if the metrics equal the fold of the events. */
 export type ChildAnswer =
   | { readonly type: "folded"; readonly request: number; readonly difference: string | null }
-  | { readonly type: "written"; readonly request: number; readonly answer: SessionAnswer };
+  | { readonly type: "written"; readonly request: number; readonly answer: SessionAnswer }
+  | { readonly type: "stored"; readonly request: number; readonly answer: StoreAnswer };
+
+/** Everything that a node's process sends. */
+export type ChildMessage =
+  ChildAnswer | { readonly type: "ready" } | { readonly type: "record"; readonly record: JobRecord };
 
 const STOP_TIMEOUT_MS = 10_000;
 
@@ -46,6 +56,11 @@ async function main(): Promise<number> {
   let fail: (error: unknown) => void = () => undefined;
   const failed = new Promise<{ readonly error: unknown }>((resolve) => (fail = (error) => resolve({ error })));
   const { id, clusterId, peers, listen, dataDir, httpPort, snapshotEntries, keepEntries } = options;
+  const store = await StoreHost.open(options.store, {
+    onRecord: (record) => send({ type: "record", record }),
+    onJobError: (error) => say(`a job of the store reported: ${messageOf(error)}`),
+    onFailed: fail,
+  });
   const server = await openKvServer(
     {
       id,
@@ -58,7 +73,7 @@ async function main(): Promise<number> {
       stopTimeoutMs: STOP_TIMEOUT_MS,
       snapshotPolicy: { entries: snapshotEntries, keepEntries },
       stateMachine: new SessionedStore() as unknown as KvStateMachine,
-      onCreated: (node) => handleRequests(node, fail),
+      onCreated: (node) => handleRequests(node, store, fail),
     },
     {
       limits: { maxBufferedEvents: options.eventBuffer },
@@ -68,12 +83,12 @@ async function main(): Promise<number> {
   process.send?.({ type: "ready", http: `127.0.0.1:${server.http.port}` });
   const end = await Promise.race([failed, stopped]);
   if (typeof end !== "string") say(`the node failed: ${messageOf(end.error)}`);
-  await server.stop();
+  await Promise.all([server.stop(), store.stop()]);
   return typeof end === "string" ? 0 : 1;
 }
 
 /** Folds the events, and executes the requests of the parent process. */
-function handleRequests(node: KvNode, onFailed: (error: unknown) => void): void {
+function handleRequests(node: KvNode, store: StoreHost, onFailed: (error: unknown) => void): void {
   let folded = initialMetrics();
   let blockMs = 0;
   const sessions = new SessionHost(node);
@@ -90,15 +105,15 @@ function handleRequests(node: KvNode, onFailed: (error: unknown) => void): void 
   process.on("message", (order: ChildOrder) => {
     if (order.type === "block") blockMs = order.ms;
     else if (order.type === "write")
-      void sessions
-        .write(order.write)
-        .then((answer) => sendAnswer({ type: "written", request: order.request, answer }));
-    else sendAnswer({ type: "folded", request: order.request, difference: difference(node.metrics.value, folded) });
+      void sessions.write(order.write).then((answer) => send({ type: "written", request: order.request, answer }));
+    else if (order.type === "store")
+      void store.handle(order.order).then((answer) => send({ type: "stored", request: order.request, answer }));
+    else send({ type: "folded", request: order.request, difference: difference(node.metrics.value, folded) });
   });
 }
 
-function sendAnswer(answer: ChildAnswer): void {
-  if (process.connected) process.send?.(answer);
+function send(message: ChildMessage): void {
+  if (process.connected) process.send?.(message);
 }
 
 function difference(metrics: RaftMetrics, folded: RaftMetrics): string | null {

@@ -24,6 +24,9 @@ Runs a cluster of processes with real disks and sockets, and injects faults whil
 afterwards that no acknowledged write is lost, that the history is linearizable, that the events have no gap, and that
 the metrics are the fold of the events.
 
+Each process also runs a store with default options, a job and a schedule. Checks that each dispatch takes effect once
+and gets its own result, that fencing tokens never go back, and that no finished slot starts again.
+
   --minutes <count>   how long faults are injected (default 5)
   --rounds <count>    instead of --minutes: how often each kind of fault occurs, one at a time
   --nodes <count>     the number of nodes, an odd number from 3 to 9 (default 3)
