@@ -56,11 +56,19 @@ export class IsolatedNodes {
     return alone;
   }
 
-  /** Starts a cluster of three nodes. Returns the leader first. */
-  async three(options: Partial<ListOptions> = {}): Promise<readonly [Isolated, Isolated, Isolated]> {
+  /**
+   * Starts a cluster of three nodes. Returns the leader first.
+   * @param ofCandidate further options for the node that campaigns.
+   */
+  async three(
+    options: Partial<ListOptions> = {},
+    ofCandidate: Partial<ListOptions> = {},
+  ): Promise<readonly [Isolated, Isolated, Isolated]> {
     const [a, b, c] = await freeAddresses(3);
     const peers = { a: a ?? "", b: b ?? "", c: c ?? "" };
-    const made = Object.entries(peers).map(([id, listen]) => this.make(id, listen, { peers, ...options }));
+    const made = Object.entries(peers).map(([id, listen]) =>
+      this.make(id, listen, { peers, ...options, ...(id === "a" ? ofCandidate : {}) }),
+    );
     await Promise.all(made.map(({ node }) => node.start()));
     // Starts an election without waiting for the timeout. Tries again because the first vote requests may be lost.
     const campaign = (): void => made[0]?.node.campaign();

@@ -35,7 +35,8 @@ describe("a node in a worker thread", () => {
   });
 
   it("S116 a leader whose application hangs hands over", async () => {
-    const [{ events }] = await nodes.three({ bounds: { holdBytes: Infinity, failBytes: Infinity, hungMs: 500 } });
+    // All three share this thread, so only the leader may count its block as a hang. A hung follower would decline.
+    const [{ events }] = await nodes.three({}, { bounds: { holdBytes: Infinity, failBytes: Infinity, hungMs: 500 } });
     while (!events.some(({ type }) => type === "LeadershipLost")) {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_000);
       await new Promise((resolve) => setTimeout(resolve, 100));

@@ -57,9 +57,10 @@ test("a node that stops answers the callers that wait for a slow snapshot", asyn
 });
 
 test("the operator removes a corrupt voter when only a bare majority is left and no spare server exists", async () => {
-  const seed = 376029074;
-  const { counts } = await simulate({ ...RANDOM_SIMULATIONS["sessions of a key-value store"], seed });
-  expect(counts.faults["bit rot"]).toBe(1);
+  const plan = { faults: ["bit rot"], faultGapMs: [100, 300], operations: [], spareServers: 0 } as const;
+  let cluster!: SimulatedCluster;
+  await simulate({ seed: 1, nodes: 4, turns: 500, plan, tamper: (made) => void (cluster = made) });
+  expect(cluster.configuration.voters.length).toBeLessThan(4);
 });
 
 describe("the invariants fail", () => {
@@ -148,6 +149,7 @@ describe("the invariants fail", () => {
 
   test("when the state in a snapshot does not belong to the snapshot's index", async () => {
     const failure = await failureOf({
+      plan: { sessionShare: 0 }, // a snapshot that lacks a session would break another invariant first
       tamper: ({ servers }) => {
         for (const { disk } of servers) {
           const submit = disk.submit.bind(disk);
