@@ -164,6 +164,8 @@ class Schedule {
   private completedSlot: number | null = null;
   /** Ends the work of the last run, if the job has returned a function for this. */
   private teardown: (() => unknown) | null = null;
+  /** Resolves when the last call of a teardown has ended. */
+  private tornDown: Promise<unknown> = Promise.resolve();
 
   constructor(
     private readonly node: ScheduleNode,
@@ -178,6 +180,8 @@ class Schedule {
 
   /** Runs slots while this node leads, until the signal aborts. */
   async lead(context: JobContext): Promise<void> {
+    // The work must end with the lease, but `runSlots` may go on recording the end of a slot for seconds.
+    context.signal.addEventListener("abort", () => void this.tearDown());
     try {
       await this.runSlots(context);
     } finally {
@@ -293,17 +297,16 @@ class Schedule {
         await completion(new Observable((subscriber) => onEnded(() => subscriber.complete())), signal).finally(end);
       // A function that needs arguments is no teardown, but the return value of a chainable call.
       else if (end.length === 0) this.teardown = end;
+      if (signal.aborted) void this.tearDown();
     }
   }
 
-  private async tearDown(): Promise<void> {
+  /** Never rejects. */
+  private tearDown(): Promise<unknown> {
     const { teardown } = this;
     this.teardown = null;
-    try {
-      await teardown?.();
-    } catch (error) {
-      this.settings.report(error);
-    }
+    if (teardown !== null) this.tornDown = new Promise((resolve) => resolve(teardown())).catch(this.settings.report);
+    return this.tornDown;
   }
 
   /** The run is not aborted: only the job knows whether its work can be abandoned. */

@@ -104,6 +104,20 @@ describe("onSchedule", () => {
     expect([runs, errors]).toEqual([["1/1", "1/2"], ["unrecorded"]]);
   });
 
+  test("a leader that is cut off calls the function that its run has returned before another node leads", async () => {
+    const former = await cluster.leader();
+    const leadersAtEnd: string[][] = [];
+    const leaders = () => [...cluster.runs.values()].filter(({ node }) => node.metrics.value.role === "leader");
+    schedule({}, () => {
+      if (runs.length > 1) return undefined;
+      cluster.network.detach(former.id);
+      return () => leadersAtEnd.push(leaders().flatMap(({ id }) => (id === former.id ? [] : [id])));
+    });
+    await goTo(1);
+    await cluster.clock.advance(12_000);
+    expect([runs, leadersAtEnd]).toEqual([["1/1", "1/2"], [[]]]);
+  });
+
   test.each(["log", "snapshot"])("a restarted cluster continues after the finished slot in its %s", async (source) => {
     schedule({ name: "größe" });
     await goTo(1);
