@@ -18,12 +18,13 @@ export function guarded<T>(source: Observable<T>, failures: Failures | undefined
 }
 
 class Guarded<T> extends Observable<T> {
-  readonly #failures: Failures | undefined;
+  /** Not a `#` field, which can't be read through a Proxy, such as one of Vue's `reactive`. */
+  private readonly failures: Failures | undefined;
 
   /** Without `failures`, the stream is an ordinary Observable. */
   constructor(source: Observable<T>, failures: Failures | undefined) {
     super((subscriber) => source.subscribe(subscriber));
-    this.#failures = failures;
+    this.failures = failures;
   }
 
   override subscribe(
@@ -32,14 +33,14 @@ class Guarded<T> extends Observable<T> {
     complete?: (() => void) | null,
   ): Subscription {
     const observer = (typeof first === "object" && first) || { next: first, error, complete };
-    if (this.#failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
-    return super.subscribe(catching(observer as Partial<Observer<T>>, this.#failures));
+    if (this.failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
+    return super.subscribe(catching(observer as Partial<Observer<T>>, this.failures));
   }
 
   override pipe(...operators: OperatorFunction<never, unknown>[]): Observable<never> {
     const piped = super.pipe(...(operators as [])) as Observable<never>;
     const isPlain = Object.getPrototypeOf(piped) === Observable.prototype; // not a Subject, and not connectable
-    return isPlain ? new Guarded(piped, this.#failures) : piped;
+    return isPlain ? new Guarded(piped, this.failures) : piped;
   }
 }
 

@@ -34,6 +34,15 @@ describe("a store in the place of its node", () => {
     expect(subscribe).not.toHaveBeenCalled();
   });
 
+  test("has streams that work behind a Proxy, as in a reactive object of Vue", async () => {
+    const store = cluster.member("a");
+    const sums: number[] = [];
+    new Proxy(store.state, {}).subscribe((sum) => sums.push(sum));
+    const committed = firstValueFrom(new Proxy(store.events, {}).pipe(ofType("CommitAdvanced")));
+    await store.dispatch(1);
+    expect([sums, (await committed).nodeId]).toEqual([[0, 1], "a"]);
+  });
+
   test("takes a stream of actions from proposeTo", async () => {
     const store = cluster.member("a");
     const dispatched = of(1, 2, 3).pipe(proposeTo(store));
