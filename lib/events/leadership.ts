@@ -57,7 +57,7 @@ export class LeaseWatch {
 
   /** @param leaseDeadline returns when the lease of this term ends, in monotonic ms. */
   constructor(
-    private readonly stream: Pick<EventStream, "fold" | "folds">,
+    private readonly stream: Pick<EventStream, "fold" | "folds" | "published">,
     private readonly clock: Clock,
     private readonly leaseDeadline: (term: Term) => number,
   ) {
@@ -67,8 +67,14 @@ export class LeaseWatch {
       this.look();
       return merge(this.changed, of(null)).pipe(map(() => this.active));
     });
+    // A job ends before the listeners get a turn, and starts after them: they may prepare what the job needs.
+    stream.published.subscribe(() => {
+      if (this.active === null) this.check();
+    });
     stream.folds.subscribe({
-      next: () => this.check(),
+      next: () => {
+        if (this.active !== null) this.check();
+      },
       error: (fault: unknown) => this.end((each) => each.error(fault)),
       complete: () => this.end((each) => each.complete()),
     });

@@ -44,6 +44,8 @@ export class EventStream {
   readonly fold: MetricsFold;
   /** Emits `fold` after each turn, at once. For the node's own parts. */
   readonly folds: Observable<MetricsFold>;
+  /** Emits after each turn, once the listeners that don't lag have had it. For the node's own parts. */
+  readonly published = new Broadcast<void>();
   /** Like `folds`, but at the listeners' pace. Even after the end, a subscriber first gets the last value. */
   readonly shown: Observable<MetricsFold>;
   /** True while there is a reporter or a subscriber of `events`. */
@@ -78,6 +80,7 @@ export class EventStream {
     if (turn.events.length === 0) return;
     this.lastAt = turn.at;
     this.turns.next(turn);
+    this.published.next();
     this.failures.noteTurn();
   }
 

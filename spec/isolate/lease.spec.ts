@@ -1,6 +1,6 @@
 import { NEVER } from "rxjs";
 import { msgpackCodec } from "../../lib/codec/index.js";
-import { onSchedule, whileLeader, withSessions } from "../../lib/index.js";
+import { ofType, onSchedule, whileLeader, withSessions } from "../../lib/index.js";
 import type { SessionCommand, SessionResult } from "../../lib/store/sessions/session-machine.js";
 import { ListMachine } from "../support/list-machine.js";
 import { holdsLease, type Member, ThreadedCluster } from "../support/threaded-cluster.js";
@@ -38,6 +38,15 @@ describe.each([true, false])("the lease of a node with isolate: %s", (isolate) =
     cluster.network.isolate(leader.node.id);
     leader.application.block(BLOCK_MS);
   }
+
+  it("starts a job after the listeners have learned of its leadership", async () => {
+    const { node } = cluster.members.find((member) => member !== leader) as Member<Command, Result>;
+    node.events.pipe(ofType("LeadershipEstablished", "LeaseChanged")).subscribe(({ type }) => log.push(type));
+    whileLeader(node, () => (log.push("job starts"), NEVER)).subscribe();
+    void leader.node.transferLeadership(node.id);
+    await cluster.clock.advance(1000);
+    expect([log.length, log.at(-1)]).toEqual([3, "job starts"]);
+  });
 
   it("keeps a job running for as long as it is renewed", async () => {
     runJob("job");
