@@ -75,7 +75,7 @@ describe("a full disk", () => {
     assertEntries(await storage.read(1, 1, Infinity), commands(1, 1, 1, 2_000));
   });
 
-  it("E11: close() rejects a waiting append, and votes still fit after the restart", async () => {
+  it("close() rejects a waiting append, and votes still fit after the restart", async () => {
     fillDisk();
     await append(1, 225_000);
     const refused = expect(append(2, 30_000)).rejects.toThrow("ENOSPC");
