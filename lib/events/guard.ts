@@ -22,8 +22,8 @@ class Guarded<T> extends Observable<T> {
   private readonly failures: Failures | undefined;
 
   /** Without `failures`, the stream is an ordinary Observable. */
-  constructor(source: Observable<T>, failures: Failures | undefined) {
-    super((subscriber) => source.subscribe(subscriber));
+  constructor(values: Observable<T>, failures: Failures | undefined) {
+    super((subscriber) => values.subscribe(subscriber));
     this.failures = failures;
   }
 
@@ -32,7 +32,7 @@ class Guarded<T> extends Observable<T> {
     error?: ((error: unknown) => void) | null,
     complete?: (() => void) | null,
   ): Subscription {
-    const observer = (typeof first === "object" && first) || { next: first, error, complete };
+    const observer = typeof first === "object" && first !== null ? first : { next: first, error, complete };
     if (this.failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
     return super.subscribe(catching(observer as Partial<Observer<T>>, this.failures));
   }
@@ -47,11 +47,11 @@ class Guarded<T> extends Observable<T> {
 /** A guarded stream whose current value can be read, even after it has ended. */
 export class CurrentValue<T> extends Guarded<T> implements LiveValue<T> {
   constructor(
-    source: Observable<T>,
+    values: Observable<T>,
     readonly getValue: () => T,
     failures: Failures | undefined,
   ) {
-    super(failures === undefined ? source : shielded(source, failures), failures);
+    super(failures === undefined ? values : shielded(values, failures), failures);
   }
 
   get value(): T {
