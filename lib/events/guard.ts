@@ -18,12 +18,13 @@ export function guarded<T>(source: Observable<T>, failures: Failures | undefined
 }
 
 class Guarded<T> extends Observable<T> {
-  readonly #failures: Failures | undefined;
+  /** Not a `#` field, which can't be read through a Proxy, such as one of Vue's `reactive`. */
+  private readonly failures: Failures | undefined;
 
   /** Without `failures`, the stream is an ordinary Observable. */
-  constructor(source: Observable<T>, failures: Failures | undefined) {
-    super((subscriber) => source.subscribe(subscriber));
-    this.#failures = failures;
+  constructor(values: Observable<T>, failures: Failures | undefined) {
+    super((subscriber) => values.subscribe(subscriber));
+    this.failures = failures;
   }
 
   override subscribe(
@@ -31,26 +32,26 @@ class Guarded<T> extends Observable<T> {
     error?: ((error: unknown) => void) | null,
     complete?: (() => void) | null,
   ): Subscription {
-    const observer = (typeof first === "object" && first) || { next: first, error, complete };
-    if (this.#failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
-    return super.subscribe(catching(observer as Partial<Observer<T>>, this.#failures));
+    const observer = typeof first === "object" && first !== null ? first : { next: first, error, complete };
+    if (this.failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
+    return super.subscribe(catching(observer as Partial<Observer<T>>, this.failures));
   }
 
   override pipe(...operators: OperatorFunction<never, unknown>[]): Observable<never> {
     const piped = super.pipe(...(operators as [])) as Observable<never>;
     const isPlain = Object.getPrototypeOf(piped) === Observable.prototype; // not a Subject, and not connectable
-    return isPlain ? new Guarded(piped, this.#failures) : piped;
+    return isPlain ? new Guarded(piped, this.failures) : piped;
   }
 }
 
 /** A guarded stream whose current value can be read, even after it has ended. */
 export class CurrentValue<T> extends Guarded<T> implements LiveValue<T> {
   constructor(
-    source: Observable<T>,
+    values: Observable<T>,
     readonly getValue: () => T,
     failures: Failures | undefined,
   ) {
-    super(failures === undefined ? source : shielded(source, failures), failures);
+    super(failures === undefined ? values : shielded(values, failures), failures);
   }
 
   get value(): T {
