@@ -60,7 +60,7 @@ export class OldSessions {
     if (this.envelope === "hidden")
       throw new Error(
         `entry ${index} is a session command, and \`commandCodec\` changes the bytes of sessionCodec(), so they can't be rewritten. ` +
-          "Run the old release once more with `snapshotPolicy: { keepEntries: 0 }`, stop the writes, and call snapshot() on every node, so that no command is left in the log",
+          "Run the old release once more with `snapshotPolicy: { keepEntries: 0 }`, stop the writes, and call takeSnapshot() on every node, so that no command is left in the log",
       );
     const bytes = this.envelope === "visible" ? this.newEnvelope(payload) : payload;
     const command = this.decode(bytes, index);

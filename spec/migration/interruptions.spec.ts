@@ -36,13 +36,15 @@ jest.mock("node:fs/promises", () => {
 afterEach(() => (mockBefore = () => undefined));
 
 /** Opens a directory as the node of a store does, and returns all that it holds. */
-async function contentsOf(path: string): Promise<unknown> {
+async function contentsOf(path: string, nodeId = "a"): Promise<unknown> {
   const reduced = replicatedMachine((state: unknown) => state, null);
   const stateMachine = withSessions(reduced, { resultCodec: msgpackCodec() });
-  const { migrate } = migrationFor({ id: "a", stateMachine, commandCodec: sessionCodec(msgpackCodec()) });
+  const { migrate } = migrationFor({ id: nodeId, stateMachine, commandCodec: sessionCodec(msgpackCodec()) });
   const storage = new FileStorage({ path });
   try {
-    const { hardState, compacted, lastLog, snapshot } = await storage.open(withMigration(IDENTITY, migrate));
+    const { hardState, compacted, lastLog, snapshot } = await storage.open(
+      withMigration({ ...IDENTITY, nodeId }, migrate),
+    );
     const entries = await storage.read(compacted.index + 1, lastLog.index, Infinity);
     const chunks: Uint8Array[] = [];
     for await (const chunk of (await storage.readSnapshot())?.chunks ?? []) chunks.push(chunk);
@@ -54,7 +56,7 @@ async function contentsOf(path: string): Promise<unknown> {
 }
 
 /** Migrates `path`, and returns a copy of each state that a kill could leave. */
-async function imagesOf(path: string): Promise<string[]> {
+async function imagesOf(path: string, nodeId = "a"): Promise<string[]> {
   const images = new Map<string, string>();
   mockBefore = () => {
     const key = JSON.stringify(filesIn(path));
@@ -63,7 +65,7 @@ async function imagesOf(path: string): Promise<string[]> {
     cpSync(path, image, { recursive: true, filter: (name) => !statSync(name).isSocket() });
     images.set(key, image);
   };
-  await contentsOf(path);
+  await contentsOf(path, nodeId);
   mockBefore = () => undefined;
   return [...images.values()];
 }
@@ -74,15 +76,15 @@ function isOld(path: string): boolean {
 
 describe("a migration", () => {
   it("survives a kill before any of its writes, and never harms the old files", async () => {
-    const path = join(unpack("store-one-snapshot-segments"), "a");
+    const path = join(unpack("store-three-one-behind-a-snapshot"), "b");
     const old = filesIn(path);
-    const images = await imagesOf(path);
-    const whole = await contentsOf(path);
+    const images = await imagesOf(path, "b");
+    const whole = await contentsOf(path, "b");
     expect(Object.keys(old)).toContain("snapshot");
     expect(new Set(images.map(isOld))).toEqual(new Set([true, false]));
     for (const image of images) {
       if (isOld(image)) expect(filesIn(image)).toMatchObject(old);
-      expect(await contentsOf(image)).toEqual(whole);
+      expect(await contentsOf(image, "b")).toEqual(whole);
       expect(filesIn(join(image, "before-migration"))).toEqual(old);
       expect(Object.keys(filesIn(image)).filter((name) => /^recovery|\.tmp/.test(name))).toEqual([]);
     }
