@@ -4,7 +4,10 @@ import { isPromise } from "../base/ports.js";
 import type { ListenerFailures } from "./failures.js";
 import type { LiveValue } from "./metrics.js";
 
-type Failures = Pick<ListenerFailures, "ofListener">;
+interface Failures extends Pick<ListenerFailures, "ofListener"> {
+  /** True if every error that finds no error handler follows the rule of RxJS, not only an error of rxraft. */
+  readonly isEveryErrorFatal?: boolean;
+}
 
 /**
  * Returns a stream whose listeners' exceptions go to `failures`. RxJS would rethrow them from a timer, and so end the
@@ -15,6 +18,15 @@ type Failures = Pick<ListenerFailures, "ofListener">;
  */
 export function guarded<T>(source: Observable<T>, failures: Failures | undefined): Observable<T> {
   return failures === undefined ? source : new Guarded(shielded(source, failures), failures);
+}
+
+/**
+ * Like `guarded`, for the values of a job. An error without a handler is not caught: it has ended the job, and a leader
+ * that went on without its job would keep every other node from running it.
+ */
+export function guardedJob<T>(source: Observable<T>, failures: Failures | undefined): Observable<T> {
+  if (failures === undefined) return source;
+  return new Guarded(source, { ofListener: () => failures.ofListener(), isEveryErrorFatal: true });
 }
 
 class Guarded<T> extends Observable<T> {
@@ -84,7 +96,7 @@ function catching<T>(observer: Partial<Observer<T>>, failures: Failures): Observ
     complete: () => call(observer.complete, undefined),
     error(error: unknown) {
       if (typeof observer.error === "function") call(observer.error, error);
-      else if (error instanceof RaftError) throw error;
+      else if (error instanceof RaftError || failures.isEveryErrorFatal === true) throw error;
       else fail(error);
     },
   };

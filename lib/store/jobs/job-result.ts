@@ -1,4 +1,12 @@
-import { from, isObservable, lastValueFrom, type Observable, type ObservableInput, takeUntil } from "rxjs";
+import {
+  from,
+  isObservable,
+  lastValueFrom,
+  type Observable,
+  type ObservableInput,
+  type Subscription,
+  takeUntil,
+} from "rxjs";
 import { aborted } from "../../events/operators.js";
 
 /** What a job has returned. The job may be plain JavaScript, so it can be anything. */
@@ -32,6 +40,12 @@ export function classify<T>(result: unknown): JobResult<T> {
   const subscription = result as { unsubscribe(): unknown; add(then: () => void): void };
   const onEnded = has("add") ? (then: () => void) => subscription.add(then) : null;
   return { kind: "teardown", end: () => subscription.unsubscribe(), onEnded };
+}
+
+/** True for a Subscription of any copy of RxJS. Not for a Subject. */
+export function isSubscription(value: unknown): value is Subscription {
+  const { unsubscribe, add, remove } = Object(value) as Partial<Subscription>;
+  return [unsubscribe, add, remove].every((method) => typeof method === "function");
 }
 
 /** Returns null unless RxJS accepts `input` as a stream. RxJS has no test for this but the exception of `from`. */

@@ -15,7 +15,7 @@ import {
   type ScheduleProgress,
 } from "../sessions/schedule-table.js";
 import type { SessionResult } from "../sessions/session-machine.js";
-import { classify, completion, iterate } from "./job-result.js";
+import { classify, completion, isSubscription, iterate } from "./job-result.js";
 import { Slots } from "./slots.js";
 import {
   isAbort,
@@ -288,7 +288,7 @@ class Schedule {
     const result = classify(returned);
     if (result.kind === "promise") {
       const value = await result.promise;
-      if (isObservable(value)) await completion(value, signal);
+      if (isObservable(value) || isSubscription(value)) await this.endOf(value, signal);
     } else if (result.kind === "observable") await completion(result.values, signal);
     else if (result.kind === "iterator") await iterate(result.iterable, signal);
     else if (result.kind === "teardown") {

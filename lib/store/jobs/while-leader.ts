@@ -19,9 +19,11 @@ import { MAX_TIMER_MS } from "../../base/call.js";
 import { type Checked, checked, collectProblems, nodeOf, type NodeOrStore, rule, whole } from "../../base/check.js";
 import { type ConfigProblem, JobError, ProposalIndeterminateError } from "../../base/errors.js";
 import { type Clock, systemClock } from "../../base/ports.js";
+import { guardedJob } from "../../events/guard.js";
+import { internalsOf } from "../../events/internals.js";
 import { type ActiveLeadership, activeLeadership, checkLease } from "../../events/leadership.js";
 import type { ObservedNode } from "../../events/operators.js";
-import { classify, iterate } from "./job-result.js";
+import { classify, isSubscription, iterate } from "./job-result.js";
 
 /** The argument of a job. */
 export interface JobContext extends ActiveLeadership {
@@ -71,7 +73,8 @@ export interface Job {
  * The job starts again with each new leadership, and when a lease becomes valid again in the same term.
  *
  * - **A job that returns a promise** needs no subscriber. Its `signal` tells it to end. The next run on this node waits
- *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause.
+ *   until the promise has settled. A rejection goes to `onError`, and the job starts again after a pause. If the promise
+ *   resolves with a Subscription, the end of the run unsubscribes it.
  * - **A job that returns an Observable** needs a subscriber, and ends by unsubscription. If the job's Observable
  *   errors, so does the stream that `whileLeader` returns. Without a subscriber, `whileLeader` may still call `job`
  *   once, to see whether it returns a promise, but does not subscribe to the Observable.
@@ -98,8 +101,11 @@ export function whileLeader<T>(
   options: JobOptions = {},
 ): Observable<T> & Job {
   const settings = checked(options, JOB_OPTIONS, jobProblems(node, job));
-  const runner = new JobRunner(nodeOf(node, "events"), job, jobSettings("the job of whileLeader", settings));
-  return Object.assign(runner.values, { stop: () => runner.stop() });
+  const observed = nodeOf(node, "events");
+  const runner = new JobRunner(observed, job, jobSettings("the job of whileLeader", settings));
+  return Object.assign(guardedJob(runner.values, internalsOf(observed.metrics)?.failures), {
+    stop: () => runner.stop(),
+  });
 }
 
 /** If the next run or `stop` has waited this long for an aborted run to end, `onError` receives a `JobError`. */
@@ -204,19 +210,25 @@ export class JobRunner<T> implements Job {
       const inARow = clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1;
       this.after(retryDelayMs(inARow), subscriber, () => this.run(owner, leadership, subscriber, inARow));
     };
+    // The next run waits for an async teardown.
+    const endOnAbort = (end: () => unknown): void =>
+      abort.add(() => this.runAsync(owner, new Promise((resolve) => resolve(end())), noop, report));
 
     try {
       const result = classify<T>(this.job({ ...leadership, signal: controller.signal }));
       const emit = (value: T): void => subscriber.next(value);
       if (result.kind === "nothing") return; // the job just watches its signal
       if (result.kind === "unknown") return this.refuseResult(subscriber);
-      if (result.kind === "promise") return this.runAsync(owner, result.promise, emit, retry);
+      const finish = (value: T): void => {
+        if (isSubscription(value)) endOnAbort(() => value.unsubscribe());
+        emit(value);
+      };
+      if (result.kind === "promise") return this.runAsync(owner, result.promise, finish, retry);
       if (result.kind === "iterator" && (!this.wasSubscribed || this.asyncRuns.value !== null))
         return this.runAsync(owner, iterate(result.iterable, controller.signal, emit), noop, retry);
       if (result.kind === "teardown") {
         this.shareRuns(owner);
-        // The next run waits for an async teardown.
-        return abort.add(() => this.runAsync(owner, new Promise((resolve) => resolve(result.end())), noop, report));
+        return endOnAbort(result.end);
       }
       this.ownSubscription.unsubscribe();
       // End this run as soon as the subscription that started it ends. Otherwise two runs could overlap: if the job's

@@ -1,5 +1,5 @@
 import { PassThrough } from "node:stream";
-import { NEVER, Subject, Subscription } from "rxjs";
+import { config, NEVER, of, Subject, Subscription, throwError } from "rxjs";
 import { type JobContext, JobError, onSchedule, whileLeader } from "../../../lib/index.js";
 import { body, deposedIn, electedIn } from "../../support/events.js";
 import { FakeNode } from "../../support/fake-node.js";
@@ -66,6 +66,7 @@ describe("what the job of whileLeader returns", () => {
 
   test.each<[string, (end: () => void) => unknown]>([
     ["a Subscription", (end) => new Subscription(end)],
+    ["a promise of a Subscription", (end) => Promise.resolve(new Subscription(end))],
     ["an object with unsubscribe", (unsubscribe) => ({ unsubscribe })],
     ["a function", (end) => end],
   ])("%s ends the work with the leadership, and subscribers share the work", async (_, teardown) => {
@@ -150,9 +151,12 @@ describe("what a scheduled job returns", () => {
     expect(trace).toEqual(["run", "one", "two"]);
   });
 
-  test("a Subscription keeps the next slot waiting, and is unsubscribed by the abort", async () => {
+  test.each<[string, (subscription: Subscription) => unknown]>([
+    ["a Subscription", (subscription) => subscription],
+    ["a promise of a Subscription", (subscription) => Promise.resolve(subscription)],
+  ])("%s keeps the next slot waiting, and is unsubscribed by the abort", async (_, wrap) => {
     let subscription = Subscription.EMPTY;
-    const job = await schedule(() => (subscription = new Subscription(() => trace.push("end"))));
+    const job = await schedule(() => wrap((subscription = new Subscription(() => trace.push("end")))));
     await cluster.clock.advance(15_000);
     subscription.unsubscribe();
     await cluster.clock.advance(100);
@@ -189,5 +193,29 @@ describe("what a scheduled job returns", () => {
     expect(trace).toEqual(["run", "stuck"]);
     await cluster.clock.advance(100_000);
     expect(trace).toEqual(["run", "stuck"]);
+  });
+});
+
+describe("a subscriber of whileLeader without an error handler", () => {
+  let cluster: SessionCluster;
+  beforeEach(async () => (cluster = await SessionCluster.started({ ids: ["a"] })));
+  afterEach(() => ((config.onUnhandledError = null), cluster.stop()));
+
+  test("has its exceptions counted, like every listener of the node", async () => {
+    const { node, clock } = await cluster.leader();
+    config.onUnhandledError = onError;
+    whileLeader(node, () => of(1, 2), { clock }).subscribe(() => {
+      throw new Error("a bug");
+    });
+    await cluster.until(() => node.metrics.value.counters.subscriberErrors === 2, "both exceptions");
+    expect(trace).toEqual(["Error: a bug"]);
+  });
+
+  test("leaves the error of the job to RxJS", async () => {
+    const { node, clock } = await cluster.leader();
+    const unhandled = new Promise((resolve) => (config.onUnhandledError = resolve));
+    whileLeader(node, () => throwError(() => "the job failed"), { clock }).subscribe();
+    await cluster.clock.advance(1_000);
+    expect([await unhandled, node.metrics.value.counters.subscriberErrors]).toEqual(["the job failed", 0]);
   });
 });
