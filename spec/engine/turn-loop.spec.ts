@@ -1,5 +1,7 @@
+import { firstValueFrom } from "rxjs";
 import type { RaftEvent } from "../../lib/core/events.js";
 import type { ObservedTurn } from "../../lib/engine/turn-loop.js";
+import { ofType } from "../../lib/index.js";
 import { MemoryCluster } from "../support/memory-cluster.js";
 
 describe("the turn loop", () => {
@@ -219,23 +221,27 @@ describe("the turn loop", () => {
     }
   });
 
-  test("a fault in the last turns before a stop makes the node fail", async () => {
-    const cluster = await MemoryCluster.started({ settings: { commitNoticeDelayMs: 0 } });
-    const leader = await cluster.leader();
-    const [{ node, machine }] = cluster.others(leader) as [ReturnType<typeof cluster.run>];
-    let stopping = Promise.resolve();
-    node.events.subscribe({
-      next: ({ type }) => void (type === "LatestLog" && (stopping = node.stop())),
-      error: () => undefined,
-    });
-    machine.apply = () => {
-      throw new Error("no more");
-    };
-    void leader.node.propose("x").catch(() => undefined);
-    await cluster.settle();
-    await stopping;
-    expect(node.metrics.value.runningState).toBe("failed");
-    await cluster.stop();
+  test("a fault in the last turns before a stop makes the node fail, at whichever moment the stop comes", async () => {
+    const outcomes = new Set<string>();
+    for (let microtasks = 0; microtasks < 30; microtasks += 1) {
+      const cluster = await MemoryCluster.started({ settings: { commitNoticeDelayMs: 0 } });
+      const leader = await cluster.leader();
+      const [{ node, machine }] = cluster.others(leader) as [ReturnType<typeof cluster.run>];
+      const apply = jest.spyOn(machine, "apply").mockImplementation(() => {
+        throw new Error("no more");
+      });
+      void leader.node.propose("x").catch(() => undefined);
+      await firstValueFrom(node.events.pipe(ofType("LatestLog")));
+      for (let i = 0; i < microtasks; i += 1) await Promise.resolve();
+      const wasFaulty = apply.mock.calls.length > 0;
+      const stopping = node.stop();
+      await cluster.settle();
+      await stopping;
+      const fault = wasFaulty ? "before" : apply.mock.calls.length > 0 ? "during" : "none";
+      outcomes.add(`${fault}: ${node.metrics.value.runningState}`);
+      await cluster.stop();
+    }
+    expect([...outcomes]).toEqual(["during: failed", "before: failed"]);
   });
 
   test("an effect that throws stops the node with a FatalError; callers are answered, and the turn's events are published", async () => {
