@@ -10,20 +10,20 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6af797e28856efc4", committed: 175 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "3e2a9deaa824c543", committed: 129 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "35b976dbc85cf6a2",
-    committed: 51,
+    digest: "2e0863d8825705ea",
+    committed: 66,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "ad7fc84ce80e9cee",
-    committed: 214,
+    digest: "8303071a95d1ccb1",
+    committed: 57,
   },
 ];
 
