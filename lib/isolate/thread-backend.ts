@@ -175,7 +175,8 @@ class ThreadBackend implements Backend {
     try {
       this.post({ type: "ask", id, request, isAbortable: signal !== undefined });
     } catch (cause) {
-      const message = `the arguments of ${request.type} can't be sent to the node's thread (${textOf(cause)}); pass plain data`;
+      const name = request.type === "transfer" ? "transferLeadership" : "changeMembership";
+      const message = `the arguments of ${name} can't be sent to the node's thread (${textOf(cause)}); pass plain data`;
       this.calls.take(id)?.call.reject(new EncodingError(message, { cause }));
     }
     return call.promise;
