@@ -9,7 +9,7 @@
  * @module rxraft
  */
 export { msgpackCodec } from "./codec/index.js";
-export { type Configuration, configurationOf, type NodeInfo } from "./core/configuration.js";
+export { type Configuration, configurationOf, type NodeInfo, type Versions } from "./core/configuration.js";
 export { type EntryKind, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./core/entry.js";
 export {
   EVENT_SCHEMA_VERSION,

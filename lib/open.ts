@@ -147,11 +147,17 @@ export interface OpenReplicatedOptions<S, A, R = never> {
    */
   readonly result?: (state: S, action: A, previous: S) => R;
   /**
-   * The version of the reducer, a whole number. Raise it when the reducer learns a new action. Every action carries the
-   * version of the node that dispatched it. When a node reaches an action with a higher version than its own, it stops
-   * applying entries. The node still votes, and resumes applying once it is upgraded. Default 0.
+   * The version of the reducer, a whole number. Raise it when the reducer learns a new action. When a node reaches an
+   * action with a higher version than its own, it stops applying entries. The node still votes, and resumes applying
+   * once it is upgraded. Default 0.
    */
   readonly version?: number;
+  /**
+   * Returns the lowest `version` whose reducer handles an action correctly. `dispatch` waits until every member has that
+   * version, so nodes can be upgraded and rolled back one by one. Without this function, every action gets the `version`
+   * of the node that dispatches it, so the first action of an upgraded node stops all older nodes.
+   */
+  readonly versionOf?: (action: A) => number;
   /**
    * Encodes the state for snapshots. Needed only if the state is not plain data. This codec blocks the thread until the
    * whole state is encoded. Without a `stateCodec`, the store freezes the state deeply with `Object.freeze`. It can
@@ -179,9 +185,14 @@ export async function openReplicated<S, A, R = never>(
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R>> {
   checkStoreOptions(options);
-  const { version = 0 } = options;
+  const { version = 0, versionOf } = options;
   const reduced = storeMachine(options);
-  const machine = withSessions(reduced, { ...options.sessions, version, resultCodec: msgpackCodec<Reduced>() });
+  const machine = withSessions(reduced, {
+    ...options.sessions,
+    version,
+    versionOf,
+    resultCodec: msgpackCodec<Reduced>(),
+  });
   const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
     options.node;
   const { maxPendingProposals, commandCodec = msgpackCodec<A>() } = options.node;

@@ -154,19 +154,28 @@ export class JobError extends RaftError {
 /**
  * The log or a snapshot needs a newer version of the reducer or state machine than this node has. The node applies
  * nothing more, but still votes and stores entries. A call that fails with this error had no effect.
+ *
+ * Also thrown for data that a newer rxraft has written. Such data is left as it is. A node does not start with it in its
+ * storage, unless it is only a command or the contents of a snapshot.
  */
 export class OutdatedError extends RaftError {
   override readonly name = "OutdatedError";
   readonly code = "RAFT_OUTDATED";
 
-  /** @param index the first entry that needs the newer version; null if a snapshot needs it. */
+  /**
+   * @param index the first entry that needs the newer version; null if a snapshot or a file needs it.
+   * @param data names what has a newer format of rxraft; null if the application is too old.
+   */
   constructor(
     readonly version: number,
     readonly neededVersion: number,
     readonly index: LogIndex | null,
+    readonly data: string | null = null,
   ) {
     super(
-      `${index === null ? "the snapshot" : `entry ${index}`} needs version ${neededVersion} of the application, but this node has version ${version}, so it applies no more entries; restart it with the newer version, and use another node until then`,
+      data !== null
+        ? `${data} has format ${neededVersion}, but this build reads up to format ${version}; a newer rxraft wrote it, so keep the data, and upgrade rxraft here to at least that release`
+        : `${index === null ? "the snapshot" : `entry ${index}`} needs version ${neededVersion} of the application, but this node has version ${version}, so it applies no more entries; restart it with the newer version, and use another node until then`,
     );
   }
 }
@@ -284,8 +293,8 @@ export class StorageFullError extends RaftError {
 }
 
 /**
- * The storage can't read data that it had reported as durable: the data is damaged, or a newer version of rxraft wrote
- * it. The storage neither skips nor repairs such data. If the error comes from `FileStorage`, its message says what to
+ * The storage can't read data that it had reported as durable: the data is damaged.
+ * The storage neither skips nor repairs such data. If the error comes from `FileStorage`, its message says what to
  * do.
  */
 export class CorruptLogError extends RaftError {

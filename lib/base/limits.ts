@@ -13,6 +13,7 @@ export interface Limits {
     | "keepAlive"
     | "close"
     | "schedule"
+    | "upgrade"
     | "takeSnapshot"
     | "exportSnapshot";
   /** The end of the time limit, in monotonic ms. */

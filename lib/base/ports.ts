@@ -136,6 +136,16 @@ export interface StateMachine<C, R, Q = never, A = never> {
    * complete.
    */
   readonly notices?: Observable<MachineNotice>;
+  /** Lets the cluster agree on a version before it is used. `withSessions` provides this; a wrapper must forward it. */
+  readonly versioning?: Versioning<C>;
+}
+
+/** The version of a state machine, and of its commands. */
+export interface Versioning<C> {
+  /** The highest version that this state machine applies. The node reports it to the leader. */
+  readonly version: number;
+  /** The version that the cluster must have agreed on before this command is proposed. `propose` waits for that. */
+  neededFor(command: C): number;
 }
 
 /** Returns the command that the node should encode. See {@link StateMachine.prepare}. */

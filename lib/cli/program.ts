@@ -1,3 +1,4 @@
+import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 import { parseAddress, parseHosts, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
 import {
   campaignCommand,
@@ -26,14 +27,14 @@ import {
   type ProcessContext,
 } from "./client-command.js";
 import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
-import { HttpClient } from "./http-client.js";
 import { eventsCommand } from "./events-command.js";
+import { HttpClient } from "./http-client.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
 import type { ServeFlags } from "./serve.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
-import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
+import { upgradeCommand } from "./upgrade-command.js";
 
 /** The functions behind the commands. Each resolves with the exit code. */
 export interface Actions {
@@ -355,6 +356,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   memberDemoteCommand,
   memberSetAddressCommand,
   transferCommand,
+  upgradeCommand,
   snapshotCommand,
   stepDownCommand,
   campaignCommand,

@@ -7,6 +7,7 @@ import { httpOf } from "../ops/member-report.js";
 import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
 import { CliError, EXIT, interruptedExit, messageOf, type Style, unlessInterrupted } from "./terminal.js";
+import { adviceOnVersions } from "./upgrade-command.js";
 
 /** A row of `rxraft status`. If the node is unreachable, the fields from `term` to `snapshot` are null. */
 interface NodeStatus {
@@ -44,10 +45,11 @@ export const statusCommand: ClientCommand = {
     const { watch, interval } = context.flags;
     if (watch === true) return watchStatus(context, interval ?? DEFAULT_INTERVAL_MS);
     if (interval !== undefined) throw new CliError("--interval needs --watch", EXIT.usage);
-    const nodes = statusOf(await survey(context.cluster));
+    const found = await survey(context.cluster);
+    const nodes = statusOf(found);
     const exitCode = show(context, nodes);
-    const advice = adviceOn(nodes);
-    if (advice !== null && context.flags.json !== true) context.notes.line(advice);
+    for (const advice of [adviceOn(nodes), adviceOnVersions([...found.answers.values()].map(({ metrics }) => metrics))])
+      if (advice !== null && context.flags.json !== true) context.notes.line(advice);
     return exitCode;
   },
 };

@@ -26,6 +26,21 @@ export interface Configuration {
   readonly nodes: Readonly<Record<NodeId, NodeInfo>>;
   /** Missing only before the cluster is founded. */
   readonly identity?: ClusterIdentity;
+  /** The versions that the members have agreed on (see `versions.ts`). Missing while both are 0. */
+  readonly versions?: Versions;
+}
+
+/** The versions that a node reads, or that a cluster may use. */
+export interface Versions {
+  /** The `version` of the application's reducer or state machine. */
+  readonly machine: number;
+  /** The version of rxraft's own messages, records and commands. */
+  readonly format: number;
+}
+
+export function isVersions(value: unknown): value is Versions {
+  const { machine, format } = (value ?? {}) as Partial<Record<keyof Versions, unknown>>;
+  return [machine, format].every((number) => Number.isSafeInteger(number) && (number as number) >= 0);
 }
 
 /**
@@ -118,7 +133,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
     }: Partial<NodeInfo> = configuration.nodes[id] ?? {};
     return [id, address, sortedEntries(metadata), autoPromote, priority];
   });
-  const { identity } = configuration;
+  const { identity, versions } = configuration;
   return new TextEncoder().encode(
     JSON.stringify({
       v: 1,
@@ -129,6 +144,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
       ...(identity === undefined
         ? {}
         : { history: identity.history, incarnations: sortedEntries(identity.incarnations), moves: identity.moves }),
+      versions: versions && { machine: versions.machine, format: versions.format },
     }),
   );
 }
@@ -144,7 +160,9 @@ function sortedEntries<T>(table: Readonly<Record<string, T>>): [string, T][] {
 export function decodeConfiguration(payload: Uint8Array): Configuration {
   const value = JSON.parse(new TextDecoder().decode(payload)) as Record<string, unknown>;
   if (value["v"] !== 1)
-    throw new Error(`configuration entry has version ${String(value["v"])}; this build reads version 1`);
+    throw new Error(
+      `configuration entry has version ${String(value["v"])}; this build reads version 1. If a newer rxraft wrote it, upgrade rxraft on this node`,
+    );
   const nodes: Record<NodeId, NodeInfo> = {};
   const rows = value["nodes"];
   if (!Array.isArray(rows)) throw new Error("configuration entry has no nodes");
@@ -159,7 +177,13 @@ export function decodeConfiguration(payload: Uint8Array): Configuration {
     learners: idList(value["learners"], nodes),
     nodes,
     ...(value["history"] === undefined ? {} : { identity: decodeIdentity(value) }),
+    ...(value["versions"] === undefined ? {} : { versions: decodeVersions(value["versions"]) }),
   };
+}
+
+function decodeVersions(value: unknown): Versions {
+  if (!isVersions(value)) throw new Error("configuration entry has invalid versions");
+  return { machine: value.machine, format: value.format };
 }
 
 function decodeIdentity({ history, incarnations: rows, moves }: Record<string, unknown>): ClusterIdentity {

@@ -1,4 +1,4 @@
-import type { Configuration } from "./configuration.js";
+import type { Configuration, Versions } from "./configuration.js";
 import type { Incarnation, LogId, LogIndex, NodeId, Term } from "./entry.js";
 
 /** A server's role in its term. A `learner` is a follower that is not a voter. */
@@ -40,6 +40,8 @@ export interface EventBodies {
      */
     readonly committedConfiguration: Configuration;
     readonly committedConfigurationIndex: LogIndex;
+    /** The versions that this node reads. Missing in the events of older releases. */
+    readonly versions?: Versions;
   };
   /** This node has written the first configuration of a new cluster to its empty storage. */
   ClusterBootstrapped: { readonly configuration: Configuration };
@@ -227,13 +229,24 @@ export interface EventBodies {
   LearnerPromoted: { readonly learner: NodeId; readonly index: LogIndex };
   /**
    * The leader is postponing a learner's promotion. The event is repeated only if the reason changes. The learner is
-   * promoted once neither reason applies.
+   * promoted once no reason applies.
    *
    * - `slow`: the learner has made `rounds` attempts to catch up, and each took longer than the shortest election
    *   timeout (thesis §4.2.1).
    * - `quorumOutOfTouch`: too few voters have answered recently to form a quorum after the promotion.
+   * - `olderFormat`: the learner has not reported the format of rxraft that the cluster uses.
    */
-  LearnerHeldBack: { readonly learner: NodeId; readonly reason: "slow" | "quorumOutOfTouch"; readonly rounds: number };
+  LearnerHeldBack: {
+    readonly learner: NodeId;
+    readonly reason: "slow" | "quorumOutOfTouch" | "olderFormat";
+    readonly rounds: number;
+  };
+  /**
+   * The versions that the cluster has agreed on have changed, or the members that hold them back. `heldBackBy` lists the
+   * members that have not reported a version which another member reads. Only the leader knows them; on other nodes the
+   * list is empty.
+   */
+  VersionsChanged: { readonly agreed: Versions; readonly heldBackBy: readonly NodeId[] };
   /** A membership change was refused; nothing was appended. */
   MembershipRejected: { readonly reason: string };
   /**
@@ -379,9 +392,14 @@ export interface EventBodies {
   /**
    * An entry or a snapshot needs a newer version of the reducer or state machine. `index` is the entry's index, or null
    * for a snapshot. The node applies nothing and refuses calls until it is restarted. It still votes and stores
-   * entries.
+   * entries. If `isFormat` is true, rxraft itself is too old, and both versions are formats of rxraft.
    */
-  ApplyingStopped: { readonly version: number; readonly neededVersion: number; readonly index: LogIndex | null };
+  ApplyingStopped: {
+    readonly version: number;
+    readonly neededVersion: number;
+    readonly index: LogIndex | null;
+    readonly isFormat?: boolean;
+  };
   /** Stored or received data is damaged. `action` says what the node has done about it. */
   CorruptionDetected: { readonly where: string; readonly action: "refusedToStart" | "stopped" | "discarded" };
   /**

@@ -5,6 +5,7 @@ import { hashOf, introduce } from "./identity.js";
 import { advanceTerm, setLeader } from "./roles.js";
 import type { RaftState } from "./state.js";
 import type { FoundInput } from "./turn.js";
+import { foundingVersions, withVersions } from "./versions.js";
 
 /**
  * The state of a server that is founding (bootstrapping) a new cluster. The founders are the servers in the option
@@ -181,7 +182,8 @@ function reportDelay(
 function found(raft: RaftState, { configuration, answers }: Founding): void {
   const incarnations: Record<NodeId, Incarnation> = { [raft.id]: raft.incarnation };
   for (const [id, { incarnation }] of answers) incarnations[id] = incarnation;
-  const first: Configuration = { ...configuration, identity: { history: raft.incarnation, incarnations } };
+  const founded = withVersions(configuration, foundingVersions(raft, configuration));
+  const first: Configuration = { ...founded, identity: { history: raft.incarnation, incarnations } };
   const entry: Entry = { index: 1, term: 1, kind: "configuration", payload: encodeConfiguration(first) };
   raft.founding = null;
   if (raft.term === 0) advanceTerm(raft, 1, null, "election");

@@ -13,6 +13,7 @@ export {
   type NodeInfo,
   priorityOf,
   quorumReached,
+  type Versions,
   voteResult,
   type VoteResult,
 } from "./configuration.js";
@@ -106,5 +107,6 @@ export type {
   TransferInput,
   TransferOutcome,
   TurnOutput,
+  VersionReportInput,
   WithdrawChangeInput,
 } from "./turn.js";

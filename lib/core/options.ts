@@ -1,3 +1,4 @@
+import type { Versions } from "./configuration.js";
 import type { NodeId } from "./entry.js";
 
 /**
@@ -9,6 +10,8 @@ export interface CoreOptions {
   readonly id: NodeId;
   /** Seeds the randomised timeouts. Two nodes of a cluster must not have the same seed. */
   readonly seed: number;
+  /** The versions that this server reads. Default: 0 for both. A node fills them in. */
+  readonly versions?: Versions;
   /**
    * The shortest election timeout (§5.2). After a server has heard from a leader, it refuses to vote for this long,
    * unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has answered

@@ -43,7 +43,7 @@ export class PeerProgress {
    */
   catchUp: { readonly target: LogIndex; readonly startedAt: number; readonly rounds: number } | null = null;
   /** The last reported reason why this learner is not promoted; null before the first report. */
-  heldBack: "slow" | "quorumOutOfTouch" | null = null;
+  heldBack: "slow" | "quorumOutOfTouch" | "olderFormat" | null = null;
   /** The round of heartbeats that was current when the peer acknowledged `match`. */
   matchRound = 0;
   /**

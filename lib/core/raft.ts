@@ -1,5 +1,5 @@
 import { applyCommitted, handleApplied } from "./commit.js";
-import { type Configuration, isOnlyVoter, type Membership } from "./configuration.js";
+import { type Configuration, isOnlyVoter, type Membership, type Versions } from "./configuration.js";
 import {
   checkElectionTimeout,
   countOwnVote,
@@ -56,6 +56,7 @@ import {
 import { type CoreStatus, plainLogId, type RaftState, restore, type Restored, statusOf } from "./state.js";
 import { endTransfer, expireTransfer, handleTransfer } from "./transfer.js";
 import { emptyOutbox, type HaltInput, type Input, type PersistedInput, type TurnOutput } from "./turn.js";
+import { handleVersionReport, isReportNeeded, membersBelow, publishVersions } from "./versions.js";
 
 /**
  * Raft as a deterministic state machine, without I/O or clock. A turn takes the time and the new inputs, and returns
@@ -235,6 +236,16 @@ export class RaftCore {
     return this.#raft.isRemoved;
   }
 
+  /** True if the leader must hear which versions this server reads. */
+  get isReportNeeded(): boolean {
+    return isReportNeeded(this.#raft);
+  }
+
+  /** The members that, as far as this leader knows, don't read these versions. */
+  membersBelow(needed: Versions): NodeId[] {
+    return membersBelow(this.#raft, needed);
+  }
+
   /** True if the sender of a message belongs to another cluster. */
   isForeign({ history = 0 }: MessageHeader): boolean {
     return isForeign(this.#raft, history);
@@ -285,6 +296,7 @@ function step(raft: RaftState, input: Input): void {
       return handleEntriesRead(raft, input);
     case "connection":
       if (!input.up) rescheduleElection(raft, input.peer);
+      if (!input.up) raft.versions.reports.delete(input.peer); // the peer may come back with an older version
       return handleConnection(raft, input);
     case "snapshotSaved":
       return handleSnapshotSaved(raft, input);
@@ -302,6 +314,8 @@ function step(raft: RaftState, input: Input): void {
       return handleChangeMembership(raft, input);
     case "withdrawChange":
       return handleWithdrawChange(raft, input.id);
+    case "versionReport":
+      return handleVersionReport(raft, input);
     case "transfer":
       return handleTransfer(raft, input);
     case "stepDown":
@@ -413,6 +427,7 @@ function finishTurn(raft: RaftState): void {
     replyToLeader(raft);
     expireTransfer(raft);
   }
+  publishVersions(raft);
   const { term, votedFor, promiseMs } = raft;
   raft.outbox.write = raft.durability.takeWrite({ term, votedFor, promiseMs }, raft.log);
   applyCommitted(raft);

@@ -22,6 +22,7 @@ import { becomeFollower } from "./roles.js";
 import { type LeaderState, type RaftState, visibleRole } from "./state.js";
 import { bestSuccessor } from "./transfer.js";
 import type { ChangeMembershipInput } from "./turn.js";
+import { hasAgreedFormat, raisedVersions, versionsOf, withVersions } from "./versions.js";
 
 /** After this many slow attempts to catch up (see `promoteCaughtUp`), the leader emits `LearnerHeldBack`. */
 const SLOW_ROUNDS_BEFORE_REPORT = 10;
@@ -92,9 +93,14 @@ function answerChange(
   raft.outbox.membershipOutcomes.push({ id, index, configuration, refusal, hasBegun });
 }
 
-function appendConfiguration(raft: RaftState, leadership: LeaderState, configuration: Configuration): void {
+function appendConfiguration(
+  raft: RaftState,
+  leadership: LeaderState,
+  configuration: Configuration,
+  versions = versionsOf(raft.configuration),
+): void {
   const index = raft.log.last.index + 1;
-  const payload = encodeConfiguration(withIncarnations(raft, leadership, configuration));
+  const payload = encodeConfiguration(withIncarnations(raft, leadership, withVersions(configuration, versions)));
   const entry: Entry = { index, term: raft.term, kind: "configuration", payload };
   appendOwnEntries(raft, leadership, [entry], "membership");
   leadership.urgentCommitIndex = index;
@@ -143,7 +149,8 @@ export function advanceMembership(raft: RaftState, leadership: LeaderState): voi
     leadership.change = null;
     if (!isVoter(effective.configuration, raft.id)) return; // `stepDownWhenRemoved` follows in this turn
     const hasDemoted = mayAppend && demoteEmptied(raft, leadership);
-    if (!hasDemoted && !beginNextChange(raft, leadership)) promoteCaughtUp(raft, leadership);
+    if (!hasDemoted && !beginNextChange(raft, leadership) && !raiseVersions(raft, leadership))
+      promoteCaughtUp(raft, leadership);
   }
   if (raft.now >= changeDeadline(leadership)) expireChanges(raft, leadership);
 }
@@ -251,6 +258,9 @@ function obstacleOf(
   const unknown = added.filter((id) => leadership.peers.get(id)?.incarnation === 0);
   if (current.identity !== undefined && unknown.length > 0)
     return `no answer from ${unknown.join(", ")}; check that each runs at its address and belongs to no other cluster`;
+  const older = added.filter((id) => !hasAgreedFormat(raft, id));
+  if (older.length > 0)
+    return `${older.join(", ")} did not report format ${versionsOf(current).format}, which the cluster uses; check that each runs, and upgrade its rxraft`;
   const isMoved = (id: NodeId): boolean =>
     Object.hasOwn(nodes, id) && nodes[id]?.address !== current.nodes[id]?.address;
   const hasSameVoters = added.length === 0 && voters.length === current.voters.length;
@@ -296,6 +306,13 @@ function demoteEmptied(raft: RaftState, leadership: LeaderState): boolean {
   return true;
 }
 
+/** Appends higher versions, if a member asks for them and all members read them. Returns true if it has. */
+function raiseVersions(raft: RaftState, leadership: LeaderState): boolean {
+  const raised = raft.transfer === null ? raisedVersions(raft) : null;
+  if (raised !== null) appendConfiguration(raft, leadership, raft.configuration, raised);
+  return raised !== null;
+}
+
 /**
  * Promotes a learner that has caught up. Progress is measured in rounds (thesis §4.2.1), which are unrelated to the
  * rounds of heartbeats. At the start of a round, the leader notes its own last entry. The round ends when the learner
@@ -313,12 +330,19 @@ function promoteCaughtUp(raft: RaftState, leadership: LeaderState): void {
       peer.catchUp = { target: raft.log.last.index, startedAt: raft.now, rounds: 1 };
     } else if (peer.match >= peer.catchUp.target) {
       const isClose = raft.now - peer.catchUp.startedAt < raft.options.electionTimeoutMinMs;
-      if (isClose && peer.match > 0 && hasMajority(raft, leadership, [...raft.configuration.voters, learner])) {
+      const isReadable = hasAgreedFormat(raft, learner);
+      if (
+        isClose &&
+        isReadable &&
+        peer.match > 0 &&
+        hasMajority(raft, leadership, [...raft.configuration.voters, learner])
+      ) {
         promote(raft, leadership, learner);
         return;
       }
       const { rounds } = peer.catchUp;
-      if (isClose) reportHeldBack(raft, peer, "quorumOutOfTouch", rounds);
+      if (isClose)
+        reportHeldBack(raft, peer, isReadable || peer.match === 0 ? "quorumOutOfTouch" : "olderFormat", rounds);
       else if (rounds >= SLOW_ROUNDS_BEFORE_REPORT) reportHeldBack(raft, peer, "slow", rounds);
       peer.catchUp = { target: raft.log.last.index, startedAt: raft.now, rounds: isClose ? rounds : rounds + 1 };
     }
@@ -354,7 +378,7 @@ function promote(raft: RaftState, leadership: LeaderState, learner: NodeId): voi
 function reportHeldBack(
   raft: RaftState,
   peer: PeerProgress,
-  reason: "slow" | "quorumOutOfTouch",
+  reason: "slow" | "quorumOutOfTouch" | "olderFormat",
   rounds: number,
 ): void {
   if (peer.heldBack === reason) return;

@@ -18,6 +18,7 @@ import type { WaitingChange } from "./reconfiguration.js";
 import { resetElectionTimer } from "./roles.js";
 import type { LeadershipTransfer } from "./transfer.js";
 import { emptyOutbox, type HardState } from "./turn.js";
+import { versionsOf, VersionState } from "./versions.js";
 
 /**
  * One server's whole state: the paper's figure 2, plus fields for pre-vote, leases, snapshots and membership changes.
@@ -116,6 +117,7 @@ export class RaftState {
   hasKnownLeader = false;
   /** Members that the transport can't reach, each with the error that `PeerUnreachable` reported. */
   readonly unreachable = new Map<NodeId, string>();
+  readonly versions = new VersionState();
   /** The progress of founding (bootstrapping) a new cluster; null unless this server is trying to found one. */
   founding: Founding | null = null;
   /**
@@ -389,8 +391,11 @@ function startElectionTimer(raft: RaftState, { hardState, snapshot, lastLog, con
 
 function emitStarted(raft: RaftState): void {
   const { effective, committed } = raft.membership;
+  const { versions } = raft.options;
+  raft.versions.published = { agreed: versionsOf(committed.configuration), heldBackBy: [] };
   raft.emit({
     type: "NodeStarted",
+    ...(versions === undefined ? {} : { versions }),
     term: raft.term,
     incarnation: raft.incarnation,
     role: visibleRole(raft),

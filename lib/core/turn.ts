@@ -1,4 +1,4 @@
-import type { Configuration } from "./configuration.js";
+import type { Configuration, Versions } from "./configuration.js";
 import type { Entry, LogId, LogIndex, NodeId, Term } from "./entry.js";
 import type { RaftEventBody } from "./events.js";
 import type { MembershipChange } from "./membership.js";
@@ -26,6 +26,7 @@ export type Input =
   | CompactInput
   | ChangeMembershipInput
   | WithdrawChangeInput
+  | VersionReportInput
   | TransferInput
   | StepDownInput
   | CampaignInput
@@ -177,6 +178,16 @@ export interface ChangeMembershipInput {
 export interface WithdrawChangeInput {
   readonly type: "withdrawChange";
   readonly id: number;
+}
+
+/** A member, or this server itself, has told its versions. Each report replaces the sender's previous one. */
+export interface VersionReportInput {
+  readonly type: "versionReport";
+  readonly from: NodeId;
+  /** The versions that the sender reads. */
+  readonly own: Versions;
+  /** The versions that the sender asks the cluster to agree on; 0 for no wish. */
+  readonly wanted: Versions;
 }
 
 /**

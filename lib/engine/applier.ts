@@ -1,5 +1,6 @@
 import { closeChunks } from "../base/chunks.js";
 import { OutdatedError, StorageError } from "../base/errors.js";
+import { decodeCommitted } from "../base/formats.js";
 import { type Committed, isPromise, type StateMachine, type Storage } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { ApplyEffect } from "../core/turn.js";
@@ -109,7 +110,7 @@ export class Applier {
     this.entries = entries;
     const batch: Committed<unknown>[] = [];
     for (const { kind, index, term, payload } of entries)
-      if (kind === "command") batch.push({ index, term, command: commandCodec.decode(payload) });
+      if (kind === "command") batch.push({ index, term, command: decodeCommitted(commandCodec, payload, index) });
     this.isInside = true;
     const results = batch.length === 0 ? [] : stateMachine.apply(batch);
     this.isInside = false;

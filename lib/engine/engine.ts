@@ -7,11 +7,13 @@ import type { RaftEventBody } from "../core/events.js";
 import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
 import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../core/turn.js";
+import { NO_VERSIONS } from "../core/versions.js";
 import type { Turn } from "../events/stream.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
+import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
 import type { NodeContext } from "./context.js";
 import type { ResolvedOptions } from "./options.js";
 import { SnapshotKeeper } from "./snapshots/keeper.js";
@@ -58,6 +60,7 @@ export class Engine {
   readonly core: RaftCore;
   readonly calls: ClientCalls;
   readonly admin: AdminCalls;
+  readonly upgrades: Upgrades;
   readonly snapshots: SnapshotKeeper;
   /**
    * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
@@ -122,6 +125,7 @@ export class Engine {
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
     this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
+    this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
     this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
     this.sender = new SnapshotSender(node, resolved.core.electionTimeoutMaxMs);
@@ -221,6 +225,7 @@ export class Engine {
     const halted = [...this.loop.takeReports(), ...halt(core, now, reason)];
     this.calls.end(reason, cause);
     this.admin.end(reason === "stopped" ? "stopped" : "failed");
+    this.upgrades.end(reason === "stopped" ? "stopped" : "failed");
     this.receiver.close();
     this.snapshots.close();
     publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
@@ -237,6 +242,7 @@ export class Engine {
     this.queuedMessages = 0;
     if (core.configuration !== this.knownConfiguration) this.followConfiguration();
     if (output.write !== null) this.persist(output.write, now);
+    this.upgrades.settle(output, now);
     for (const { to, message } of output.messages) transport.send(to, message);
     this.answerApplied(now);
     this.calls.settle(output);
@@ -327,6 +333,7 @@ export class Engine {
    */
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
+      if (isAboutVersions(message)) return this.upgrades.handle(from, message);
       this.calls.handleForwarded(from, message);
       this.progressed.next();
     } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {
@@ -350,7 +357,8 @@ export class Engine {
     this.applier.close();
     this.snapshots.outdated = error;
     this.calls.refuseOutdated(error);
-    this.loop.report({ type: "ApplyingStopped", term: this.options.core.term, version, neededVersion, index });
+    const kind = error.data === null ? {} : { isFormat: true };
+    this.loop.report({ type: "ApplyingStopped", term: this.options.core.term, version, neededVersion, index, ...kind });
     this.enqueue({ type: "pauseElections", paused: true });
     this.reportHealth();
   }

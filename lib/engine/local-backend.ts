@@ -101,6 +101,7 @@ export class LocalBackend implements Backend {
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown> {
     const { admin, snapshots } = this.running();
     if (request.type === "snapshot") return snapshots.take("manual");
+    if (request.type === "upgrade") return this.running().upgrades.agreeOn(request, signal);
     if (request.type === "transfer") return admin.transferLeadership(request.to, request.timeoutMs, signal);
     return admin.changeMembership(request.change, request, signal);
   }

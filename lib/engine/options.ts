@@ -6,11 +6,14 @@ import type { NodeInfo } from "../core/configuration.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../core/options.js";
+import { FORMAT } from "../core/versions.js";
 import type { Reporter } from "../events/reporter.js";
 import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
-export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<CoreOptions, "id" | "seed">> {
+export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
+  Omit<CoreOptions, "id" | "seed" | "versions">
+> {
   /** The id of this server, unique in the cluster. A data directory is tied to the id that created it. */
   readonly id: NodeId;
   /**
@@ -131,7 +134,7 @@ export interface ResolvedOptions {
 }
 
 /** Every numeric option except `seed`. */
-type Numbers = Record<keyof NodeLimits | Exclude<keyof CoreOptions, "id" | "seed">, number>;
+type Numbers = Record<keyof NodeLimits | Exclude<keyof CoreOptions, "id" | "seed" | "versions">, number>;
 
 export const DEFAULT_LIMITS = {
   requestTimeoutMs: 10_000,
@@ -226,9 +229,10 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   checkPolicy(options.snapshotPolicy ?? {}, problems);
   checkIdentity(options, problems);
   if (problems.length > 0) throw new ConfigError(problems);
+  const versions = { machine: options.stateMachine?.versioning?.version ?? 0, format: FORMAT };
   const seed = options.seed ?? Math.floor(Math.random() * 2 ** 32);
   return {
-    core: { ...numbers, id: options.id, seed },
+    core: { ...numbers, id: options.id, seed, versions },
     limits: numbers,
     snapshotPolicy: options.snapshotPolicy === null ? null : policyOf(options.snapshotPolicy ?? {}),
     clusterId: options.clusterId ?? "rxraft",

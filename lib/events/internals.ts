@@ -1,4 +1,5 @@
 import type { Observable } from "rxjs";
+import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
 import type { ListenerFailures } from "./failures.js";
 import { guarded } from "./guard.js";
@@ -14,6 +15,8 @@ export interface NodeInternals {
   readonly failures: ListenerFailures;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
+  /** Waits until the cluster has agreed on the version that a command needs. Returns null if it has already. */
+  readonly whenAgreed?: (command: unknown, limits: Limits) => Promise<unknown> | null;
 }
 
 /** A registered symbol, because a process may have several copies of rxraft. */

@@ -5,6 +5,7 @@ import { ruleFor } from "./metrics-rules.js";
 import {
   initialMetrics,
   type LatencySummary,
+  NO_VERSION_METRICS,
   type PeerMetrics,
   type RaftCounters,
   type RaftLatencies,
@@ -106,6 +107,7 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     snapshot: metrics.snapshot,
     compacted: metrics.compacted,
     membership: metrics.membership,
+    versions: metrics.versions ?? NO_VERSION_METRICS,
     unreachable: metrics.unreachable,
     lastQuorumAckAt: metrics.lastQuorumAckAt,
     eventLoopStallMaxMs: metrics.eventLoopStallMaxMs,
@@ -158,6 +160,7 @@ function seal(draft: MetricsDraft, previous: RaftMetrics): RaftMetrics {
     snapshot: sealLogId(draft.snapshot, previous.snapshot),
     compacted: sealLogId(draft.compacted, previous.compacted),
     membership: draft.membership,
+    versions: draft.versions,
     replication: sealPeers(draft.peers, previous.replication),
     unreachable: draft.unreachable,
     lastQuorumAckAt: draft.lastQuorumAckAt,

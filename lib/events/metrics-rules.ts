@@ -1,6 +1,7 @@
 import { type Configuration, membersOf } from "../core/configuration.js";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import type { EventBodies, EventType, RaftEventBody } from "../core/events.js";
+import { NO_VERSIONS, versionsOf } from "../core/versions.js";
 import { addLatency, deepFrozen, type MetricsDraft } from "./metrics-fold.js";
 import type { Leadership, MembershipMetrics } from "./metrics.js";
 
@@ -35,6 +36,8 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
     draft.compacted = event.compacted;
     draft.committed = event.committed;
     draft.applied = event.applied;
+    const agreed = versionsOf(event.committedConfiguration);
+    draft.versions = deepFrozen({ own: event.versions ?? NO_VERSIONS, agreed, heldBackBy: [] });
     draft.membership = deepFrozen({
       effective: event.configuration,
       effectiveIndex: event.configurationIndex,
@@ -83,6 +86,9 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   },
   MembershipCommitted(draft, event) {
     draft.membership = deepFrozen({ ...draft.membership, committed: event.configuration, committedIndex: event.index });
+  },
+  VersionsChanged(draft, { agreed, heldBackBy }) {
+    draft.versions = deepFrozen({ own: draft.versions.own, agreed, heldBackBy });
   },
   MembershipRejected: changesNothing,
   MemberLostData: changesNothing,

@@ -1,7 +1,8 @@
 import type { Observable } from "rxjs";
-import { type Configuration, NO_CONFIGURATION } from "../core/configuration.js";
+import { type Configuration, NO_CONFIGURATION, type Versions } from "../core/configuration.js";
 import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../core/entry.js";
 import type { ReplicationState, Role, UnfitReason } from "../core/events.js";
+import { NO_VERSIONS } from "../core/versions.js";
 
 /**
  * The state of one node as a plain frozen object. Every field is computed from the node's events, so a recording of the
@@ -48,6 +49,8 @@ export interface RaftMetrics {
   readonly snapshot: LogId;
   readonly compacted: LogId;
   readonly membership: MembershipMetrics;
+  /** Missing only in metrics that an older version of rxraft has produced. */
+  readonly versions?: VersionMetrics;
   /** One entry for each peer while this node leads; otherwise empty. */
   readonly replication: Readonly<Record<NodeId, PeerMetrics>>;
   /** Peers to which the connection was lost or could not be made, each with the reason. */
@@ -64,6 +67,23 @@ export interface RaftMetrics {
   /** The longest stall reported by `EventLoopStalled`, in ms; 0 if there was none. */
   readonly eventLoopStallMaxMs: number;
 }
+
+/** The versions of the application and of rxraft's formats. */
+export interface VersionMetrics {
+  /** What this node reads. */
+  readonly own: Versions;
+  /** What the cluster may use. No member can go back below these. */
+  readonly agreed: Versions;
+  /** The members that have not reported a version which another member reads. Empty unless this node leads. */
+  readonly heldBackBy: readonly NodeId[];
+}
+
+/** The versions before `NodeStarted`. */
+export const NO_VERSION_METRICS: VersionMetrics = Object.freeze({
+  own: NO_VERSIONS,
+  agreed: NO_VERSIONS,
+  heldBackBy: Object.freeze([]),
+});
 
 /** This node's leadership in one term. */
 export interface Leadership {
@@ -187,6 +207,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
       committed: NO_CONFIGURATION,
       committedIndex: 0,
     }),
+    versions: NO_VERSION_METRICS,
     replication: Object.freeze({}),
     unreachable: Object.freeze({}),
     lastQuorumAckAt: null,

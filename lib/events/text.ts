@@ -181,6 +181,12 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   MemberLostData: ["error", (e) => e.message],
   RemovedFromCluster: ["warn", (e) => e.message],
   LearnerPromoted: ["info", (e) => `${e.learner} has caught up and becomes a voter`],
+  VersionsChanged: [
+    "info",
+    ({ agreed, heldBackBy }) =>
+      `the cluster uses version ${agreed.machine} of the application and format ${agreed.format} of rxraft` +
+      (heldBackBy.length === 0 ? "" : `; not upgraded yet: ${heldBackBy.join(", ")}`),
+  ],
   LearnerHeldBack: ["warn", (e) => `${e.learner} can't become a voter yet${because(e.reason)}`],
 
   // — Replication —
@@ -251,7 +257,9 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ApplyingStopped: [
     "error",
     (e, node) =>
-      `${node} stopped updating its state, because its version ${e.version} is too old; restart it with version ${e.neededVersion}`,
+      e.isFormat === true
+        ? `${node} stopped updating its state, because a newer rxraft wrote data of format ${e.neededVersion}; upgrade its rxraft`
+        : `${node} stopped updating its state, because its version ${e.version} is too old; restart it with version ${e.neededVersion}`,
   ],
   CorruptionDetected: [
     (e) => (e.action === "discarded" ? "warn" : "error"),
@@ -339,6 +347,7 @@ const REASONS = {
   notLeader: "it is not the leader",
   otherLeader: "another node has won",
   overloaded: "too many commands are waiting",
+  olderFormat: "it has not reported the format of rxraft that the cluster uses",
   policy: "its log has grown",
   preVoteWon: "a majority would elect it",
   quorumLost: "a majority has stopped answering",

@@ -1,5 +1,6 @@
 import { Subscription } from "rxjs";
 import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
+import { decodeCommitted } from "../base/formats.js";
 import { type Clock, type Codec, type Committed, isPromise, type StateMachine } from "../base/ports.js";
 import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
 import type { ByteStreams } from "./byte-streams.js";
@@ -71,7 +72,7 @@ export class MachineHost {
     const { commandCodec, calls } = this.options;
     const { index, term } = run;
     if ("command" in run) {
-      entries.push({ index, term, command: commandCodec.decode(run.command) });
+      entries.push({ index, term, command: decodeCommitted(commandCodec, run.command, index) });
       return;
     }
     for (let i = 0; i < run.count; i += 1)

@@ -19,10 +19,12 @@ import {
   prepareCommand,
   systemClock,
 } from "../base/ports.js";
+import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
+import { FORMAT } from "../core/versions.js";
 import type { Backend } from "../engine/backend.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/admin-calls.js";
 import { checkCommandSize } from "../engine/calls/proposals.js";
@@ -114,7 +116,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const lease = new LeaseWatch(stream, clock, (term) => backend.leaseDeadline(term));
     const hasSessions = options.stateMachine.notices !== undefined;
     const views = viewsOf(stream);
-    attachInternals(stream.metrics, { clock, lease, failures: stream.failures, hasSessions });
+    const whenAgreed = (command: unknown, limits: Limits): Promise<Versions> | null => {
+      const needed = this.unagreedVersions(command as C);
+      return needed && this.agreeOn(needed, limits);
+    };
+    attachInternals(stream.metrics, { clock, lease, failures: stream.failures, hasSessions, whenAgreed });
     this.stream = stream;
     this.backend = backend;
     this.events = stream.events;
@@ -154,11 +160,14 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       checkCommandSize(payload, limits);
       // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
       const decoded = commandCodec.decode(payload);
-      const backend = this.running(options);
-      const proposal = this.pending.propose(payload, timeoutMs);
-      proposal.traceparent = options.traceparent ?? null;
-      backend.propose(proposal, options.signal, decoded);
-      return proposal.promise as Promise<Applied<R>>; // the state machine returns results of type `R`
+      this.running(options);
+      const needed = this.unagreedVersions(command);
+      if (needed === null) return this.submit(payload, decoded, timeoutMs, options);
+      const call = limitsOf("propose", options, timeoutMs, this.clock);
+      const release = this.pending.reserve(payload.length);
+      return this.agreeOn(needed, call)
+        .finally(release)
+        .then(() => this.submit(payload, decoded, Math.max(1, call.deadline - this.clock.now()), options));
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -189,6 +198,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   async transferLeadership(to: NodeId | null = null, options: CallOptions = {}): Promise<NodeId> {
     const timeoutMs = timeoutOf(options, this.resolved.core.electionTimeoutMaxMs);
     return this.running(options).ask({ type: "transfer", to, timeoutMs }, options.signal) as Promise<NodeId>;
+  }
+
+  async upgrade(options: CallOptions = {}): Promise<Versions> {
+    const limits = limitsOf("upgrade", options, this.resolved.limits.requestTimeoutMs, this.clock);
+    return this.agreeOn({ machine: 0, format: FORMAT }, limits);
   }
 
   stepDown(): void {
@@ -248,6 +262,25 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     } catch (error) {
       return Promise.reject(error as Error);
     }
+  }
+
+  private submit(payload: Uint8Array, decoded: C, timeoutMs: number, options: CallOptions): Promise<Applied<R>> {
+    const backend = this.running(options);
+    const proposal = this.pending.propose(payload, timeoutMs);
+    proposal.traceparent = options.traceparent ?? null;
+    backend.propose(proposal, options.signal, decoded);
+    return proposal.promise as Promise<Applied<R>>; // the state machine returns results of type `R`
+  }
+
+  /** The versions that a command needs; null if the cluster has agreed on them. */
+  private unagreedVersions(command: C): Versions | null {
+    const machine = this.options.stateMachine.versioning?.neededFor(command) ?? 0;
+    return machine > this.stream.fold.current.versions.agreed.machine ? { machine, format: 0 } : null;
+  }
+
+  private agreeOn(needed: Versions, { operation, deadline, signal }: Limits): Promise<Versions> {
+    const timeoutMs = Math.max(1, Math.round(deadline - this.clock.now()));
+    return this.running().ask({ type: "upgrade", needed, operation, timeoutMs }, signal) as Promise<Versions>;
   }
 
   private snapshotWithin(limits: Limits): Promise<SnapshotMeta> {

@@ -18,13 +18,29 @@ export class PendingCalls {
 
   /** @throws {OverloadedError} */
   propose(payload: Uint8Array, timeoutMs: number): Proposal {
+    this.count(payload.length);
+    return new CountedProposal(this, payload, this.clock.now(), timeoutMs);
+  }
+
+  /**
+   * Counts a command that waits to become a proposal, until the returned function is called.
+   * @throws {OverloadedError}
+   */
+  reserve(bytes: number): () => void {
+    this.count(bytes);
+    return () => {
+      this.proposals -= 1;
+      this.bytes -= bytes;
+    };
+  }
+
+  private count(bytes: number): void {
     const { maxPendingProposals, maxPendingBytes } = this.limits;
     if (this.proposals >= maxPendingProposals) throw new OverloadedError("maxPendingProposals", maxPendingProposals);
-    if (this.bytes > 0 && this.bytes + payload.length > maxPendingBytes)
+    if (this.bytes > 0 && this.bytes + bytes > maxPendingBytes)
       throw new OverloadedError("maxPendingBytes", maxPendingBytes);
     this.proposals += 1;
-    this.bytes += payload.length;
-    return new CountedProposal(this, payload, this.clock.now(), timeoutMs);
+    this.bytes += bytes;
   }
 
   /** @throws {OverloadedError} */

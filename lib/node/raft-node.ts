@@ -1,6 +1,7 @@
 import type { Observable } from "rxjs";
 import type { Applied, CallOptions, CommittedOptions, MembershipOptions, ReadOptions } from "../base/call.js";
 import type { Committed, ExportedSnapshot } from "../base/ports.js";
+import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
@@ -128,6 +129,15 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * @throws the signal's reason. The transfer goes on.
    */
   transferLeadership(to?: NodeId | null, options?: CallOptions): Promise<NodeId>;
+
+  /**
+   * Lets the cluster use the newest format of rxraft that this node reads. Call it on any node, once every member runs
+   * the new rxraft. After that, no member can go back to an older rxraft. Resolves with the agreed versions, at once if
+   * the format is agreed already. The version of the application rises by itself, with the first command that needs it.
+   * @throws {TimeoutError} that names the members which have not reported the format.
+   * @throws {StoppedError} or the signal's reason.
+   */
+  upgrade(options?: CallOptions): Promise<Versions>;
 
   /**
    * Gives up leadership at once. This node then waits for two extra election timeouts before it starts an election, and

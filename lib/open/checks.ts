@@ -28,6 +28,7 @@ const STORE_OPTIONS = Object.keys({
   initial: true,
   result: true,
   version: true,
+  versionOf: true,
   stateCodec: true,
   sessions: true,
   onCreated: true,

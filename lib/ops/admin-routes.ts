@@ -1,5 +1,5 @@
 import { pipeline } from "node:stream/promises";
-import { MembershipChangeError, messageOf, NotLeaderError, TransferError } from "../base/errors.js";
+import { MembershipChangeError, messageOf, NotLeaderError, TimeoutError, TransferError } from "../base/errors.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
@@ -41,6 +41,18 @@ export const ADMIN_ROUTES: Routes = {
       const startedAt = performance.now();
       const leader = await node.transferLeadership(to, { signal: exchange.gone });
       exchange.json({ from, to: leader, ms: Math.round(performance.now() - startedAt) });
+    }),
+  },
+  "/upgrade": {
+    help: "POST: the cluster begins to use the newest format of rxraft, if every member reads it. After that, no node can go back to an older rxraft",
+    POST: command(async (body, exchange, { node, limits }) => {
+      checked(body, {});
+      try {
+        // Use half of `callTimeoutMs`, so that the names of the older members arrive before the client gives up.
+        exchange.json(await node.upgrade({ timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone }));
+      } catch (error) {
+        throw error instanceof TimeoutError ? new HttpProblem(409, "upgrade_held_back", error.message) : error;
+      }
     }),
   },
   "/step-down": {

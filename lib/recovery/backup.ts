@@ -5,7 +5,7 @@ import { dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
 import type { ReadOptions } from "../base/call.js";
 import { nodeOf, type NodeOrStore } from "../base/check.js";
-import { messageOf, StorageError } from "../base/errors.js";
+import { messageOf, OutdatedError, StorageError } from "../base/errors.js";
 import type { ExportedSnapshot } from "../base/ports.js";
 import type { LogId } from "../core/entry.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -126,6 +126,7 @@ function parseHeader(file: string, line: string): BackupInfo {
     throw damaged(file);
   }
   const { version, last, takenAt, bytes } = header;
+  if (isCount(version) && version > VERSION) throw new OutdatedError(VERSION, version, null, file);
   if (version !== VERSION)
     throw new StorageError(
       "backup",

@@ -1,5 +1,6 @@
 import { createHash } from "node:crypto";
 import { setImmediate as yieldToEventLoop } from "node:timers/promises";
+import { checkCommandFormat } from "../base/formats.js";
 import type { Committed, StateMachine } from "../base/ports.js";
 import { encodeStore, type Stored, StoreDecoder } from "./kv-snapshot.js";
 import { SortedMap } from "./sorted-map.js";
@@ -92,7 +93,7 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
  *
  * The machine checks every command, because commands may come from an older or hostile peer. A malformed command gets
  * the result `refused` on every node. The machine does not throw, because an exception would stop the node. Queries are
- * checked, too.
+ * checked, too. Only a command of a newer format of rxraft stops the machine, with an `OutdatedError`.
  *
  * The store keeps the value of a `put` without copying it, which is safe because the codec gives each decoded value its
  * own memory. Do not modify the values in commands and answers.
@@ -105,6 +106,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   #bytes = 0;
 
   apply(batch: readonly Committed<KvCommand>[]): readonly KvResult[] {
+    for (const { index, command } of batch) checkCommandFormat(command, index);
     return batch.map(({ index, command }) => {
       this.#index = index;
       return this.#execute(index, command);

@@ -1,4 +1,5 @@
 import { crc32 } from "node:zlib";
+import { OutdatedError } from "../base/errors.js";
 import { keyProblem, KV_LIMITS } from "./kv-machine.js";
 import { SortedMap, type SortedView } from "./sorted-map.js";
 
@@ -118,6 +119,7 @@ export class StoreDecoder {
   #readHeader(bytes: Buffer): void {
     if (bytes.readUInt32BE(0) !== MAGIC) throw new Error("the data is not a snapshot of a key-value store");
     const version = bytes.readUInt32BE(4);
+    if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the snapshot of the key-value store");
     if (version !== VERSION)
       throw new Error(`the snapshot has format version ${version}; this build reads version ${VERSION}`);
     this.#index = integer(bytes.readDoubleBE(8), "index");

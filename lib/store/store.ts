@@ -122,6 +122,7 @@ export class ReplicatedStore<S, A, R = never> {
    * reducer changed the old state. `cause` is the exception.
    * @throws {ResultLostError} if `result` threw or returned no plain data: the action has taken effect.
    * @throws {OutdatedError} if the cluster needs a higher `version` than this node has: the action has no effect.
+   * @throws {ConfigError} if `versionOf` returns no whole number up to `version`: the action has no effect.
    * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.

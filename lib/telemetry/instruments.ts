@@ -1,6 +1,7 @@
 import type { Subscription } from "rxjs";
-import { membersOf } from "../core/configuration.js";
+import { membersOf, type Versions } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
+import { NO_VERSIONS } from "../core/versions.js";
 import type { PeerMetrics, RaftCounters, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 
@@ -48,6 +49,10 @@ const ROLES: readonly Role[] = ["leader", "follower", "preCandidate", "candidate
 export const READINGS: readonly Reading[] = [
   gauge("running", "", "1 while the node runs.", (m) => m.runningState === "running"),
   gauge("outdated", "", "1 if the node needs a newer version of the state machine.", (m) => m.isOutdated),
+  gaugeBy("kind", "own_version", "", "The highest version that the node reads.", (m) => byKind(m.versions?.own)),
+  gaugeBy("kind", "agreed_version", "", "The version that the cluster has agreed on.", (m) =>
+    byKind(m.versions?.agreed),
+  ),
   gauge("storage_full", "", "1 while the disk is full.", (m) => m.isStorageFull),
   gauge("unfit", "", "1 while the node is unfit to lead and to serve.", (m) => (m.unfitReason ?? null) !== null),
   gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null),
@@ -179,6 +184,13 @@ function gauge(name: string, unit: string, help: string, read: (metrics: RaftMet
 
 function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {
   return { type: "gauge", name, unit, help, label, read };
+}
+
+function byKind({ machine, format }: Versions = NO_VERSIONS): Sample[] {
+  return [
+    [machine, "machine"],
+    [format, "format"],
+  ];
 }
 
 function byPeer({ replication }: RaftMetrics, read: (peer: PeerMetrics) => number | null): Sample[] {

@@ -114,11 +114,13 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
     await cluster.runUntil(() => cluster.isFounded || transcript.turns >= turns * nodes);
     clients.begin();
     operators.begin();
+    cluster.rollouts.begin();
     await cluster.runUntil(() => transcript.turns >= turns * nodes);
     const off = switchOffAMinority(cluster);
     faults.end();
     clients.end();
     operators.end();
+    cluster.rollouts.end();
     if (off.length > 0) await commitWithout(cluster, off);
     await converge(cluster);
     await becomeQuiet(cluster);

@@ -5,6 +5,7 @@ import { msgpackCodec } from "../codec/index.js";
 import { type Configuration, configurationOf, isMember, membersOf } from "../core/configuration.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
+import { isAboutVersions } from "../engine/calls/upgrades.js";
 import type { ObservedTurn } from "../engine/turn-loop.js";
 import { MemoryNetwork } from "../transport/memory.js";
 import { Invariants, must } from "./invariants.js";
@@ -15,6 +16,7 @@ import { Jobs } from "./simulation/jobs.js";
 import type { AnyMachine } from "./simulation/machines.js";
 import { Operators } from "./simulation/operators.js";
 import { Decisions, Dice, type Range, type SimulationPlan } from "./simulation/plan.js";
+import { Rollouts } from "./simulation/rollouts.js";
 import { SimulatedServer } from "./simulation/server.js";
 import { count, type CountFamily, emptyCounts, Transcript } from "./simulation/transcript.js";
 import { WORKLOADS } from "./simulation/workloads.js";
@@ -51,6 +53,7 @@ export class SimulatedCluster {
   readonly counts = emptyCounts();
   readonly clients: Clients;
   readonly operators: Operators;
+  readonly rollouts: Rollouts;
   readonly faults: Faults;
   readonly jobs: Jobs;
   /** The leader of the latest term that has had an established leader. */
@@ -69,7 +72,7 @@ export class SimulatedCluster {
   readonly foreigners = new Map<NodeId, (from: NodeId, message: PeerMessage) => void>();
   /**
    * The time and a description of the latest message from one member to another. Messages are recorded only after the
-   * faults have ended. Heartbeats and their replies don't count.
+   * faults have ended. Heartbeats, their replies and reports of versions don't count.
    */
   lastTraffic = { at: 0, text: "" };
   #servers: readonly SimulatedServer[] = [];
@@ -104,6 +107,7 @@ export class SimulatedCluster {
     for (let i = 0; i < nodes; i += 1) this.addServer(founders);
     this.clients = new Clients(this);
     this.operators = new Operators(this);
+    this.rollouts = new Rollouts(this);
     this.faults = new Faults(this);
     this.jobs = new Jobs(this);
   }
@@ -242,6 +246,7 @@ export class SimulatedCluster {
       ),
     );
     if (!this.faults.isOver || type === "heartbeat" || type === "heartbeatReply") return;
+    if (type === "forwardRequest" && isAboutVersions(message)) return;
     if (isMember(this.configuration, from) && isMember(this.configuration, to))
       this.lastTraffic = { at: this.clock.now(), text: `${from} sends ${to} a ${type}` };
   }

@@ -152,6 +152,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   NodeUnfit: { reason: "storageStalled" },
   NodeFit: {},
   StorageFreed: {},
+  VersionsChanged: { agreed: { machine: 1, format: 1 }, heldBackBy: ["c"] },
   ApplyingStopped: { version: 1, neededVersion: 2, index: 7 },
   StorageStalled: { ms: 700 },
   CorruptionDetected: { where: "log", action: "stopped" },

@@ -11,6 +11,7 @@ const REACHED_BY: Readonly<Record<EventType, EventScenario>> = {
   PeersIgnored: "a server is removed while it is isolated",
   RemovedFromCluster: "a server is removed while it is isolated",
   RoleChanged: "a cluster starts, is given commands and queries, and stops",
+  VersionsChanged: "a cluster starts, is given commands and queries, and stops",
   NodeStopped: "a cluster starts, is given commands and queries, and stops",
   ElectionTimeoutElapsed: "a cluster starts, is given commands and queries, and stops",
   PreVoteStarted: "a cluster starts, is given commands and queries, and stops",

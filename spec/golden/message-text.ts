@@ -90,6 +90,8 @@ export function inputText(input: Input): string {
       return `${input.paused ? "pause" : "resume"} elections`;
     case "found":
       return `found ${membersText(input.configuration)}`;
+    case "versionReport":
+      return `${input.from} reads ${JSON.stringify(input.own)} and wants ${JSON.stringify(input.wanted)}`;
     case "halt":
       return `halt (${input.reason})`;
     default:

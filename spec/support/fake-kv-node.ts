@@ -2,6 +2,7 @@ import { Readable } from "node:stream";
 import { BehaviorSubject, EMPTY, type Observable, Subject } from "rxjs";
 import type { Applied, CallOptions, MembershipOptions, ReadOptions } from "../../lib/base/call.js";
 import type { ExportedSnapshot } from "../../lib/base/ports.js";
+import type { Versions } from "../../lib/core/configuration.js";
 import type { EventBodies, EventType, RaftEvent } from "../../lib/core/events.js";
 import type { MembershipChange } from "../../lib/core/membership.js";
 import type { SnapshotMeta } from "../../lib/core/messages.js";
@@ -95,6 +96,11 @@ export class FakeKvNode implements KvNode {
     this.changes.push(change);
     await this.#call(options);
     return { index: this.#index, configuration: this.metrics.value.membership.effective };
+  }
+
+  async upgrade(options: CallOptions = {}): Promise<Versions> {
+    await this.#call(options);
+    return { machine: 0, format: 1 };
   }
 
   async transferLeadership(to: string | null = null, options: CallOptions = {}): Promise<string> {

@@ -3,7 +3,7 @@ import { connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { crc32 } from "node:zlib";
-import { StorageError } from "../../base/errors.js";
+import { OutdatedError, StorageError } from "../../base/errors.js";
 import type { StorageIdentity } from "../../base/ports.js";
 import type { Incarnation } from "../../core/entry.js";
 import type { Move } from "../../core/move.js";
@@ -235,6 +235,8 @@ export async function readIdentity(file: string, files = POOL): Promise<StoredId
   if (text === null) return null;
   const { formatVersion, clusterId, nodeId, incarnation, checksum } = parse(text);
   // Check the version first, because other versions may have other fields.
+  if (typeof formatVersion === "number" && formatVersion > FORMAT_VERSION)
+    throw new OutdatedError(FORMAT_VERSION, formatVersion, null, file);
   if (typeof formatVersion === "number" && formatVersion !== FORMAT_VERSION) throw otherVersion(file, formatVersion);
   const isComplete = typeof clusterId === "string" && typeof nodeId === "string" && typeof incarnation === "number";
   if (!isComplete || checksum !== checksumOf({ clusterId, nodeId, incarnation })) {

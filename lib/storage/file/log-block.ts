@@ -1,6 +1,7 @@
 import { crc32 } from "node:zlib";
-import { CorruptLogError } from "../../base/errors.js";
+import { type CorruptLogError, OutdatedError } from "../../base/errors.js";
 import type { Entry, EntryKind, LogIndex, Term } from "../../core/entry.js";
+import { FORMAT } from "../../core/versions.js";
 import { damage } from "./damage.js";
 
 /**
@@ -118,10 +119,8 @@ export class BlockReader implements Entry {
     const high = wordAt(this.#view, offset + 12);
     this.term = (high & 0xffff) * 2 ** 32 + wordAt(this.#view, offset + 8);
     const kind = KINDS[high >>> 24];
-    if (kind === undefined) {
-      const advice = "are unknown to this build; use the newer version that wrote them";
-      throw new CorruptLogError("log", this.index, `entries of kind ${high >>> 24} ${advice}`);
-    }
+    if (kind === undefined)
+      throw new OutdatedError(FORMAT, FORMAT + 1, null, `entry ${this.index}, of kind ${high >>> 24},`);
     this.kind = kind;
     this.#payloadLength = wordAt(this.#view, offset + 4);
     this.#payloadOffset = offset + ENTRY_HEADER_BYTES;

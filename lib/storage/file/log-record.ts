@@ -1,5 +1,5 @@
 import { crc32 } from "node:zlib";
-import { CorruptLogError } from "../../base/errors.js";
+import { CorruptLogError, OutdatedError } from "../../base/errors.js";
 import type { Entry, LogId, LogIndex } from "../../core/entry.js";
 import type { HardState } from "../../core/turn.js";
 import { damage } from "./damage.js";
@@ -265,6 +265,8 @@ export function decodeState(bytes: Uint8Array): LogState {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   if (bytes.length < FIXED_STATE_BYTES || view.getUint32(0) !== crc32(bytes.subarray(4)))
     throw damage("hard state", null, "the checksum does not match");
+  if (view.getUint8(4) > STATE_VERSION)
+    throw new OutdatedError(STATE_VERSION, view.getUint8(4), null, "a record of the log");
   const numbers = [0, 1, 2, 3, 4].map((i) => view.getFloat64(8 + 8 * i));
   const [term = 0, compactedIndex = 0, compactedTerm = 0, lastIndex = 0, lastTerm = 0] = numbers;
   const voteLength = view.getUint8(5);

@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import { constants } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
-import { CorruptLogError } from "../../base/errors.js";
+import { OutdatedError } from "../../base/errors.js";
 import { damage } from "./damage.js";
 import { syncDirectory } from "./directory.js";
 import { FILE_MODE, type Files, type OpenFile } from "./disk.js";
@@ -194,9 +194,7 @@ function decodeHeader(bytes: Uint8Array, file: string): SegmentHeader {
   if (view.getUint32(4) !== MAGIC || view.getUint32(0) !== crc32(bytes.subarray(4, HEADER_BYTES)))
     throw damage("log", null, `${file} does not begin with the header of a segment`);
   const version = view.getUint32(8);
-  if (version !== VERSION) {
-    const advice = "which this build can't read; use the newer version of rxraft that wrote it";
-    throw new CorruptLogError("log", null, `${file} is a segment of version ${version}, ${advice}`);
-  }
+  if (version > VERSION) throw new OutdatedError(VERSION, version, null, file);
+  if (version !== VERSION) throw damage("log", null, `${file} names format ${version}, which never existed`);
   return { number: view.getFloat64(16), length: view.getFloat64(24), salt: view.getUint32(12) };
 }

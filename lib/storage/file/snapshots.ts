@@ -1,7 +1,14 @@
 import { randomUUID } from "node:crypto";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
-import { type CorruptLogError, messageOf, RaftError, StorageError, StorageFullError } from "../../base/errors.js";
+import {
+  type CorruptLogError,
+  messageOf,
+  OutdatedError,
+  RaftError,
+  StorageError,
+  StorageFullError,
+} from "../../base/errors.js";
 import type { Storage } from "../../base/ports.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import { damage } from "./damage.js";
@@ -253,11 +260,9 @@ async function readMeta(handle: OpenFile): Promise<SnapshotMeta> {
   const length = footer.getUint32(0);
   if (footer.getUint32(12) !== MAGIC || length > size - FOOTER_BYTES)
     throw corrupt(null, "the file does not end with the footer of a snapshot");
-  if (footer.getUint32(8) !== VERSION)
-    throw new StorageError(
-      "open",
-      `the snapshot has format ${footer.getUint32(8)}, but this build reads format ${VERSION}; use the version of rxraft that wrote the snapshot`,
-    );
+  const version = footer.getUint32(8);
+  if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the snapshot file");
+  if (version !== VERSION) throw corrupt(null, `its footer names format ${version}, which never existed`);
   const json = await readExactly(handle, size - FOOTER_BYTES - length, length);
   if (crc32(json) !== footer.getUint32(4)) throw corrupt(null, "its metadata does not match the checksum");
   const meta = parseMeta(json);

@@ -11,6 +11,7 @@ import {
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { DEFAULT_LIMITS, type NodeLimits } from "../../engine/options.js";
+import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "../pending-bytes.js";
@@ -196,6 +197,10 @@ export class ClientSession<C, R> {
   async send(command: C, limits: Limits): Promise<Applied<R>> {
     const { session, clock, node, retrier } = this.parts;
     if (this.currentState !== "open") throw new SessionExpiredError(session, this.currentState);
+    // Wait before the command has a sequence number. With one, it would hold up the commands that need no new version.
+    const agreeing = internalsOf(node.metrics)?.whenAgreed?.({ type: "plain", command }, limits) ?? null;
+    if (agreeing !== null) await agreeing;
+    if (this.state !== "open") throw new SessionExpiredError(session, this.state);
     const sequence = this.window.take() ?? (await this.waitForSequence(limits));
     let builtAt = 0;
     try {

@@ -2,6 +2,7 @@ import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
+import { checkCommandFormat, hasNewerFormat } from "../../base/formats.js";
 import {
   type Codec,
   type Committed,
@@ -10,8 +11,11 @@ import {
   type MachineNotice,
   prepareCommand,
   type StateMachine,
+  type Versioning,
 } from "../../base/ports.js";
 import type { LogIndex, Term } from "../../core/entry.js";
+import { FORMAT } from "../../core/versions.js";
+import { commandVersions } from "./command-versions.js";
 import { applyToSchedules, isScheduleName, type ScheduleCommand, type ScheduleProgress } from "./schedule-table.js";
 import { type CachedResult, decodeTable, encodeTable, type SessionLimits, SessionTable } from "./session-table.js";
 
@@ -23,18 +27,22 @@ export const DEFAULT_SESSION_LIMITS: SessionLimits = Object.freeze({
 
 const LIMITS = ["sessionTimeoutMs", "maxSessions", "maxResultsPerSession"] as const;
 
-export interface SessionMachineOptions<R> extends Partial<SessionLimits> {
+export interface SessionMachineOptions<R, C = never> extends Partial<SessionLimits> {
   /**
    * Turns the results of commands into bytes and back. The cluster stores each result in case its command is retried.
    * Snapshots contain the stored results.
    */
   readonly resultCodec: Codec<R>;
   /**
-   * The version of the state machine, a whole number. The node adds its version to every command that it proposes. When
-   * a node reaches a command with a higher version than its own, it stops applying entries and reports an
-   * `OutdatedError`. Default 0.
+   * The version of the state machine, a whole number. When a node reaches a command with a higher version than its own,
+   * it stops applying entries and reports an `OutdatedError`. Default 0.
    */
   readonly version?: number;
+  /**
+   * Returns the lowest `version` that applies a command correctly. `propose` waits until every member has that version.
+   * Without this function, every command gets this node's `version`, and nothing waits.
+   */
+  readonly versionOf?: ((command: C) => number) | undefined;
 }
 
 /** A state machine that `withSessions` has extended with client sessions. */
@@ -45,6 +53,8 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
   A
 > {
   readonly notices: Observable<MachineNotice>;
+  /** If you wrap this machine, your wrapper must forward this, too. Otherwise nothing waits for a new version. */
+  readonly versioning?: Versioning<SessionCommand<C>>;
   /**
    * Adds this node's session limits to an `openSession` command, and this node's `version` to a `command` or `plain`
    * command. If you wrap this machine, your wrapper must forward calls to `prepare`.
@@ -81,13 +91,14 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
  */
 export function withSessions<C, R, Q = never, A = never>(
   machine: StateMachine<C, R, Q, A>,
-  options: SessionMachineOptions<R>,
+  options: SessionMachineOptions<R, C>,
 ): SessionMachine<C, R, Q, A> {
-  refuseUnknownOptions(options, ["resultCodec", "version", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
+  refuseUnknownOptions(options, ["resultCodec", "version", "versionOf", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
   const { resultCodec, version = 0 } = options;
   if (!isCount(version))
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
-  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version);
+  const stampOf = commandVersions(version, options.versionOf);
+  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf);
   // If `machine` has no `query` method, the new state machine must have no `query` method either.
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }
@@ -113,6 +124,7 @@ type Verdict<R> =
 
 class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   readonly notices: Observable<MachineNotice>;
+  readonly versioning: Versioning<SessionCommand<C>>;
   private readonly noticed = new Subject<MachineNotice>();
   private table: SessionTable;
 
@@ -121,7 +133,9 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     private readonly resultCodec: Codec<R>,
     private readonly limits: SessionLimits,
     private readonly version: number,
+    private readonly stampOf: ((command: C) => number) | null,
   ) {
+    this.versioning = { version, neededFor: (command) => this.neededFor(command) };
     this.notices = this.noticed.asObservable();
     this.table = this.emptyTable();
   }
@@ -135,10 +149,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 
   prepare(command: SessionCommand<C>): SessionCommand<C> {
-    const { limits, machine, version } = this;
+    const { limits, machine } = this;
+    if (hasNewerFormat(command))
+      throw new EncodingError("the command has a `format` that would stop every node; leave this field to rxraft");
     if (!isSessionCommand(command)) return command;
     if (command.type === "openSession") return { ...command, ...limits };
     if (!("command" in command)) return command;
+    const version = this.stampOf?.(command.command) ?? this.version;
     const prepared = { ...command, command: prepareCommand(machine, command.command) };
     return version === versionOf(prepared) ? prepared : { ...prepared, version };
   }
@@ -146,8 +163,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   apply(
     batch: readonly Committed<SessionCommand<C>>[],
   ): readonly SessionResult<R>[] | Promise<readonly SessionResult<R>[]> {
-    const newer = batch.find(({ command }) => versionOf(command) > this.version);
-    if (newer !== undefined) throw new OutdatedError(this.version, versionOf(newer.command), newer.index);
+    for (const { index, command } of batch) {
+      checkCommandFormat(command, index);
+      if (versionOf(command) > this.version) throw new OutdatedError(this.version, versionOf(command), index);
+    }
     const inner: Committed<C>[] = [];
     const verdicts = batch.map((entry) => this.judge(entry, inner));
     if (inner.length === 0) return this.conclude(verdicts, inner, []);
@@ -186,6 +205,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   reset(): void | Promise<void> {
     this.table = this.emptyTable();
     return this.machine.reset();
+  }
+
+  /** A version that an applied command has used needs no agreement: an older member has stopped at that command. */
+  private neededFor(command: SessionCommand<C>): number {
+    if (this.stampOf === null || !isSessionCommand(command) || !("command" in command)) return 0;
+    const version = this.stampOf(command.command);
+    return version > this.table.neededVersion ? version : 0;
   }
 
   /**
@@ -491,6 +517,10 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     },
     decode(bytes) {
       const type = KINDS[(bytes[0] ?? 0) - 1];
+      if (type === undefined && (bytes[0] ?? 0) > 0) {
+        const cause = new OutdatedError(FORMAT, FORMAT + 1, null, "the command");
+        throw new EncodingError("the bytes are not a session command that this rxraft knows", { cause });
+      }
       const fields: readonly string[] = type === undefined ? [] : FIELDS[type];
       const headBytes = 1 + 8 * fields.length;
       const hasPayload = type === "command" || type === "plain";

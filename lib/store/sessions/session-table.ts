@@ -1,5 +1,5 @@
 import type { ByteReader } from "../../base/chunks.js";
-import { EncodingError } from "../../base/errors.js";
+import { EncodingError, OutdatedError } from "../../base/errors.js";
 import type { MachineNotice } from "../../base/ports.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import type { ScheduleProgress } from "./schedule-table.js";
@@ -355,6 +355,7 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
   if (reader.u32() !== MAGIC)
     throw new EncodingError("the snapshot has no session table: it was taken by a state machine without sessions");
   const version = reader.u32();
+  if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the session table of the snapshot");
   if (version !== VERSION && version !== VERSION_WITHOUT_SCHEDULES)
     throw new EncodingError(
       `the session table of the snapshot has format version ${version}; this build reads version ${VERSION_WITHOUT_SCHEDULES} or ${VERSION}`,

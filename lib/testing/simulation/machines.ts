@@ -6,6 +6,7 @@ import {
   isPromise,
   type MachineNotice,
   type StateMachine,
+  type Versioning,
 } from "../../base/ports.js";
 import { msgpackCodec } from "../../codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -87,6 +88,7 @@ export function machineOptions(
  */
 class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
   readonly notices: Observable<MachineNotice>;
+  readonly versioning: Versioning<SessionCommand<TaggedCommand>>;
   readonly #inner: UntaggingMachine;
   readonly #sessions: StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown>;
 
@@ -101,14 +103,18 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
     // Vary the session limits at every start, to test that differently configured servers still agree.
     const { sessionTimeoutMs, maxSessions, maxResultsPerSession } = server.cluster.plan.sessions;
     const factor = server.dice.whole(1, 2);
+    const version = server.cluster.rollouts.versionAtStart(server);
     const sessions = withSessions(this.#inner, {
       resultCodec,
+      version,
+      versionOf: ({ id }) => (id % 4 === 0 ? version : 0),
       sessionTimeoutMs: sessionTimeoutMs * factor,
       maxSessions: maxSessions * factor,
       maxResultsPerSession: maxResultsPerSession * factor,
     });
     this.#sessions = sessions;
     this.notices = sessions.notices;
+    this.versioning = { version, neededFor: (command) => sessions.versioning?.neededFor(command) ?? 0 };
   }
 
   prepare(command: SessionCommand<TaggedCommand>): SessionCommand<TaggedCommand> {

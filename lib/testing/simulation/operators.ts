@@ -181,7 +181,7 @@ export class Operators {
   }
 }
 
-function isMembershipOperation(name: OperationName): name is MembershipOperationName {
+export function isMembershipOperation(name: OperationName): name is MembershipOperationName {
   return MEMBERSHIP_OPERATION_NAMES.some((each) => each === name);
 }
 

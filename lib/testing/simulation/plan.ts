@@ -105,6 +105,8 @@ export interface SimulationPlan {
   readonly threadShare?: number;
   /** True if every node runs jobs on schedules. Default false. */
   readonly hasSchedules?: boolean;
+  /** Upgrades the state machine server by server, and rolls servers back. Only in a run that changes no members. */
+  readonly hasRollouts?: boolean;
   readonly node: SimulatedNodeOptions;
 }
 
@@ -151,6 +153,7 @@ export function planOf(seed: number): SimulationPlan {
     ...workloadOf(seed),
     ...electionsOf(seed),
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
+    hasRollouts: new Dice(seed, "rollouts").chance(0.6),
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
     node: {
       electionTimeoutMinMs,

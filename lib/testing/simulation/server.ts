@@ -254,6 +254,7 @@ export class SimulatedServer {
     run.node.events.subscribe({
       next: (event: RaftEvent) => {
         cluster.count("events", event.type);
+        cluster.guard(() => cluster.rollouts.observeEvent(id, event));
         cluster.guard(() => cluster.invariants.observeEvent(id, event));
       },
       error: () => undefined, // the metrics have failed with the same error

@@ -47,7 +47,9 @@ export class OtherVersionError extends Error {
   override readonly name = "OtherVersionError";
 
   constructor(readonly version: number) {
-    super(`protocol version ${version}; this build speaks ${PROTOCOL_VERSION}`);
+    super(
+      `protocol version ${version}; this build speaks ${PROTOCOL_VERSION}; upgrade rxraft on the node with the lower number`,
+    );
   }
 }
 
