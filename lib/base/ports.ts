@@ -92,6 +92,11 @@ export interface Committed<C> {
    * @internal
    */
   readonly isUnchecked?: true;
+  /**
+   * The highest format of rxraft that this command or an earlier one has used; missing for 0.
+   * @internal
+   */
+  readonly format?: number;
 }
 
 type NoticeKind = "SessionOpened" | "SessionExpired" | "SessionClosed";

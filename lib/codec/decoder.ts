@@ -224,6 +224,7 @@ export class Decoder {
     const start = body + 1;
     const size = end - start;
     if (type === EXTENSION.utf16 && size % 2 === 0) return readUtf16(view, start, end);
+    if (type === EXTENSION.buffer && this.mode === "frozen") return bufferOf(this.#bytes.subarray(start, end));
     if (this.rules.allowRich) {
       if (token === 0xcf) return view.getBigUint64(this.#at + 1);
       if (token === 0xd3) return view.getBigInt64(this.#at + 1);
@@ -241,6 +242,14 @@ export class Decoder {
   #malformed(what: string): Error {
     return new EncodingError(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
   }
+}
+
+/** Copies the bytes into a `Buffer` with memory of its own, so that a small one does not keep a shared pool alive. */
+function bufferOf(bytes: Uint8Array): Uint8Array {
+  const { Buffer } = globalThis as { readonly Buffer?: { from(memory: ArrayBuffer): Uint8Array } };
+  if (Buffer === undefined)
+    throw new EncodingError("the state contains a Buffer, which only Node.js has; let the reducer use a Uint8Array");
+  return Buffer.from(new Uint8Array(bytes).buffer);
 }
 
 /** Decodes in blocks, because `String.fromCharCode` can take only a limited number of arguments. */

@@ -1,8 +1,8 @@
 import { EncodingError } from "../base/errors.js";
-import { HOLE, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP } from "./plain-data.js";
+import { HOLE, isBuffer, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP } from "./plain-data.js";
 
 /** The MessagePack extension types that rxraft uses. Only `timestamp` is part of the MessagePack standard. */
-export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, timestamp: 0xff });
+export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, buffer: 2, timestamp: 0xff });
 
 /** Small results of `encode` share buffers of this size. Allocating a buffer for each result is eight times slower. */
 const POOL_BYTES = 8 << 10;
@@ -34,6 +34,7 @@ export class Encoder {
   #pooled = 0;
   #stack: OpenContainer[] = [];
   #values = 0;
+  #keepsBuffers = false;
 
   /** @param maxValues the limit on the total number of nested values and object keys in one input. */
   constructor(private readonly maxValues: number) {}
@@ -48,7 +49,8 @@ export class Encoder {
   }
 
   /** Like `encode`, but yields the result in slices. Each slice except the last has at least `sliceBytes` bytes. */
-  *slices(value: unknown, sliceBytes: number): Generator<Uint8Array> {
+  *slices(value: unknown, sliceBytes: number, keepsBuffers = false): Generator<Uint8Array> {
+    this.#keepsBuffers = keepsBuffers;
     this.#begin(value, 0);
     do yield this.#nextSlice(sliceBytes);
     while (this.#stack.length > 0);
@@ -167,8 +169,10 @@ export class Encoder {
   }
 
   #writeBytes(bytes: Uint8Array): void {
-    this.#reserve(5 + bytes.length);
-    this.#writeShortest(0xc4, bytes.length);
+    const isExtension = this.#keepsBuffers && isBuffer(bytes);
+    this.#reserve(6 + bytes.length);
+    this.#writeShortest(isExtension ? 0xc7 : 0xc4, bytes.length);
+    if (isExtension) this.#writeByte(EXTENSION.buffer);
     this.#bytes.set(bytes, this.#length);
     this.#length += bytes.length;
   }

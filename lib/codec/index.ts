@@ -50,9 +50,10 @@ export function msgpackCodec<T>(): Codec<T> {
  * Like `msgpackCodec().encode`, but yields the bytes in slices and does not limit the size of `value`. Slices are
  * encoded on demand, so `value` must not change until the iteration ends. A single string or `Uint8Array` is never
  * split.
+ * @param keepsBuffers makes `decodeFrozen` return a `Buffer` as a `Buffer`. Only builds of format 1 can read that.
  */
-export function encodeInSlices(value: unknown): Iterable<Uint8Array> {
-  return new Encoder(Infinity).slices(value, SLICE_BYTES);
+export function encodeInSlices(value: unknown, keepsBuffers = false): Iterable<Uint8Array> {
+  return new Encoder(Infinity).slices(value, SLICE_BYTES, keepsBuffers);
 }
 
 /** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */

@@ -27,6 +27,10 @@ export function kindOf(value: unknown): "primitive" | "array" | "object" | "byte
   return name === "Date" && Number.isFinite(Number(value)) ? "date" : null;
 }
 
+export function isBuffer(value: unknown): boolean {
+  return ArrayBuffer.isView(value) && classOf(value) === "Buffer";
+}
+
 /** Says why a value is not plain data. */
 export function problemOf(value: unknown): string {
   if (typeof value === "bigint") return "is a bigint of more than 64 bits";
@@ -57,7 +61,7 @@ export function notPlainData(path: readonly (string | number)[], problem: string
  * @param tolerated objects that pass wherever they are.
  * @throws {EncodingError} if a snapshot could not restore the state exactly.
  */
-export function freezeState<S>(state: S, previous?: S, tolerated?: WeakSet<object>): S {
+export function freezeState<S>(state: S, previous?: S, tolerated?: Pick<WeakSet<object>, "has">): S {
   if (state !== previous) freeze(state, previous, { path: ["state"], depths: new Map(), tolerated });
   return state;
 }
@@ -72,7 +76,7 @@ interface Walk {
    * needs another check only if it occurs deeper than before, where it might exceed `MAX_DEPTH`.
    */
   readonly depths: Map<object, number>;
-  readonly tolerated: WeakSet<object> | undefined;
+  readonly tolerated: Pick<WeakSet<object>, "has"> | undefined;
 }
 
 function freeze(value: unknown, previous: unknown, walk: Walk): void {
@@ -92,7 +96,11 @@ function freeze(value: unknown, previous: unknown, walk: Walk): void {
 }
 
 function refuse(value: unknown, problem: string, { path, tolerated }: Walk): void {
-  if (tolerated?.has(value as object) !== true) throw notPlainData(path, problem);
+  if (tolerated?.has(value as object) === true) return;
+  const note = isBuffer(value)
+    ? " (a store takes one from an action once `rxraft upgrade` or node.upgrade() has run)"
+    : "";
+  throw notPlainData(path, problem + note);
 }
 
 function freezeChildren(container: Container, previous: Container, walk: Walk): void {

@@ -59,7 +59,12 @@ export interface LocalOutcomes {
    * replicated state: a stack differs from node to node.
    */
   readonly exceptions: ReadonlyMap<LogIndex, unknown>;
+  /** The format of rxraft that the actions should have, as soon as the cluster has agreed on it. */
+  readonly format: number;
 }
+
+/** From this format on, the state may contain a `Buffer`. An older action that returns one stays refused. */
+const BUFFER_FORMAT = 1;
 
 /** A batch begins by dropping the oldest exceptions beyond this number. A retry may still ask for the others. */
 const KEPT_EXCEPTIONS = 1_000;
@@ -72,9 +77,11 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new Map<LogIndex, unknown>();
   const guard = codec === undefined ? new StateGuard() : null;
+  /** True if the state may contain a `Buffer`, which a snapshot must then restore as a `Buffer`. */
+  let allowsBuffers = false;
 
   const checked = (state: S, previous: S): S =>
-    guard === null ? checkedState(state) : guard.checked(checkedState(state), previous);
+    guard === null ? checkedState(state) : guard.checked(checkedState(state), previous, allowsBuffers);
 
   /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
   const accepted = (state: S, { index, command }: Committed<A>, previous: S): Reduced => {
@@ -91,6 +98,7 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
     current,
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
+    format: codec === undefined ? BUFFER_FORMAT : 0,
     apply(batch: readonly Committed<A>[]): Reduced[] {
       dropOldest(exceptions, KEPT_EXCEPTIONS);
       let { state, index } = current.value;
@@ -99,6 +107,7 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
         else if (guard !== null) state = guard.thawed(state);
         const previous = state;
         index = action.index;
+        allowsBuffers = (action.format ?? 0) >= BUFFER_FORMAT;
         try {
           const next = reducer(previous, action.command);
           state = action.isUnchecked === true ? next : checked(next, previous);
@@ -116,7 +125,10 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
       const { state, index } = current.value;
       guard?.freeze(state);
       // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
-      return withIndex(index, codec === undefined ? encodeInSlices(state) : [encodeToBytes(codec, state)]);
+      return withIndex(
+        index,
+        codec === undefined ? encodeInSlices(state, allowsBuffers) : [encodeToBytes(codec, state)],
+      );
     },
     async restore(chunks: AsyncIterable<Uint8Array>) {
       const reader = new ByteReader(chunks);
@@ -126,6 +138,7 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
         const rest = reader.rest();
         const state = codec === undefined ? ((await decodeFrozen(rest)) as S) : codec.decode(await allBytes(rest));
         guard?.reset();
+        allowsBuffers = true; // until the next action, the state has only what the snapshot had
         current.next({ state, index });
       } finally {
         await reader.close();

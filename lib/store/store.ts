@@ -99,7 +99,8 @@ export class ReplicatedStore<S, A, R = never> {
     this.reduced = reduced;
     this.machine = machine;
     this.actionCodec = actionCodec;
-    this.session = new StoreSession(node, { clock, requestTimeoutMs, maxPendingBytes, maxPendingProposals });
+    const { format = 0 } = reduced;
+    this.session = new StoreSession(node, { clock, requestTimeoutMs, maxPendingBytes, maxPendingProposals, format });
     const shown = new BehaviorSubject(reduced.current.value);
     // The node resets the state machine before it restores a snapshot. The reset emits the initial state with index 0.
     // The filter drops this emission, because subscribers must never see an older state.

@@ -1,4 +1,4 @@
-import { freezeState, kindOf } from "../codec/plain-data.js";
+import { freezeState, isBuffer, kindOf } from "../codec/plain-data.js";
 
 /**
  * Moves the state of a store without a `stateCodec` between two kinds of actions (see `Committed.isUnchecked`). An
@@ -12,6 +12,8 @@ export class StateGuard {
   private isThawed = false;
   /** What unchecked actions have put into the state although it is not plain data, such as a `Buffer`. */
   private readonly tolerated = new WeakSet<object>();
+
+  private readonly withBuffers = { has: (value: object): boolean => isBuffer(value) || this.tolerated.has(value) };
 
   /** Returns the state for an unchecked action. */
   thawed<S>(state: S): S {
@@ -28,8 +30,8 @@ export class StateGuard {
   }
 
   /** Like `freezeState`. `previous` must be frozen. */
-  checked<S>(state: S, previous: S): S {
-    return freezeState(state, previous, this.tolerated);
+  checked<S>(state: S, previous: S, allowsBuffers: boolean): S {
+    return freezeState(state, previous, allowsBuffers ? this.withBuffers : this.tolerated);
   }
 
   /** Notes that a frozen state has replaced the state. */

@@ -96,6 +96,8 @@ interface SessionSettings {
   readonly maxWaiting: number;
   /** The option that raises `maxWaiting`, for the OverloadedError. */
   readonly maxWaitingOption: string;
+  /** The format of rxraft that the commands get, once the cluster has agreed on it. Default 0. */
+  readonly format?: number;
 }
 
 async function open<C, R>(
@@ -146,6 +148,7 @@ export class ClientSession<C, R> {
   private readonly keepAlive: KeepAlive;
   private readonly pendingBytes: PendingBytes;
   private readonly stopFollowing: () => void;
+  private isFormatAgreed = false;
   private closing: Promise<void> | null = null;
 
   constructor(private readonly parts: ClientSessionParts<C, R>) {
@@ -208,7 +211,8 @@ export class ClientSession<C, R> {
         builtAt = clock.now();
         const { ackedThrough } = this.window;
         const wallTime = clock.wallTime();
-        return node.propose({ type: "command", session, sequence, ackedThrough, wallTime, command }, attempt);
+        const built = { type: "command", session, sequence, ackedThrough, wallTime, command } as const;
+        return node.propose(this.mayUseFormat() ? { ...built, format: 1 } : built, attempt);
       }, limits);
       const applied = this.appliedFrom(retried, limits);
       this.keepAlive.noteActive(builtAt);
@@ -239,6 +243,12 @@ export class ClientSession<C, R> {
   /** Called when the node has stopped or failed. The session then sends no more keep-alives. */
   handleNodeEnd(): void {
     this.keepAlive.stop();
+  }
+
+  private mayUseFormat(): boolean {
+    const { format = 0, node } = this.parts;
+    this.isFormatAgreed ||= format > 0 && (node.metrics.value.versions?.agreed.format ?? 0) >= format;
+    return this.isFormatAgreed;
   }
 
   private async finish(limits: Limits): Promise<void> {
@@ -308,6 +318,7 @@ interface StoreSessionSettings extends Pick<
   "requestTimeoutMs" | "maxPendingBytes" | "maxPendingProposals"
 > {
   readonly clock: Clock;
+  readonly format?: number;
 }
 
 /**

@@ -223,6 +223,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const { index, term, command } = entry;
     if (!isSessionCommand(command)) return this.refuse(index, "malformed"); // a client may have sent anything
     table.neededVersion = Math.max(table.neededVersion, versionOf(command));
+    if (command.type === "command" && command.format === 1) table.format = 1;
     if (hasTime(command)) table.advanceTime(command.wallTime, index);
     switch (command.type) {
       case "openSession": {
@@ -238,12 +239,12 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
         table.close(command.session, index);
         return { type: "closed" };
       case "plain":
-        inner.push(innerEntry(entry, command));
+        inner.push(innerEntry(entry, command, table.format));
         return { type: "first", entry, record: null, position: inner.length - 1 };
       case "command": {
         const admission = table.admit(command.session, command.sequence, command.ackedThrough, index, term);
         if (admission.kind === "first") {
-          inner.push(innerEntry(entry, command));
+          inner.push(innerEntry(entry, command, table.format));
           return { type: "first", entry, record: admission.result, position: inner.length - 1 };
         }
         if (admission.kind !== "again") return this.refuse(index, admission.kind);
@@ -322,8 +323,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 function innerEntry<C>(
   { index, term }: Committed<unknown>,
   { command, isUnchecked }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+  format: number,
 ): Committed<C> {
-  return isUnchecked === true ? { index, term, command, isUnchecked } : { index, term, command };
+  const entry = format === 0 ? { index, term, command } : { index, term, command, format };
+  return isUnchecked === true ? { ...entry, isUnchecked } : entry;
 }
 
 function hasTime<C>(command: SessionCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
@@ -370,6 +373,11 @@ export type SessionCommand<C> =
       readonly ackedThrough: number;
       readonly wallTime: number;
       readonly version?: number;
+      /**
+       * The format of rxraft by whose rules this command and all later ones are applied.
+       * @internal
+       */
+      readonly format?: 1;
       /** @internal */
       readonly isUnchecked?: true;
       readonly command: C;
@@ -480,6 +488,7 @@ function isTime(value: unknown): value is number {
  *   openSchedule  6  slot  name…
  *   startSlot     7  slot  attempt  term  name…
  *   finishSlot    8  slot  name…
+ *   command       9  like 2, with `format` 1
  *
  * A `command` or `plain` with `isUnchecked` (see `Committed`) adds 128 to its first byte. A build that doesn't know the
  * mark can't decode such an entry, so it stops instead of applying the action by other rules.
@@ -494,7 +503,9 @@ const KINDS = [
   "openSchedule",
   "startSlot",
   "finishSlot",
+  "command",
 ] as const;
+const COMMAND_OF_FORMAT_1 = 9;
 const FIELDS = {
   openSession: ["wallTime", ...LIMITS],
   command: ["wallTime", "session", "ackedThrough", "sequence", "version"],
@@ -528,7 +539,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       const bytes = new Uint8Array(headBytes + (payload?.length ?? 0));
       const view = new DataView(bytes.buffer);
       const isUnchecked = "command" in command && command.isUnchecked === true;
-      bytes[0] = 1 + KINDS.indexOf(command.type) + (isUnchecked ? UNCHECKED : 0);
+      const hasFormat = command.type === "command" && command.format === 1;
+      bytes[0] = (hasFormat ? COMMAND_OF_FORMAT_1 : 1 + KINDS.indexOf(command.type)) + (isUnchecked ? UNCHECKED : 0);
       fields.forEach((field, i) =>
         view.setFloat64(1 + 8 * i, (command as unknown as Readonly<Record<string, number>>)[field] ?? NaN),
       );
@@ -556,6 +568,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       });
       if (first > UNCHECKED && !hasPayload) throw new EncodingError("the bytes are not a session command");
       if (first > UNCHECKED) command["isUnchecked"] = true;
+      if (first % UNCHECKED === COMMAND_OF_FORMAT_1) command["format"] = 1;
       if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
       const isNewer = Number(command["version"]) > version;
       if (hasPayload) command["command"] = isNewer ? undefined : inner.decode(bytes.subarray(headBytes));

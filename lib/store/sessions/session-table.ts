@@ -54,6 +54,8 @@ interface Session extends Omit<SessionLimits, "maxSessions"> {
 /** The state of the table at one moment, for a snapshot. */
 interface TableView {
   readonly neededVersion: number;
+  /** Default 0. */
+  readonly format?: number;
   readonly time: number;
   /** Least recently used first. */
   readonly sessions: readonly Session[];
@@ -82,6 +84,11 @@ export class SessionTable {
   readonly schedules: Map<string, ScheduleProgress>;
   /** The highest state machine version required by any command so far. */
   neededVersion: number;
+  /**
+   * The highest format of rxraft that any command has used. It also holds for a later command of a lower format, whose
+   * proposer had not heard of the agreement yet: the state may already contain what only the higher format allows.
+   */
+  format: number;
   /** Replicated time, ms since 1970: the greatest `wallTime` in the log so far. */
   private time: number;
   /** Least recently used first: `touch` moves a session to the end. */
@@ -103,6 +110,7 @@ export class SessionTable {
     },
   ) {
     this.neededVersion = from.neededVersion;
+    this.format = from.format ?? 0;
     this.time = from.time;
     this.schedules = new Map(from.schedules);
     this.sessions = new Map(from.sessions.map((session) => [session.id, session]));
@@ -173,6 +181,7 @@ export class SessionTable {
     this.generation += 1;
     return {
       neededVersion: this.neededVersion,
+      format: this.format,
       time: this.time,
       sessions: [...this.sessions.values()],
       skippedFrom: this.skipped.knownFrom,
@@ -280,11 +289,14 @@ class SkippedEntries {
  *   count    schedules u32
  *   schedule slot f64  attempt f64  term f64  length u32  name in UTF-8     × schedules
  *
+ * Version 4 has the layout of version 3, and says that a command has used format 1 of rxraft.
+ *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The table has no checksum,
  * because the storage adds one. Two nodes in the same state write the same bytes.
  */
 const MAGIC = 0x52585345;
-const VERSION = 3;
+const VERSION = 4;
+const VERSION_OF_FORMAT_0 = 3;
 const VERSION_WITHOUT_SCHEDULES = 2;
 const HEADER_BYTES = 40;
 const SESSION_BYTES = 44;
@@ -299,6 +311,7 @@ const CHUNK_BYTES = 64 * 1024;
  */
 export function* encodeTable({
   neededVersion,
+  format = 0,
   time,
   sessions,
   skippedFrom,
@@ -306,7 +319,7 @@ export function* encodeTable({
   schedules,
 }: TableView): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
-  const version = schedules.length > 0 ? VERSION : VERSION_WITHOUT_SCHEDULES;
+  const version = format > 0 ? VERSION : schedules.length > 0 ? VERSION_OF_FORMAT_0 : VERSION_WITHOUT_SCHEDULES;
   chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
   for (const index of skipped) {
     if (!chunk.hasRoomFor(8)) yield chunk.take();
@@ -333,7 +346,7 @@ export function* encodeTable({
     }
   }
   yield chunk.take();
-  if (version === VERSION) yield* encodeSchedules(schedules);
+  if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
 }
 
 function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<Uint8Array> {
@@ -356,9 +369,9 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
     throw new EncodingError("the snapshot has no session table: it was taken by a state machine without sessions");
   const version = reader.u32();
   if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the session table of the snapshot");
-  if (version !== VERSION && version !== VERSION_WITHOUT_SCHEDULES)
+  if (version < VERSION_WITHOUT_SCHEDULES)
     throw new EncodingError(
-      `the session table of the snapshot has format version ${version}; this build reads version ${VERSION_WITHOUT_SCHEDULES} or ${VERSION}`,
+      `the session table of the snapshot has format version ${version}; this build reads version ${VERSION_WITHOUT_SCHEDULES} to ${VERSION}`,
     );
   await reader.need(HEADER_BYTES - 8);
   const neededVersion = reader.count();
@@ -373,8 +386,9 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
   }
   const sessions: Session[] = [];
   for (let i = 0; i < sessionCount; i += 1) sessions.push(await decodeSession(reader));
-  const schedules = version === VERSION ? await decodeSchedules(reader) : [];
-  return { neededVersion, time, sessions, skippedFrom, entriesWithoutEffect: skipped, schedules };
+  const schedules = version > VERSION_WITHOUT_SCHEDULES ? await decodeSchedules(reader) : [];
+  const format = version === VERSION ? 1 : 0;
+  return { neededVersion, format, time, sessions, skippedFrom, entriesWithoutEffect: skipped, schedules };
 }
 
 async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {

@@ -181,10 +181,15 @@ export class Operators {
   }
 }
 
-export function isMembershipOperation(name: OperationName): name is MembershipOperationName {
+function isMembershipOperation(name: OperationName): name is MembershipOperationName {
   return MEMBERSHIP_OPERATION_NAMES.some((each) => each === name);
 }
 
 function isOneOf(error: unknown, kinds: readonly (new (...args: never[]) => Error)[]): boolean {
   return kinds.some((kind) => error instanceof kind);
+}
+
+/** True for the operations and faults that make the operators add or remove a server. */
+export function changesMembers(name: string): boolean {
+  return name === "bit rot" || [...MEMBERSHIP_OPERATION_NAMES, "retirement"].includes(name);
 }

@@ -4,7 +4,7 @@ import type { NodeOptions, SnapshotPolicy } from "../../engine/options.js";
 import type { SessionLimits } from "../../store/sessions/session-table.js";
 import type { LinkFaults } from "../../transport/memory.js";
 import { FAULT_NAMES, type FaultName } from "./faults.js";
-import { OPERATION_NAMES, type OperationName } from "./operators.js";
+import { changesMembers, OPERATION_NAMES, type OperationName } from "./operators.js";
 
 export type Range = readonly [number, number];
 
@@ -126,6 +126,7 @@ export function planOf(seed: number): SimulationPlan {
   // for clock drift and clock jumps.
   const margin = leaseDriftMargin - granularityMs / electionTimeoutMinMs;
   const areLeasesSafe = margin > 0 && dice.chance(0.6);
+  const hasRollouts = new Dice(seed, "has rollouts").chance(0.15);
   const drift = 0.9 * (margin / (2 - margin));
   return {
     link: {
@@ -142,18 +143,18 @@ export function planOf(seed: number): SimulationPlan {
     // If `areLeasesSafe`, clock drift uses at most 90 % of `margin`, and a jump at most 5 %. A clock jumps at most once
     // per lease, so drift and jump together stay within `margin`.
     clockJumpMs: areLeasesSafe ? [0, 0.05 * margin * electionTimeoutMinMs] : [1, dice.pick([100, 3000])],
-    faults: FAULT_NAMES.filter(() => dice.chance(0.6)),
+    faults: FAULT_NAMES.filter((name) => dice.chance(0.6) && !(hasRollouts && changesMembers(name))),
     faultGapMs: [0, 2 * faultGapMs],
     schedule: [],
     maxPayloadBytes: new Dice(seed, "frames").chance(0.3) ? 900 : null,
     callGapMs: [dice.between([1, 5]), dice.between([5, 60])],
     maxBurst: dice.pick([1, 3, 10, 40]),
     readShare: dice.between([0.1, 0.6]),
-    ...operationsOf(seed),
+    ...operationsOf(seed, hasRollouts),
     ...workloadOf(seed),
     ...electionsOf(seed),
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
-    hasRollouts: new Dice(seed, "rollouts").chance(0.6),
+    hasRollouts,
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
     node: {
       electionTimeoutMinMs,
@@ -176,6 +177,7 @@ export function planOf(seed: number): SimulationPlan {
 
 function operationsOf(
   seed: number,
+  hasRollouts: boolean,
 ): Pick<SimulationPlan, "snapshot" | "operations" | "operationGapMs" | "spareServers" | "hasPriorities"> {
   const dice = new Dice(seed, "operations");
   return {
@@ -183,7 +185,7 @@ function operationsOf(
       chunkBytes: dice.pick([100, 500, 1000]),
       chunkDelayMs: dice.chance(0.3) ? [0, 0] : [0, dice.between([1, 30])],
     },
-    operations: OPERATION_NAMES.filter(() => dice.chance(0.6)),
+    operations: OPERATION_NAMES.filter((name) => dice.chance(0.6) && !(hasRollouts && changesMembers(name))),
     operationGapMs: [dice.between([5, 50]), dice.between([100, 1000])],
     spareServers: dice.whole(1, 3),
     hasPriorities: dice.chance(0.2),

@@ -2,7 +2,7 @@ import type { NodeId } from "../../core/entry.js";
 import type { RaftEvent } from "../../core/events.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
-import { isMembershipOperation } from "./operators.js";
+import { changesMembers } from "./operators.js";
 import { Dice } from "./plan.js";
 import type { SimulatedServer } from "./server.js";
 
@@ -24,9 +24,10 @@ export class Rollouts {
 
   /** A rollout needs fixed members. Otherwise its last server might not be a member, and would hold nothing back. */
   get #isPlanned(): boolean {
-    const { plan, servers } = this.cluster;
-    const changesMembers = plan.operations.some((name) => name === "retirement" || isMembershipOperation(name));
-    return plan.hasRollouts === true && !changesMembers && servers.every(({ isFounder }) => isFounder);
+    const { hasRollouts, operations, faults, schedule } = this.cluster.plan;
+    return (
+      hasRollouts === true && ![...operations, ...faults, ...schedule.map(({ fault }) => fault)].some(changesMembers)
+    );
   }
 
   /** Restarts servers until `end` is called. Faults restart them, too. */
