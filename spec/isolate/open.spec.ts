@@ -57,6 +57,18 @@ describe("a thread of its own, which is the default", () => {
     expect(old.state.value).toBe(hasSnapshot ? 0 : 1);
   });
 
+  it("agrees on a new version of the reducer before the first action that needs it", async () => {
+    const counter = { node: { ...alone, dataDir }, reducer: (sum: number, by: number) => sum + by, initial: 0 };
+    const old = await openReplicated(counter);
+    await old.dispatch(1).finally(() => old.stop());
+    await using store = await openReplicated({ ...counter, version: 1, versionOf: (by) => (by < 0 ? 1 : 0) });
+    await store.dispatch(2);
+    expect(await store.node.upgrade()).toEqual({ machine: 0, format: 1 });
+    await store.dispatch(-5);
+    expect(store.metrics.value.versions?.agreed).toEqual({ machine: 1, format: 1 });
+    expect(store.state.value).toBe(-2);
+  });
+
   it("works with openReplicated", async () => {
     const store = await openReplicated<number, number>({
       node: { ...alone, dataDir },

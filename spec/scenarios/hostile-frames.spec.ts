@@ -81,7 +81,10 @@ describe("greetings", () => {
     bytes[4] = 1;
     const socket = await dialRaw(a.address);
     const answer = once(socket, "data");
-    expect(await provoke(socket, bytes)).toEqual({ from: null, reason: "protocol version 1; this build speaks 5" });
+    expect(await provoke(socket, bytes)).toEqual({
+      from: null,
+      reason: "protocol version 1; this build speaks 5; upgrade rxraft on the node with the lower number",
+    });
     expect((await answer).toString()).toBe("RXRF\x05\0\0"); // so the client learns that `a` speaks version 5
   });
 

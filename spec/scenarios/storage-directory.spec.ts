@@ -111,7 +111,7 @@ describe("data directories", () => {
     const file = join(path, "rxraft.json");
     const content = readFileSync(file, "utf8");
     writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 4'));
-    await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(/format 4.*newer rxraft: upgrade/);
+    await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(/format 4.*newer rxraft.*upgrade rxraft/);
     writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 2'));
     await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(
       /format 2.*older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster/,

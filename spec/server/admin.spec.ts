@@ -43,6 +43,14 @@ describe("the administration over HTTP", () => {
   });
   afterEach(() => http.close());
 
+  it("raises the format, or says which members hold it back", async () => {
+    expect((await post("/upgrade")).json).toEqual({ machine: 0, format: 1 });
+    http.node.upgrade = () => Promise.reject(new TimeoutError("upgrade", 1, { diagnosis: "c did not report it" }));
+    const reply = await post("/upgrade");
+    expect(reply.status).toBe(409);
+    expect(JSON.stringify(reply.json)).toMatch(/upgrade_held_back.*c did not report it/);
+  });
+
   it("GET /members lists the members with address, role and progress", async () => {
     expect(await http.json("/members")).toEqual({
       node: "a",

@@ -1,3 +1,4 @@
+import { FORMAT } from "../../lib/core/versions.js";
 import { msgpackCodec } from "../../lib/index.js";
 import {
   KV_LIMITS,
@@ -20,6 +21,14 @@ describe("KvMachine", () => {
       entry: { key: "a", value: bytes("two"), revision: 2 },
     });
     expect(await machine.query({ type: "get", key: "b" })).toEqual({ type: "entry", index: 2, entry: null });
+  });
+
+  it("applies nothing of a batch with a command of a newer rxraft, instead of refusing that command", async () => {
+    const machine = new KvMachine();
+    const newer = { type: "rename", format: FORMAT + 1 } as unknown as KvCommand;
+    const batch = [put("a", "one"), newer].map((command, at) => ({ index: at + 1, term: 1, command }));
+    expect(() => machine.apply(batch)).toThrow(expect.objectContaining({ name: "OutdatedError", index: 2 }) as Error);
+    expect(await machine.query({ type: "get", key: "a" })).toMatchObject({ entry: null });
   });
 
   it("deletes a key, and reports whether the key existed", () => {

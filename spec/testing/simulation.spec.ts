@@ -42,6 +42,23 @@ describe("a simulation", () => {
   });
 });
 
+test("no server stops applying while the state machine is upgraded and rolled back, one server at a time", async () => {
+  const notes: string[] = [];
+  const agreed = new Set<number>();
+  const tamper = (cluster: SimulatedCluster): void => {
+    const note = cluster.note.bind(cluster);
+    cluster.note = (text) => {
+      notes.push(text);
+      for (const { run } of cluster.servers) agreed.add(run?.node.metrics.value.versions?.agreed.machine ?? 0);
+      note(text);
+    };
+  };
+  const plan = { hasRollouts: true, faults: ["stop"], operations: ["snapshot", "transfer"] } as const;
+  for (const seed of [1, 2, 3]) await simulate({ seed, nodes: 3, turns: 1500, plan, tamper });
+  expect(notes).toContainEqual(expect.stringContaining("is rolled back"));
+  expect([...agreed]).toContain(1);
+});
+
 test("a node that stops answers the callers that wait for a slow snapshot", async () => {
   const snapshot = { chunkBytes: 100, chunkDelayMs: [1, 20] } as const;
   for (const seed of [1, 2, 4]) {

@@ -1,4 +1,5 @@
 import { crc32 } from "node:zlib";
+import { OutdatedError } from "../../../lib/base/errors.js";
 import type { Entry } from "../../../lib/core/entry.js";
 import {
   BLOCK_HEADER_BYTES,
@@ -96,7 +97,7 @@ describe("the state in a log record", () => {
       const view = new DataView(bytes.buffer);
       change(view);
       view.setUint32(0, crc32(bytes.subarray(4)));
-      expect(() => decodeState(bytes)).toThrow(/can't read the record/);
+      expect(() => decodeState(bytes)).toThrow(view.getUint8(4) === 9 ? OutdatedError : /can't read the record/);
     }
   });
 

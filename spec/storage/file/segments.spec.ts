@@ -2,9 +2,9 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import type { Entry } from "../../../lib/core/entry.js";
+import { Disk, POOL } from "../../../lib/storage/file/disk.js";
 import { readSegment, Segment } from "../../../lib/storage/file/segment.js";
 import { Segments } from "../../../lib/storage/file/segments.js";
-import { Disk, POOL } from "../../../lib/storage/file/disk.js";
 import { commands } from "../../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
 
@@ -28,7 +28,7 @@ describe("a log of several segments", () => {
     bytes.writeUInt32BE(crc32(bytes.subarray(4, 32)), 0);
     writeFileSync(file, bytes);
     await expect(readSegment(path, 1, POOL)).rejects.toThrow(
-      /log-0000000001 is a segment of version 2, .*; use the newer version of rxraft that wrote it$/,
+      /log-0000000001 has format 2, .*upgrade rxraft here to at least that release$/,
     );
     rmSync(path, { recursive: true });
   });

@@ -1,6 +1,5 @@
-import { Socket } from "node:net";
 import { once } from "node:events";
-import fc from "fast-check";
+import { Socket } from "node:net";
 import { ANOTHER_CLUSTER } from "../../../lib/core/identity.js";
 import { TcpTransport } from "../../../lib/transport/tcp.js";
 import {
@@ -13,6 +12,7 @@ import {
 } from "../../../lib/transport/tcp/greeting.js";
 import { defined } from "../../support/defined.js";
 import { dialRaw, first, RawServer, resealed } from "./raw-peer.js";
+import fc from "fast-check";
 
 const id = fc.stringMatching(/^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/);
 const greetings = fc.record({
@@ -75,7 +75,9 @@ describe("the greeting", () => {
     const other = encodeGreeting({ history: 0, clusterId: "test", from: "a", to: "b", refusal: "" });
     other[4] = 1;
     expect(() => readGreeting(other.subarray(0, 5))).toThrow(new OtherVersionError(1));
-    expect(new OtherVersionError(1).message).toBe("protocol version 1; this build speaks 5");
+    expect(new OtherVersionError(1).message).toBe(
+      "protocol version 1; this build speaks 5; upgrade rxraft on the node with the lower number",
+    );
     expect(encodeVersion().toString("latin1")).toBe("RXRF\x05\0\0");
   });
 
@@ -120,7 +122,11 @@ describe("a peer that speaks another version of the protocol", () => {
     const server = new RawServer("b", () => undefined, newer);
     const down = first(a.connections, ({ up }) => !up);
     a.setPeers(new Map([["b", await server.listen()]]));
-    expect(await down).toEqual({ peer: "b", up: false, error: "protocol version 7; this build speaks 5" });
+    expect(await down).toEqual({
+      peer: "b",
+      up: false,
+      error: "protocol version 7; this build speaks 5; upgrade rxraft on the node with the lower number",
+    });
     await server.close();
   });
 
@@ -131,7 +137,10 @@ describe("a peer that speaks another version of the protocol", () => {
     const closed = new Promise((resolve) => socket.once("close", resolve));
     socket.write(newer(encodeGreeting({ history: 0, clusterId: "test", from: "b", to: "a", refusal: "" })));
     expect(((await answer) as Buffer[])[0]?.toString("latin1")).toBe("RXRF\x05\0\0");
-    expect(await rejection).toEqual({ from: null, reason: "protocol version 7; this build speaks 5" });
+    expect(await rejection).toEqual({
+      from: null,
+      reason: "protocol version 7; this build speaks 5; upgrade rxraft on the node with the lower number",
+    });
     await closed;
   });
 });

@@ -1,0 +1,24 @@
+import { adviceOnVersions } from "../../lib/cli/upgrade-command.js";
+import { initialMetrics, type RaftMetrics } from "../../lib/events/metrics.js";
+
+const leader = (agreedFormat: number, heldBackBy: readonly string[] = []): RaftMetrics => ({
+  ...initialMetrics("a"),
+  role: "leader",
+  versions: { own: { machine: 0, format: 1 }, agreed: { machine: 0, format: agreedFormat }, heldBackBy },
+});
+
+describe("the status of an upgrade", () => {
+  it("names the members that hold it back", () => {
+    expect(adviceOnVersions([leader(0, ["b", "c"])])).toContain("Not upgraded yet, or silent: b, c.");
+  });
+
+  it("names the older nodes while one of them leads", () => {
+    const { versions: _, ...older } = leader(0);
+    expect(adviceOnVersions([older, initialMetrics("b")])).toContain("Not upgraded yet: a.");
+  });
+
+  it("says when `rxraft upgrade` is due, and nothing after it", () => {
+    expect(adviceOnVersions([leader(0)])).toContain("run `rxraft upgrade`");
+    expect(adviceOnVersions([leader(1)])).toBeNull();
+  });
+});
