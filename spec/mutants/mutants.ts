@@ -540,4 +540,11 @@ export const MUTANTS: readonly Mutant[] = [
     circumstances: BUSY_APPLICATIONS,
     expectedFailure: /follows from those before/,
   },
+  {
+    name: "forgets the incarnations of the outgoing voters in a joint configuration",
+    file: "lib/core/reconfiguration.ts",
+    edits: [["of [...configuration.voters, ...configuration.votersOutgoing])", "of configuration.voters)"]],
+    circumstances: JOINT_CONFIGURATIONS,
+    expectedFailure: /voters keep their incarnations/,
+  },
 ];

@@ -1,4 +1,5 @@
 import type { MembershipChange } from "../../lib/core/index.js";
+import { isAboutVersions } from "../../lib/engine/calls/upgrades.js";
 import type { NodeId, PeerMessage } from "../../lib/index.js";
 import { MemoryTransport } from "../../lib/transport/memory.js";
 import { defined } from "../support/defined.js";
@@ -70,7 +71,7 @@ describe("S80 a member that restarts with an empty disk", () => {
     await cluster.until(() => cluster.node("b").metrics.value.leaderId === "a");
     const forwarded: PeerMessage[] = [];
     cluster.network.intercept((_from, to, message) => {
-      if (message.type === "forwardRequest") forwarded.push(message);
+      if (message.type === "forwardRequest" && !isAboutVersions(message)) forwarded.push(message);
       return to === "b" ? "drop" : "deliver";
     });
     await cluster.advance(5_000);
@@ -119,6 +120,21 @@ describe("S80 a member that restarts with an empty disk", () => {
     await cluster.start("a");
     await cluster.advance(5_000);
     expect(wordsOf("a", "b", "c")).toEqual(["first second", "first second", "first second"]);
+  });
+
+  test("does not count for the old majority of a joint configuration that removes it", async () => {
+    await found();
+    cluster.network.intercept((_from, _to, { type }) => (type === "append" ? "drop" : "deliver"));
+    outcomeOf(cluster.node("a").changeMembership({ voters: ["a"] }));
+    await cluster.until(() => cluster.node("a").metrics.value.membership.effective.votersOutgoing.length > 0);
+    cluster.crash("c");
+    cluster.empty("b");
+    cluster.network.intercept(null);
+    await cluster.start("b");
+    await cluster.advance(10_000);
+    expect([votersOf("a"), cluster.node("a").metrics.value.leaderId]).toEqual(["abc", null]);
+    await cluster.start("c");
+    await cluster.until(() => votersOf("a") === "a");
   });
 
   test("votes again when its old disk is back", async () => {
