@@ -72,6 +72,9 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   NodeUnfit: { unfitReason: "storageStalled" },
   NodeFit: { unfitReason: null },
   StorageFreed: { isStorageFull: false },
+  VersionsChanged: {
+    versions: { own: { machine: 0, format: 0 }, agreed: { machine: 1, format: 1 }, heldBackBy: ["c"] },
+  },
   ApplyingStopped: { isOutdated: true },
   StorageStalled: { "counters.storageStalls": 1 },
   MessageRejected: { "counters.messagesRejected": 1 },
