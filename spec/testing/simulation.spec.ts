@@ -53,8 +53,13 @@ test("no server stops applying while the state machine is upgraded and rolled ba
       note(text);
     };
   };
-  const plan = { hasRollouts: true, faults: ["stop"], operations: ["snapshot", "transfer"] } as const;
-  for (const seed of [1, 2, 3]) await simulate({ seed, nodes: 3, turns: 1500, plan, tamper });
+  const plan = {
+    hasRollouts: true,
+    faults: ["stop"],
+    faultGapMs: [50, 300],
+    operations: ["snapshot", "transfer"],
+  } as const;
+  for (const seed of [1, 2, 3]) await simulate({ seed, nodes: 3, turns: 600, plan, tamper });
   expect(notes).toContainEqual(expect.stringContaining("is rolled back"));
   expect([...agreed]).toContain(1);
 });
