@@ -5,7 +5,7 @@ import { dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { listen, type ReadOptions } from "../base/call.js";
 import { nodeOf, type NodeOrStore } from "../base/check.js";
-import { messageOf, StorageError, TimeoutError } from "../base/errors.js";
+import { messageOf, OutdatedError, StorageError, TimeoutError } from "../base/errors.js";
 import { type CallSignal, type ExportedSnapshot, systemClock } from "../base/ports.js";
 import type { LogId } from "../core/entry.js";
 import { readTimeoutOf } from "../engine/calls/reads.js";
@@ -189,6 +189,7 @@ function parseHeader(file: string, line: string): BackupInfo {
     throw damaged(file);
   }
   const { version, last, takenAt, bytes } = header;
+  if (isCount(version) && version > VERSION) throw new OutdatedError(VERSION, version, null, file);
   if (version !== VERSION)
     throw new StorageError(
       "backup",

@@ -99,7 +99,8 @@ export class ReplicatedStore<S, A, R = never> {
     this.reduced = reduced;
     this.machine = machine;
     this.actionCodec = actionCodec;
-    this.session = new StoreSession(node, { clock, requestTimeoutMs, maxPendingBytes, maxPendingProposals });
+    const { format = 0 } = reduced;
+    this.session = new StoreSession(node, { clock, requestTimeoutMs, maxPendingBytes, maxPendingProposals, format });
     const shown = new BehaviorSubject(reduced.current.value);
     // The node resets the state machine before it restores a snapshot. The reset emits the initial state with index 0.
     // The filter drops this emission, because subscribers must never see an older state.
@@ -122,6 +123,7 @@ export class ReplicatedStore<S, A, R = never> {
    * reducer changed the old state. `cause` is the exception.
    * @throws {ResultLostError} if `result` threw or returned no plain data: the action has taken effect.
    * @throws {OutdatedError} if the cluster needs a higher `version` than this node has: the action has no effect.
+   * @throws {ConfigError} if `versionOf` returns no whole number up to `version`: the action has no effect.
    * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
    * @throws {EncodingError} if the action is not plain data: it has no effect.
    * @throws {CommandTooLargeError} if the encoded action is too long for `maxCommandBytes`: it has no effect.

@@ -153,6 +153,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   NodeFit: {},
   StorageFreed: {},
   DataMigrated: { fromFormat: 2, entries: 9, keptIn: "data/a/before-migration" },
+  VersionsChanged: { agreed: { machine: 1, format: 1 }, heldBackBy: ["c"] },
   ApplyingStopped: { version: 1, neededVersion: 2, index: 7 },
   StorageStalled: { ms: 700 },
   CorruptionDetected: { where: "log", action: "stopped" },

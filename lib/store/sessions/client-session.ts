@@ -11,6 +11,7 @@ import {
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
 import { DEFAULT_LIMITS, type NodeLimits } from "../../engine/options.js";
+import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "../pending-bytes.js";
@@ -95,6 +96,8 @@ interface SessionSettings {
   readonly maxWaiting: number;
   /** The option that raises `maxWaiting`, for the OverloadedError. */
   readonly maxWaitingOption: string;
+  /** The format of rxraft that the commands get, once the cluster has agreed on it. Default 0. */
+  readonly format?: number;
 }
 
 async function open<C, R>(
@@ -145,6 +148,7 @@ export class ClientSession<C, R> {
   private readonly keepAlive: KeepAlive;
   private readonly pendingBytes: PendingBytes;
   private readonly stopFollowing: () => void;
+  private isFormatAgreed = false;
   private closing: Promise<void> | null = null;
 
   constructor(private readonly parts: ClientSessionParts<C, R>) {
@@ -196,6 +200,10 @@ export class ClientSession<C, R> {
   async send(command: C, limits: Limits): Promise<Applied<R>> {
     const { session, clock, node, retrier } = this.parts;
     if (this.currentState !== "open") throw new SessionExpiredError(session, this.currentState);
+    // Wait before the command has a sequence number. With one, it would hold up the commands that need no new version.
+    const agreeing = internalsOf(node.metrics)?.whenAgreed?.({ type: "plain", command }, limits) ?? null;
+    if (agreeing !== null) await agreeing;
+    if (this.state !== "open") throw new SessionExpiredError(session, this.state);
     const sequence = this.window.take() ?? (await this.waitForSequence(limits));
     let builtAt = 0;
     try {
@@ -203,7 +211,8 @@ export class ClientSession<C, R> {
         builtAt = clock.now();
         const { ackedThrough } = this.window;
         const wallTime = clock.wallTime();
-        return node.propose({ type: "command", session, sequence, ackedThrough, wallTime, command }, attempt);
+        const built = { type: "command", session, sequence, ackedThrough, wallTime, command } as const;
+        return node.propose(this.mayUseFormat() ? { ...built, format: 1 } : built, attempt);
       }, limits);
       const applied = this.appliedFrom(retried, limits);
       this.keepAlive.noteActive(builtAt);
@@ -234,6 +243,12 @@ export class ClientSession<C, R> {
   /** Called when the node has stopped or failed. The session then sends no more keep-alives. */
   handleNodeEnd(): void {
     this.keepAlive.stop();
+  }
+
+  private mayUseFormat(): boolean {
+    const { format = 0, node } = this.parts;
+    this.isFormatAgreed ||= format > 0 && (node.metrics.value.versions?.agreed.format ?? 0) >= format;
+    return this.isFormatAgreed;
   }
 
   private async finish(limits: Limits): Promise<void> {
@@ -303,6 +318,7 @@ interface StoreSessionSettings extends Pick<
   "requestTimeoutMs" | "maxPendingBytes" | "maxPendingProposals"
 > {
   readonly clock: Clock;
+  readonly format?: number;
 }
 
 /**

@@ -2,6 +2,7 @@ import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
+import { checkCommandFormat, hasNewerFormat } from "../../base/formats.js";
 import {
   type Codec,
   type Committed,
@@ -10,8 +11,11 @@ import {
   type MachineNotice,
   prepareCommand,
   type StateMachine,
+  type Versioning,
 } from "../../base/ports.js";
 import type { LogIndex, Term } from "../../core/entry.js";
+import { FORMAT } from "../../core/versions.js";
+import { commandVersions } from "./command-versions.js";
 import { applyToSchedules, isScheduleName, type ScheduleCommand, type ScheduleProgress } from "./schedule-table.js";
 import { type CachedResult, decodeTable, encodeTable, type SessionLimits, SessionTable } from "./session-table.js";
 
@@ -23,18 +27,22 @@ export const DEFAULT_SESSION_LIMITS: SessionLimits = Object.freeze({
 
 const LIMITS = ["sessionTimeoutMs", "maxSessions", "maxResultsPerSession"] as const;
 
-export interface SessionMachineOptions<R> extends Partial<SessionLimits> {
+export interface SessionMachineOptions<R, C = never> extends Partial<SessionLimits> {
   /**
    * Turns the results of commands into bytes and back. The cluster stores each result in case its command is retried.
    * Snapshots contain the stored results.
    */
   readonly resultCodec: Codec<R>;
   /**
-   * The version of the state machine, a whole number. The node adds its version to every command that it proposes. When
-   * a node reaches a command with a higher version than its own, it stops applying entries and reports an
-   * `OutdatedError`. Default 0.
+   * The version of the state machine, a whole number. When a node reaches a command with a higher version than its own,
+   * it stops applying entries and reports an `OutdatedError`. Default 0.
    */
   readonly version?: number;
+  /**
+   * Returns the lowest `version` that applies a command correctly. `propose` waits until every member has that version.
+   * Without this function, every command gets this node's `version`, and nothing waits.
+   */
+  readonly versionOf?: ((command: C) => number) | undefined;
 }
 
 /** A state machine that `withSessions` has extended with client sessions. */
@@ -45,6 +53,8 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
   A
 > {
   readonly notices: Observable<MachineNotice>;
+  /** If you wrap this machine, your wrapper must forward this, too. Otherwise nothing waits for a new version. */
+  readonly versioning?: Versioning<SessionCommand<C>>;
   /**
    * Adds this node's session limits to an `openSession` command, and this node's `version` to a `command` or `plain`
    * command. If you wrap this machine, your wrapper must forward calls to `prepare`.
@@ -81,13 +91,14 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
  */
 export function withSessions<C, R, Q = never, A = never>(
   machine: StateMachine<C, R, Q, A>,
-  options: SessionMachineOptions<R>,
+  options: SessionMachineOptions<R, C>,
 ): SessionMachine<C, R, Q, A> {
-  refuseUnknownOptions(options, ["resultCodec", "version", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
+  refuseUnknownOptions(options, ["resultCodec", "version", "versionOf", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
   const { resultCodec, version = 0 } = options;
   if (!isCount(version))
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
-  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version);
+  const stampOf = commandVersions(version, options.versionOf);
+  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf);
   // If `machine` has no `query` method, the new state machine must have no `query` method either.
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }
@@ -113,6 +124,7 @@ type Verdict<R> =
 
 class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   readonly notices: Observable<MachineNotice>;
+  readonly versioning: Versioning<SessionCommand<C>>;
   private readonly noticed = new Subject<MachineNotice>();
   private table: SessionTable;
 
@@ -121,7 +133,9 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     private readonly resultCodec: Codec<R>,
     private readonly limits: SessionLimits,
     private readonly version: number,
+    private readonly stampOf: ((command: C) => number) | null,
   ) {
+    this.versioning = { version, neededFor: (command) => this.neededFor(command) };
     this.notices = this.noticed.asObservable();
     this.table = this.emptyTable();
   }
@@ -135,10 +149,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 
   prepare(command: SessionCommand<C>): SessionCommand<C> {
-    const { limits, machine, version } = this;
+    const { limits, machine } = this;
+    if (hasNewerFormat(command))
+      throw new EncodingError("the command has a `format` that would stop every node; leave this field to rxraft");
     if (!isSessionCommand(command)) return command;
     if (command.type === "openSession") return { ...command, ...limits };
     if (!("command" in command)) return command;
+    const version = this.stampOf?.(command.command) ?? this.version;
     const prepared = { ...command, command: prepareCommand(machine, command.command) };
     return version === versionOf(prepared) ? prepared : { ...prepared, version };
   }
@@ -146,8 +163,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   apply(
     batch: readonly Committed<SessionCommand<C>>[],
   ): readonly SessionResult<R>[] | Promise<readonly SessionResult<R>[]> {
-    const newer = batch.find(({ command }) => versionOf(command) > this.version);
-    if (newer !== undefined) throw new OutdatedError(this.version, versionOf(newer.command), newer.index);
+    for (const { index, command } of batch) {
+      checkCommandFormat(command, index);
+      if (versionOf(command) > this.version) throw new OutdatedError(this.version, versionOf(command), index);
+    }
     const inner: Committed<C>[] = [];
     const verdicts = batch.map((entry) => this.judge(entry, inner));
     if (inner.length === 0) return this.conclude(verdicts, inner, []);
@@ -188,6 +207,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     return this.machine.reset();
   }
 
+  /** A version that an applied command has used needs no agreement: an older member has stopped at that command. */
+  private neededFor(command: SessionCommand<C>): number {
+    if (this.stampOf === null || !isSessionCommand(command) || !("command" in command)) return 0;
+    const version = this.stampOf(command.command);
+    return version > this.table.neededVersion ? version : 0;
+  }
+
   /**
    * Applies the next entry of the log to the sessions. If the entry has a new command for the inner machine, adds the
    * command to `inner`, the batch that the inner machine will apply.
@@ -197,6 +223,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const { index, term, command } = entry;
     if (!isSessionCommand(command)) return this.refuse(index, "malformed"); // a client may have sent anything
     table.neededVersion = Math.max(table.neededVersion, versionOf(command));
+    if (command.type === "command" && command.format === 1) table.format = 1;
     if (hasTime(command)) table.advanceTime(command.wallTime, index);
     switch (command.type) {
       case "openSession": {
@@ -212,12 +239,12 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
         table.close(command.session, index);
         return { type: "closed" };
       case "plain":
-        inner.push(innerEntry(entry, command));
+        inner.push(innerEntry(entry, command, table.format));
         return { type: "first", entry, record: null, position: inner.length - 1 };
       case "command": {
         const admission = table.admit(command.session, command.sequence, command.ackedThrough, index, term);
         if (admission.kind === "first") {
-          inner.push(innerEntry(entry, command));
+          inner.push(innerEntry(entry, command, table.format));
           return { type: "first", entry, record: admission.result, position: inner.length - 1 };
         }
         if (admission.kind !== "again") return this.refuse(index, admission.kind);
@@ -296,8 +323,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 function innerEntry<C>(
   { index, term }: Committed<unknown>,
   { command, isUnchecked }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+  format: number,
 ): Committed<C> {
-  return isUnchecked === true ? { index, term, command, isUnchecked } : { index, term, command };
+  const entry = format === 0 ? { index, term, command } : { index, term, command, format };
+  return isUnchecked === true ? { ...entry, isUnchecked } : entry;
 }
 
 function hasTime<C>(command: SessionCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
@@ -344,6 +373,11 @@ export type SessionCommand<C> =
       readonly ackedThrough: number;
       readonly wallTime: number;
       readonly version?: number;
+      /**
+       * The format of rxraft by whose rules this command and all later ones are applied.
+       * @internal
+       */
+      readonly format?: 1;
       /** @internal */
       readonly isUnchecked?: true;
       readonly command: C;
@@ -454,6 +488,7 @@ function isTime(value: unknown): value is number {
  *   openSchedule  6  slot  name…
  *   startSlot     7  slot  attempt  term  name…
  *   finishSlot    8  slot  name…
+ *   command       9  like 2, with `format` 1
  *
  * A `command` or `plain` with `isUnchecked` (see `Committed`) adds 128 to its first byte. A build that doesn't know the
  * mark can't decode such an entry, so it stops instead of applying the action by other rules.
@@ -468,7 +503,9 @@ const KINDS = [
   "openSchedule",
   "startSlot",
   "finishSlot",
+  "command",
 ] as const;
+const COMMAND_OF_FORMAT_1 = 9;
 const FIELDS = {
   openSession: ["wallTime", ...LIMITS],
   command: ["wallTime", "session", "ackedThrough", "sequence", "version"],
@@ -502,7 +539,8 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       const bytes = new Uint8Array(headBytes + (payload?.length ?? 0));
       const view = new DataView(bytes.buffer);
       const isUnchecked = "command" in command && command.isUnchecked === true;
-      bytes[0] = 1 + KINDS.indexOf(command.type) + (isUnchecked ? UNCHECKED : 0);
+      const hasFormat = command.type === "command" && command.format === 1;
+      bytes[0] = (hasFormat ? COMMAND_OF_FORMAT_1 : 1 + KINDS.indexOf(command.type)) + (isUnchecked ? UNCHECKED : 0);
       fields.forEach((field, i) =>
         view.setFloat64(1 + 8 * i, (command as unknown as Readonly<Record<string, number>>)[field] ?? NaN),
       );
@@ -512,6 +550,10 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     decode(bytes) {
       const first = bytes[0] ?? 0;
       const type = KINDS[(first % UNCHECKED) - 1];
+      if (type === undefined && first > 0) {
+        const cause = new OutdatedError(FORMAT, FORMAT + 1, null, "the command");
+        throw new EncodingError("the bytes are not a session command that this rxraft knows", { cause });
+      }
       const fields: readonly string[] = type === undefined ? [] : FIELDS[type];
       const headBytes = 1 + 8 * fields.length;
       const hasPayload = type === "command" || type === "plain";
@@ -526,6 +568,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       });
       if (first > UNCHECKED && !hasPayload) throw new EncodingError("the bytes are not a session command");
       if (first > UNCHECKED) command["isUnchecked"] = true;
+      if (first % UNCHECKED === COMMAND_OF_FORMAT_1) command["format"] = 1;
       if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
       const isNewer = Number(command["version"]) > version;
       if (hasPayload) command["command"] = isNewer ? undefined : inner.decode(bytes.subarray(headBytes));

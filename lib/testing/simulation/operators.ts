@@ -188,3 +188,8 @@ function isMembershipOperation(name: OperationName): name is MembershipOperation
 function isOneOf(error: unknown, kinds: readonly (new (...args: never[]) => Error)[]): boolean {
   return kinds.some((kind) => error instanceof kind);
 }
+
+/** True for the operations and faults that make the operators add or remove a server. */
+export function changesMembers(name: string): boolean {
+  return name === "bit rot" || [...MEMBERSHIP_OPERATION_NAMES, "retirement"].includes(name);
+}
