@@ -94,10 +94,13 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
 }
 
 function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | number | null }): VNode {
+  const text = typeof value === "number" ? count(value) : (value ?? "–");
+  // After a recovery, an index has 15 digits. They don't fit, and only the last ones differ between the nodes.
+  const isLong = typeof value === "number" && value >= 1e10;
   return (
     <div title={GLOSSARY[name]}>
       <dt>{name}</dt>
-      <dd>{typeof value === "number" ? count(value) : (value ?? "–")}</dd>
+      <dd title={isLong ? text : undefined}>{isLong ? `…${text.slice(-7)}` : text}</dd>
     </div>
   );
 }

@@ -38,13 +38,19 @@ export function seriesOf(history: History, { fromMs, toMs }: Span): Series {
     // Count only the growth of the cluster's highest commit index. A lagging node's commit index also grows while the
     // node catches up, but those entries are not new writes.
     const committed = Math.max(0, ...[...before.values()].map((then) => then.committed.index));
+    // Indexes of two histories can't be compared: a recovery or a restore skips trillions of them.
+    const histories = new Set([...before.values(), ...after.values()].map(historyOf).filter((id) => id !== 0));
     const writes = Math.max(0, ...pairs.map(({ now }) => now.committed.index - committed));
     series.timesMs.push(timeMs);
-    series.writes.push(committed > 0 && pairs.length > 0 ? writes / seconds : null);
+    series.writes.push(committed > 0 && pairs.length > 0 && histories.size <= 1 ? writes / seconds : null);
     series.reads.push(pairs.length > 0 ? growth(({ counters }) => counters.readsServed) / seconds : null);
     series.commitMs.push(mean("commit"));
     series.diskMs.push(mean("append"));
     before = after;
   }
   return series;
+}
+
+function historyOf({ membership }: RaftMetrics): number {
+  return membership.effective.identity?.history ?? 0;
 }

@@ -20,6 +20,7 @@ import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
 import type { Proposal } from "./calls/proposals.js";
 import type { PendingRead } from "./calls/reads.js";
 import { Engine } from "./engine.js";
+import { jumpIfDue } from "./jump.js";
 import { leave } from "./leave.js";
 import type { NodeOptions, ResolvedOptions } from "./options.js";
 import type { TurnObserver } from "./turn-loop.js";
@@ -53,7 +54,8 @@ export class LocalBackend implements Backend {
     this.state = "open";
     try {
       const identity = { clusterId: resolved.clusterId, nodeId: resolved.core.id };
-      const { state, outdated } = await recover(parts.storage, parts.stateMachine, identity, clock);
+      const { state: stored, outdated } = await recover(parts.storage, parts.stateMachine, identity, clock);
+      const state = await jumpIfDue(parts, stored, outdated);
       await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({
         ...parts,

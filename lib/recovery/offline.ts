@@ -13,13 +13,15 @@ import {
   type NodeInfo,
 } from "../core/configuration.js";
 import { type Incarnation, isValidId, type NodeId, type Term } from "../core/entry.js";
+import { jumpMarker } from "../core/index-jump.js";
 import { type NewNode, planChange } from "../core/membership.js";
 import { withMove } from "../core/move.js";
 import { FileStorage } from "../storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../storage/file/directory.js";
-import { oldDataFolder, prepareReplacement } from "../storage/file/replacement.js";
+import { prepareReplacement } from "../storage/file/replacement.js";
 import { parseAddress } from "../transport/tcp/options.js";
 import { openBackup } from "./backup.js";
+import { historyStart } from "./history-start.js";
 
 /** The log is copied in parts of this size. */
 const COPY_BYTES = 4 << 20;
@@ -97,6 +99,9 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * The new cluster gets a new random id, called its "history". It therefore refuses nodes that still have the old
  * cluster's data. This node becomes the only voter. The other members rejoin when they start with empty directories.
  *
+ * Terms and indexes go on above all that the old cluster can have used. For that, the node replaces its log with a
+ * snapshot at its next start.
+ *
  * The old data is kept in a folder inside `dataDir`. The switch to the new data is atomic, even if the process crashes.
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {CorruptLogError} if the data of this node is damaged.
@@ -111,7 +116,6 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
     if (!Object.hasOwn(old.nodes, id))
       throw new StorageError("recover", `the log of ${id} does not list ${id} as a member; use another node's data`);
     const configuration = newHistory(old, id, state.incarnation);
-    const term = termAfter(state.hardState.term);
     const statement = [
       `Node ${id} in ${dataDir} begins a new history as the only voter.`,
       `Its log ends with entry ${state.lastLog.index} of term ${state.lastLog.term}.`,
@@ -119,13 +123,16 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
       `If a majority of ${old.voters.join(", ")} can start with their data, start them instead: that loses nothing.`,
       "Otherwise stop all nodes, and recover only the node whose last entry has the highest term. If several tie, choose the one with the highest entry number.",
       ...howOthersJoin(configuration),
-      `The old data of ${id} is kept in ${oldDataFolder(dataDir, term)}.`,
+      `The old data of ${id} is kept in ${join(dataDir, "before-recovery-…")}.`,
     ];
     if (!(await confirm(statement.join("\n")))) return false;
-    await prepareReplacement(dataDir, term, (folder) =>
+    const start = historyStart({ index: state.lastLog.index + 1, term: state.hardState.term }, Date.now());
+    const marker = jumpMarker(state.lastLog.index + 1, configuration, start);
+    await prepareReplacement(dataDir, start.term, (folder) =>
       withStorage(folder, identity, async (copy) => {
-        await setTerm(copy, state, term);
+        await setTerm(copy, state, start.term);
         await copyData(storage, state, copy, configuration);
+        await copy.append({ id: 0, hardState: null, truncateAfter: null, entries: [marker] });
       }),
     );
     return true;
@@ -203,8 +210,11 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   await withStorage(dataDir, { clusterId, nodeId: id }, async (storage, state) => {
     requireEmpty(dataDir, state); // the node may have run while `confirm` waited
     const configuration = newHistory({ ...NO_CONFIGURATION, voters: [id, ...others], nodes }, id, state.incarnation);
-    await setTerm(storage, state, termAfter(Math.max(last.term, state.hardState.term)));
-    await storage.saveSnapshot({ last, configuration, configurationIndex: last.index }, chunks, { replaceLog: true });
+    const start = historyStart({ index: last.index, term: Math.max(last.term, state.hardState.term) }, Date.now());
+    await setTerm(storage, state, start.term);
+    await storage.saveSnapshot({ last: start, configuration, configurationIndex: start.index }, chunks, {
+      replaceLog: true,
+    });
   });
   return true;
 }
@@ -233,18 +243,6 @@ function howOthersJoin({ learners }: Pick<Configuration, "learners">): string[] 
     `The other members (${learners.join(", ")}) join when they start with empty directories; move their old data aside.`,
     "Until they have caught up, new writes are on one disk only.",
   ];
-}
-
-/**
- * Chooses the first term of the recovered cluster. Applications use terms as fencing tokens, so the new term must
- * exceed every earlier term. `known`, the highest term in the recovered data, may be too low: the old cluster may have
- * held more elections, or the same backup may have been restored before.
- *
- * The new term is therefore the number of seconds since 2020. This exceeds all earlier terms as long as a cluster
- * averages less than one election per second. In case the clock is behind, the result is at least `known` + 1000.
- */
-function termAfter(known: Term): Term {
-  return Math.max(known + 1000, Math.floor((Date.now() - Date.UTC(2020, 0)) / 1000));
 }
 
 function setTerm(storage: Storage, { hardState }: RecoveredState, term: Term): Promise<void> {

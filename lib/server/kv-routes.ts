@@ -237,7 +237,10 @@ function expectationOf(ifMatch: string | undefined, ifNoneMatch: string | undefi
     throw badPrecondition(
       `If-Match names ${tags.length} revisions; at most ${KV_LIMITS.maxExpectedRevisions} are allowed`,
     );
-  const revisions = tags.filter((tag) => /^"[1-9]\d{0,14}"$/.test(tag)).map((tag) => Number(tag.slice(1, -1)));
+  const revisions = tags
+    .filter((tag) => /^"[1-9]\d{0,15}"$/.test(tag))
+    .map((tag) => Number(tag.slice(1, -1)))
+    .filter(Number.isSafeInteger);
   if (revisions.length > 0) return revisions;
   throw new HttpProblem(
     412,

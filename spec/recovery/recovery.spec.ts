@@ -82,7 +82,7 @@ describe("an interruption at any call of the file system", () => {
       const { term } = state.hardState;
       const isNew = term > before.hardState.term;
       seen.add(isNew);
-      expect(state.lastLog).toEqual(before.lastLog);
+      expect(state.lastLog).toEqual(isNew ? { index: before.lastLog.index + 1, term } : before.lastLog);
       expect(state.snapshot?.configuration.identity?.history !== before.snapshot?.configuration.identity?.history).toBe(
         isNew,
       );
@@ -96,7 +96,7 @@ describe("an interruption at any call of the file system", () => {
     for await (const { snapshot } of interrupted(removeData, () => restoreBackup(backup, ALONE))) {
       if (snapshot === null) await restoreBackup(backup, ALONE);
       const { lastLog, hardState } = await stateOf(dataDir);
-      expect(lastLog).toEqual(before.snapshot?.last);
+      expect(lastLog).toEqual({ index: 1000 * hardState.term, term: hardState.term });
       expect(hardState.term).toBeGreaterThan(before.hardState.term);
     }
   });
@@ -148,7 +148,7 @@ describe("recovery", () => {
       await restoreBackup(backup, ALONE).finally(() => now.mockRestore());
       terms.push((await stateOf(dataDir)).hardState.term);
     }
-    expect(terms).toEqual([220_924_800, 220_924_860]);
+    expect(terms).toEqual([220_924_800_000, 220_924_860_000]);
   });
 
   it("notices damaged addresses", async () => {

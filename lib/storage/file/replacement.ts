@@ -36,7 +36,7 @@ export async function prepareReplacement(
 }
 
 /** The folder that keeps the old data. It is a complete data directory. */
-export function oldDataFolder(directory: string, term: Term): string {
+function oldDataFolder(directory: string, term: Term): string {
   return join(directory, `before-recovery-${term}`);
 }
 
