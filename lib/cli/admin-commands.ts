@@ -7,6 +7,22 @@ import { EventTail, type SseMessage } from "./events-command.js";
 import { statusOf, survey } from "./status-command.js";
 import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
 
+export const initCommand: ClientCommand = {
+  name: "init",
+  arguments: "",
+  summary:
+    "Found a cluster whose nodes run with --founding manual. Ask the node whose id sorts first. Run it once, by hand: in a start script, it may found a second cluster.",
+  options: [],
+  examples: [["rxraft init --endpoint 10.0.0.1:8101", ""]],
+  run: async (context) => {
+    const { cluster } = context;
+    const done = await cluster.json<{ node: string; founded: boolean }>(cluster.anyNode("POST", "/init"));
+    const result = done.founded ? "has founded the cluster" : "belongs to a cluster already; nothing has changed";
+    print(context, done, () => `${done.node} ${result}`);
+    return EXIT.ok;
+  },
+};
+
 export const memberListCommand: ClientCommand = {
   name: "member list",
   arguments: "",

@@ -1,6 +1,8 @@
+import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 import { parseAddress, parseHosts, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
 import {
   campaignCommand,
+  initCommand,
   memberAddCommand,
   memberDemoteCommand,
   memberListCommand,
@@ -26,14 +28,13 @@ import {
   type ProcessContext,
 } from "./client-command.js";
 import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
-import { HttpClient } from "./http-client.js";
 import { eventsCommand } from "./events-command.js";
+import { HttpClient } from "./http-client.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
 import type { ServeFlags } from "./serve.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
-import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 
 /** The functions behind the commands. Each resolves with the exit code. */
 export interface Actions {
@@ -118,6 +119,12 @@ function serveCommand(): Command {
       parsed(parsePeers),
     )
     .addOption(new Option("--join", "join a cluster: a new node waits for `rxraft member add`").conflicts("peers"))
+    .addOption(
+      new Option(
+        "--founding <mode>",
+        "when empty nodes found the cluster of --peers: once all are up (auto, the default), or only at `rxraft init` (manual)",
+      ).choices(["auto", "manual"]),
+    )
     .option(
       "--listen <host:port>",
       "Raft address of this node (default: its address in --peers; required with --join)",
@@ -348,6 +355,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   getCommand,
   delCommand,
   listCommand,
+  initCommand,
   memberListCommand,
   memberAddCommand,
   memberRemoveCommand,

@@ -21,6 +21,7 @@ export interface ServeFlags {
   /** Every node of a new cluster. Without `peers`, a new node waits until it is added to a cluster. */
   readonly peers?: Readonly<Record<string, Peer>>;
   readonly join?: boolean;
+  readonly founding?: "auto" | "manual";
   /** The Raft address (`host:port`) on which this node listens. Default: this node's address in `peers`. */
   readonly listen?: string;
   readonly http: Address;
@@ -125,6 +126,7 @@ async function open(
     stopTimeoutMs: flags.stopTimeoutMs,
     onCreated,
     ...(peers === undefined ? {} : { peers: nodesOf(peers) }),
+    ...(flags.founding === undefined ? {} : { founding: flags.founding }),
     ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),
     ...(electionTimeoutMaxMs === undefined ? {} : { electionTimeoutMaxMs }),
     ...snapshotPolicyOf(flags),

@@ -49,7 +49,9 @@ export interface EventBodies {
    * - `silent`: founders that have not answered.
    * - `members`: nodes that belong to a cluster already. If that cluster lists this node, this node rejoins by itself.
    *   Otherwise it must be added to that cluster.
-   * - `disagreeing`: founders that have a different list of `peers`.
+   * - `disagreeing`: founders that have a different list of `peers`, or a different `founding`.
+   *
+   * The message also says if the node waits for `found()`, or has refused the cluster of a stranger.
    */
   FoundingDelayed: {
     readonly silent: readonly NodeId[];

@@ -165,7 +165,7 @@ function faultOf(term: Term, previous: LogId, entry: Entry): string | null {
   return null;
 }
 
-function isReadable(entry: Entry): boolean {
+export function isReadable(entry: Entry): boolean {
   try {
     decodeConfiguration(entry.payload);
     return true;

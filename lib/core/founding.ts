@@ -4,6 +4,7 @@ import { entriesChecksum, type Entry, type Incarnation, type NodeId } from "./en
 import { hashOf, introduce } from "./identity.js";
 import { advanceTerm, setLeader } from "./roles.js";
 import type { RaftState } from "./state.js";
+import { Strangers } from "./strangers.js";
 import type { FoundInput } from "./turn.js";
 
 /**
@@ -16,12 +17,17 @@ import type { FoundInput } from "./turn.js";
  * Empty disks don't prove that the cluster is new. For example, a cluster may grow from two founders to five members,
  * and then both founders may lose their data. To avoid founding a second cluster, founders first listen for one
  * election timeout (at most `MAX_LISTEN_MS`). If a request from an existing cluster arrives, they postpone the
- * founding.
+ * founding. That fails if the founders are cut off from their cluster. A manual founding closes this gap: it also needs
+ * a permission, which an operator gives once and which is never stored.
  */
 export interface Founding {
   readonly configuration: Configuration;
-  /** A hash of the ids of all founders. The founders compare their hashes to check that they have the same `peers`. */
+  /** A hash of the ids of all founders and of the mode. The founders compare their hashes to check that they agree. */
   readonly hash: number;
+  readonly isManual: boolean;
+  /** True during a call of `found()`. */
+  isPermitted: boolean;
+  readonly strangers: Strangers;
   /** The latest introduction received from each of the other founders. */
   readonly answers: Map<NodeId, FounderAnswer>;
   /** Until this time, this server only listens: it neither asks nor answers the other founders. */
@@ -53,22 +59,35 @@ const POSTPONED_TIMEOUTS = 5;
  * Begins to found a cluster. A server with data belongs to a cluster already, so it only reports how the option `peers`
  * differs from its stored members.
  */
-export function handleFound(raft: RaftState, { configuration }: FoundInput): void {
+export function handleFound(raft: RaftState, { configuration, isManual = false }: FoundInput): void {
   if (raft.log.last.index > 0) return reportDifferences(raft, configuration);
-  const hash = hashOf(configuration.voters.join());
+  const hash = hashOf(configuration.voters.join() + (isManual ? " manual" : ""));
   const { electionTimeoutMaxMs } = raft.options;
   // A sole founder does not wait. If it turns out to be a member of another cluster, `checkFoundedAlone` stops it.
-  const listenUntil = raft.now + (configuration.voters.length > 1 ? Math.min(electionTimeoutMaxMs, MAX_LISTEN_MS) : 0);
+  const listenUntil = raft.now + (configuration.voters.length > 1 ? listenMs(raft) : 0);
   const reportAt = listenUntil + electionTimeoutMaxMs;
   raft.founding ??= {
     configuration,
     hash,
+    isManual,
+    isPermitted: false,
+    strangers: new Strangers(),
     answers: new Map(),
     listenUntil,
     askAt: listenUntil,
     reportAt,
     reported: "",
   };
+}
+
+export function listenMs({ options }: RaftState): number {
+  return Math.min(options.electionTimeoutMaxMs, MAX_LISTEN_MS);
+}
+
+/** An old answer does not count, because its sender may have lost its data since. */
+export function freshAnswerOf(raft: RaftState, { answers }: Founding, id: NodeId): FounderAnswer | undefined {
+  const answer = answers.get(id);
+  return answer !== undefined && raft.now - answer.at < raft.options.electionTimeoutMaxMs ? answer : undefined;
 }
 
 /**
@@ -131,11 +150,7 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
   if (raft.now < founding.listenUntil) return;
   const { voters } = founding.configuration;
   const others = voters.filter((id) => id !== raft.id);
-  // An old answer does not count, because its sender may have lost its data since.
-  const answerOf = (id: NodeId): FounderAnswer | undefined => {
-    const answer = founding.answers.get(id);
-    return answer !== undefined && raft.now - answer.at < raft.options.electionTimeoutMaxMs ? answer : undefined;
-  };
+  const answerOf = (id: NodeId): FounderAnswer | undefined => freshAnswerOf(raft, founding, id);
   const silent = others.filter((id) => answerOf(id) === undefined);
   const members = others.filter((id) => (answerOf(id)?.history ?? 0) !== 0);
   const disagreeing = others.filter((id) => {
@@ -146,8 +161,12 @@ export function continueFounding(raft: RaftState, founding: Founding): void {
     return answer.founders === 0 ? voters.every((other) => id <= other) : answer.founders !== founding.hash;
   });
   const isComplete = silent.length + members.length + disagreeing.length === 0;
-  if (isComplete && others.every((id) => raft.id < id)) return found(raft, founding);
-  if (!isComplete && raft.now >= founding.reportAt) reportDelay(raft, founding, { silent, members, disagreeing });
+  const isHeldBack = founding.isManual && !founding.isPermitted;
+  // A server that follows a leader is about to join that leader's cluster, or to refuse it.
+  const isFree = raft.joinedHistory === 0;
+  if (isComplete && !isHeldBack && isFree && others.every((id) => raft.id < id)) return found(raft, founding);
+  if ((!isComplete || isHeldBack) && raft.now >= founding.reportAt)
+    reportDelay(raft, founding, { silent, members, disagreeing });
   if (raft.now < founding.askAt) return;
   founding.askAt = raft.now + raft.options.heartbeatIntervalMs;
   for (const id of others) introduce(raft, id, true);
@@ -161,8 +180,14 @@ function reportDelay(
 ): void {
   const message =
     "this node has no data, and founds a cluster only when all its `peers` answer and have no data either." +
+    (founding.isManual ? ` ${adviceForManual(founding)}.` : "") +
+    sentence(
+      "Refused, because their clusters have none of the other `peers` at the same address",
+      [...founding.strangers.refused.values()],
+      "if such a cluster is a stranger, correct this node's address there; if it is the right one, start this node without `peers`",
+    ) +
     sentence("No answer", founders.silent, "start them, or check their addresses") +
-    sentence("Different `peers`", founders.disagreeing, "give all founders the same list") +
+    sentence("Different `peers` or `founding`", founders.disagreeing, "give all founders the same list and mode") +
     sentence(
       "In a cluster already",
       founders.members,
@@ -172,6 +197,10 @@ function reportDelay(
   if (message === founding.reported) return;
   founding.reported = message;
   raft.emit({ type: "FoundingDelayed", term: raft.term, ...founders, message });
+}
+
+function adviceForManual({ configuration: { voters } }: Founding): string {
+  return `The founding is manual: if the cluster has never existed, run \`rxraft init\` or call found() on ${voters[0] ?? ""}; otherwise wait for its leader`;
 }
 
 /**

@@ -81,6 +81,7 @@ export type {
   DurableWrite,
   EntriesReadInput,
   FoundInput,
+  PermitFoundingInput,
   HaltInput,
   HardState,
   Input,

@@ -54,6 +54,7 @@ import {
   handleSnapshotStaged,
 } from "./snapshot.js";
 import { type CoreStatus, plainLogId, type RaftState, restore, type Restored, statusOf } from "./state.js";
+import { isFromStranger, noteConnection } from "./strangers.js";
 import { endTransfer, expireTransfer, handleTransfer } from "./transfer.js";
 import { emptyOutbox, type HaltInput, type Input, type PersistedInput, type TurnOutput } from "./turn.js";
 
@@ -290,6 +291,7 @@ function step(raft: RaftState, input: Input): void {
       return handleEntriesRead(raft, input);
     case "connection":
       if (!input.up) rescheduleElection(raft, input.peer);
+      if (raft.founding !== null) noteConnection(raft, raft.founding, input);
       return handleConnection(raft, input);
     case "snapshotSaved":
       return handleSnapshotSaved(raft, input);
@@ -319,6 +321,9 @@ function step(raft: RaftState, input: Input): void {
       return handleSuspended(raft, input.ms);
     case "found":
       return handleFound(raft, input);
+    case "permitFounding":
+      if (raft.founding !== null) raft.founding.isPermitted = input.isPermitted;
+      return;
     case "stopping":
       raft.isStopping = true;
       return;
@@ -330,6 +335,8 @@ function step(raft: RaftState, input: Input): void {
 }
 
 function receive(raft: RaftState, from: NodeId, message: RaftMessage): void {
+  const founding = raft.log.last.index === 0 ? raft.founding : null;
+  if (founding !== null && isFromStranger(raft, founding, from, message)) return;
   if (!admit(raft, from, message)) return;
   switch (message.type) {
     case "introduction":

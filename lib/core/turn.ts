@@ -32,6 +32,7 @@ export type Input =
   | PauseElectionsInput
   | SuspendedInput
   | FoundInput
+  | PermitFoundingInput
   | StoppingInput
   | HaltInput;
 
@@ -221,6 +222,14 @@ export interface SuspendedInput {
 export interface FoundInput {
   readonly type: "found";
   readonly configuration: Configuration;
+  /** True if the founding also needs a `permitFounding` input. Default false. */
+  readonly isManual?: boolean;
+}
+
+/** Gives or withdraws the permission that a manual founding needs. */
+export interface PermitFoundingInput {
+  readonly type: "permitFounding";
+  readonly isPermitted: boolean;
 }
 
 /**

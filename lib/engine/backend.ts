@@ -4,6 +4,7 @@ import type { CampaignInput, CompactInput, PauseElectionsInput, StepDownInput } 
 import type { AppliedLog } from "../events/committed.js";
 import type { Turn } from "../events/stream.js";
 import type { AdminRequest } from "./calls/admin-calls.js";
+import type { FoundRequest } from "./calls/found-calls.js";
 import type { Proposal } from "./calls/proposals.js";
 import type { PendingRead } from "./calls/reads.js";
 
@@ -22,7 +23,7 @@ export interface Backend {
   /** @param command the decoded payload. */
   propose(proposal: Proposal, signal: CallSignal | undefined, command: unknown): void;
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void;
-  /** Resolves with the result of `changeMembership`, `transferLeadership` or `takeSnapshot`. */
+  /** Resolves with the result of `changeMembership`, `transferLeadership`, `found` or `takeSnapshot`. */
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown>;
   tell(order: Order): void;
 
@@ -35,7 +36,7 @@ export interface Backend {
   leaseDeadline(term: Term): number;
 }
 
-export type BackendRequest = AdminRequest | { readonly type: "snapshot" };
+export type BackendRequest = AdminRequest | FoundRequest | { readonly type: "snapshot" };
 
 /** An input of the core that has no answer. */
 export type Order = StepDownInput | CampaignInput | PauseElectionsInput | CompactInput;

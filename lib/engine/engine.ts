@@ -11,6 +11,7 @@ import type { Turn } from "../events/stream.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
+import { FoundCalls } from "./calls/found-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
 import type { NodeContext } from "./context.js";
 import type { ResolvedOptions } from "./options.js";
@@ -58,6 +59,7 @@ export class Engine {
   readonly core: RaftCore;
   readonly calls: ClientCalls;
   readonly admin: AdminCalls;
+  readonly foundCalls: FoundCalls;
   readonly snapshots: SnapshotKeeper;
   /**
    * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
@@ -123,6 +125,7 @@ export class Engine {
     const node = { core, clock, storage, transport, stateMachine, commandCodec, limits, loop, fail };
     this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
+    this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
     this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
     this.sender = new SnapshotSender(node, resolved.core.electionTimeoutMaxMs);
@@ -158,8 +161,13 @@ export class Engine {
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
     if (founders !== null) {
+      // This input comes first, because the founding must learn of every connection.
+      this.loop.enqueue({
+        type: "found",
+        configuration: founders,
+        isManual: this.options.resolved.founding === "manual",
+      });
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
-      this.loop.enqueue({ type: "found", configuration: founders });
     }
     if (outdated !== null) this.stopApplying(outdated);
     this.loop.run();
@@ -222,6 +230,7 @@ export class Engine {
     const halted = [...this.loop.takeReports(), ...halt(core, now, reason)];
     this.calls.end(reason, cause);
     this.admin.end(reason === "stopped" ? "stopped" : "failed");
+    this.foundCalls.end(reason === "stopped" ? "stopped" : "failed");
     this.receiver.close();
     this.snapshots.close();
     publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
@@ -245,6 +254,7 @@ export class Engine {
     // together with the appends.
     if (output.messages.length > 0) transport.flush();
     this.admin.settle(output);
+    this.foundCalls.settle(output);
     for (const read of output.logReads) this.readLog(read);
     this.transferSnapshots(output, now);
     if (output.apply !== null) this.applier.apply(output.apply);

@@ -101,7 +101,8 @@ export class LocalBackend implements Backend {
   }
 
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown> {
-    const { admin, snapshots } = this.running();
+    const { admin, foundCalls, snapshots } = this.running();
+    if (request.type === "found") return foundCalls.found(request.timeoutMs, signal);
     if (request.type === "snapshot") return snapshots.take("manual");
     if (request.type === "transfer") return admin.transferLeadership(request.to, request.timeoutMs, signal);
     return admin.changeMembership(request.change, request, signal);

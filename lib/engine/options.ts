@@ -35,6 +35,12 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
    */
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
   /**
+   * When nodes with empty storage found a cluster of their `peers`. `auto`: as soon as all of them are up. `manual`:
+   * only during a call of `found()`, so that nodes which have lost their data never found a second cluster. Every node
+   * of the new cluster must have the same value. Default `auto`.
+   */
+  readonly founding?: "auto" | "manual";
+  /**
    * Decides when the node takes snapshots by itself. If the policy is null, only `takeSnapshot()` takes snapshots.
    * Default `DEFAULT_SNAPSHOT_POLICY`.
    */
@@ -126,6 +132,7 @@ export interface ResolvedOptions {
   readonly core: CoreOptions;
   readonly limits: NodeLimits;
   readonly snapshotPolicy: SnapshotPolicy | null;
+  readonly founding: "auto" | "manual";
   readonly clusterId: string;
   readonly runId: string;
 }
@@ -189,6 +196,7 @@ export const RANGES: Readonly<Record<keyof Numbers, readonly [number, number]>> 
 export const NODE_OPTIONS: readonly string[] = Object.keys({
   id: true,
   peers: true,
+  founding: true,
   storage: true,
   transport: true,
   stateMachine: true,
@@ -231,6 +239,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     core: { ...numbers, id: options.id, seed },
     limits: numbers,
     snapshotPolicy: options.snapshotPolicy === null ? null : policyOf(options.snapshotPolicy ?? {}),
+    founding: options.founding ?? "auto",
     clusterId: options.clusterId ?? "rxraft",
     runId: options.runId ?? randomUuid(),
   };
@@ -321,7 +330,7 @@ function fitToTransport<C, R, Q, A>(
 const ID_FORM = "1–64 characters from A–Z a–z 0–9 . _ -, starting with a letter or a digit";
 
 function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: ConfigProblem[]): void {
-  const { id, clusterId, runId, seed, peers } = options;
+  const { id, clusterId, runId, seed, peers, founding } = options;
   const check = (option: string, value: unknown, isValid: boolean, allowed: string): void => {
     if (!isValid) problems.push({ option, value, allowed });
   };
@@ -329,6 +338,7 @@ function checkIdentity<C, R, Q, A>(options: NodeOptions<C, R, Q, A>, problems: C
   check("id", id, isId(id), `${typeof id === "string" ? "" : "a text of "}${ID_FORM}${idAdvice}`);
   check("clusterId", clusterId, clusterId === undefined || isId(clusterId), ID_FORM);
   check("runId", runId, runId === undefined || isId(runId), ID_FORM);
+  check("founding", founding, [undefined, "auto", "manual"].includes(founding), '"auto" or "manual"');
   check("seed", seed, seed === undefined || Number.isSafeInteger(seed), "a whole number");
   for (const name of ["storage", "transport", "stateMachine", "commandCodec"] as const)
     check(name, options[name], isObject(options[name]), "an object that implements its interface");

@@ -28,7 +28,10 @@ export function diagnose(view: ClusterView): string {
     return `${leaderId === nodeId ? "this node" : leaderId} is the leader, but ${outage ?? `the cluster is slow; ${advice}`}`;
   }
   if (founding !== null) {
-    if (outage === null && founding.reported !== "") return `no leader, because ${founding.reported}`;
+    const hasMoreToSay = founding.isManual || founding.strangers.refused.size > 0;
+    if ((outage === null || hasMoreToSay) && founding.reported !== "") return `no leader, because ${founding.reported}`;
+    if (founding.isManual && !founding.isPermitted)
+      return "no leader, because this node has no data, and founds a cluster only during `rxraft init` or found()";
     const silent = others.filter((id) => !founding.answers.has(id));
     const wait = silent.length === 0 ? "retry shortly" : `no answer yet from ${listed(silent)}; start every peer`;
     return `no leader, because a new cluster is founded only when all its peers are running; ${outage ?? wait}`;

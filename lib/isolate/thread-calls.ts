@@ -120,6 +120,7 @@ export class ThreadCalls {
           : new ProposalIndeterminateError("fatalError", { cause: fault }),
       read: new StoppedError(state),
       snapshot: new StoppedError(state),
+      found: new StoppedError(state),
       changeMembership: new MembershipChangeError(`the node ${state}`, this.configuration(), "indeterminate"),
       transfer: new TransferError("aborted", `the node ${state}`),
     };

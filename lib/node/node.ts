@@ -177,6 +177,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     return this.backend.stalenessMs;
   }
 
+  async found(options: CallOptions = {}): Promise<boolean> {
+    const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
+    return this.running(options).ask({ type: "found", timeoutMs }, options.signal) as Promise<boolean>;
+  }
+
   async changeMembership(change: MembershipChange, options: MembershipOptions = {}): Promise<CommittedMembership> {
     const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs, MEMBERSHIP_OPTIONS);
     const { expected = null, force = false, signal } = options;

@@ -103,6 +103,18 @@ export interface RaftNode<C, R, Q = never, A = never> {
   readonly stalenessMs: number;
 
   /**
+   * Founds the cluster of `peers`, for nodes with `founding: 'manual'`. Call it once in the life of a cluster, on the
+   * peer whose id sorts first. Never call it at every start: after a loss of data, that may found a second cluster.
+   *
+   * The call waits until all peers answer and have no data. It resolves with true once the first entry is durable; the
+   * election follows. It resolves with false if this node belongs to a cluster already, or joins one meanwhile.
+   * @throws {ConfigError} if the node has no data, and has no `peers` or another peer's id sorts first.
+   * @throws {TimeoutError | StoppedError} or the signal's reason. No founding begins after that, but the first entry may
+   * be on its way to the disk. The call can be repeated.
+   */
+  found(options?: CallOptions): Promise<boolean>;
+
+  /**
    * Adds, removes, promotes or demotes any set of members in one call (joint consensus, paper §6). Resolves once the
    * final configuration is committed. Works on any member. The change begins only after earlier changes have ended and
    * a majority of the new voters is ready. A voter is ready if it answers the leader and has all entries that were

@@ -1,5 +1,12 @@
 import { pipeline } from "node:stream/promises";
-import { MembershipChangeError, messageOf, NotLeaderError, TransferError } from "../base/errors.js";
+import {
+  ConfigError,
+  MembershipChangeError,
+  messageOf,
+  NotLeaderError,
+  TimeoutError,
+  TransferError,
+} from "../base/errors.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
@@ -31,6 +38,18 @@ export const ADMIN_ROUTES: Routes = {
         expected === undefined ? options : { ...options, expected },
       );
       exchange.json(configurationReport(committed.index, committed.configuration));
+    }),
+  },
+  "/init": {
+    help: "POST: this node founds the cluster of its peers, if the founding is manual; only the peer whose id sorts first can",
+    POST: command(async (body, exchange, { node, limits }) => {
+      checked(body, {});
+      // Use half of `callTimeoutMs`, so that the reason for a delay arrives before the client gives up.
+      const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone };
+      const founded = await node.found(options).catch((error: unknown) => {
+        throw foundingProblemOf(error, node);
+      });
+      exchange.json({ node: node.id, founded });
     }),
   },
   "/transfer": {
@@ -100,6 +119,13 @@ export const ADMIN_ROUTES: Routes = {
       }),
   },
 };
+
+function foundingProblemOf(error: unknown, node: OpsNode): unknown {
+  if (error instanceof TimeoutError) return new HttpProblem(503, "founding_delayed", error.message);
+  if (!(error instanceof ConfigError)) return error;
+  const needs = error.problems.map(({ option, allowed }) => `${option} must be ${allowed}`).join("; ");
+  return new HttpProblem(421, "not_founder", `node ${node.id} can't found a cluster: ${needs}`);
+}
 
 function requireApplied(node: OpsNode): void {
   if (node.metrics.value.applied.index > 0) return;

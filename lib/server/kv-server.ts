@@ -18,6 +18,8 @@ interface KvServerOptions {
   readonly clusterId: string;
   /** Every node of a new cluster, including this node. Without `peers`, a new node waits until a cluster adds it. */
   readonly peers?: Readonly<Record<NodeId, NewNode>>;
+  /** `manual`: the cluster is founded only by `POST /init`. Default `auto`. */
+  readonly founding?: "auto" | "manual";
   /** The Raft address (`host:port`) on which this node listens. Default: this node's address in `peers`. */
   readonly listen?: string;
   /** TLS between the nodes. */

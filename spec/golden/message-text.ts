@@ -88,6 +88,8 @@ export function inputText(input: Input): string {
       return input.trouble ?? "the node has no trouble";
     case "pauseElections":
       return `${input.paused ? "pause" : "resume"} elections`;
+    case "permitFounding":
+      return input.isPermitted ? "found() is called" : "found() has ended";
     case "found":
       return `found ${membersText(input.configuration)}`;
     case "halt":

@@ -64,6 +64,7 @@ const CALLS = {
   read: (node, options) => node.read("all", options),
   changeMembership: (node, options) => node.changeMembership({ voters: ["a"] }, options),
   transferLeadership: (node, options) => node.transferLeadership(null, options),
+  found: (node, options) => node.found(options),
   takeSnapshot: (node, options) => node.takeSnapshot(options),
   exportSnapshot: (node, options) => node.exportSnapshot(options),
 } satisfies Record<string, (node: ListNode, options: CallOptions) => Promise<unknown>>;

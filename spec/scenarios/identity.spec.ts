@@ -80,7 +80,7 @@ describe("S80 a member that restarts with an empty disk", () => {
     expect(proposal.error).toMatchObject({ name: "NotLeaderError" });
   });
 
-  test("drops a read index when it forgets its cluster, because the index means nothing in another cluster", async () => {
+  test("rejects a waiting read when it forgets its cluster", async () => {
     await found();
     cluster.network.intercept((_from, to, { type }) => (to === "b" && type === "append" ? "drop" : "deliver"));
     cluster.empty("b");

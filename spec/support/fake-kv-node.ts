@@ -103,6 +103,10 @@ export class FakeKvNode implements KvNode {
     return to ?? "b";
   }
 
+  found(): Promise<boolean> {
+    return Promise.resolve(false);
+  }
+
   stepDown(): void {
     this.orders.push("stepDown");
   }

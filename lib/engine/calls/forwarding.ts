@@ -156,7 +156,7 @@ export class Forwarder {
     const payload = call.operation === "read" ? EMPTY_PAYLOAD : call.payload;
     const slot = this.pending.add({ leaderId, call, payload, onReply, sentAt: null });
     call.whenDone(() => this.forget(slot, "unanswered"));
-    if (call.operation === "read") return this.send(slot);
+    if (call.operation === "read" && core.founding === null) return this.send(slot);
     this.unsent.push(slot);
     this.sendWindow();
   }
@@ -174,6 +174,7 @@ export class Forwarder {
 
   /** Sends waiting requests, as far as `WINDOW_BYTES` allows. */
   sendWindow(): void {
+    if (this.node.core.founding !== null) return; // the leader may turn out to be a stranger (`core/strangers.ts`)
     while (this.sentBytes < WINDOW_BYTES && this.unsent.length > 0) this.send(this.unsent.shift() ?? 0);
   }
 
@@ -217,6 +218,7 @@ export class Forwarder {
     if (leaderId === this.knownLeader) return;
     this.knownLeader = leaderId;
     if (leaderId !== null) this.abandon((each) => each.leaderId !== leaderId && each.call.operation !== "admin");
+    else if (this.node.core.founding !== null) this.abandon(() => true); // the node has not joined that leader's cluster
   }
 
   /** Says why calls make no progress. */

@@ -105,6 +105,8 @@ export interface SimulationPlan {
   readonly threadShare?: number;
   /** True if every node runs jobs on schedules. Default false. */
   readonly hasSchedules?: boolean;
+  /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
+  readonly isFoundedManually?: boolean;
   readonly node: SimulatedNodeOptions;
 }
 
@@ -152,6 +154,7 @@ export function planOf(seed: number): SimulationPlan {
     ...electionsOf(seed),
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
+    isFoundedManually: new Dice(seed, "founding").chance(0.3),
     node: {
       electionTimeoutMinMs,
       // Thesis §9.3: the range of election timeouts must be wider than a round trip, or every election may end in a

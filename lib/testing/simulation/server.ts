@@ -11,6 +11,7 @@ import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
 import type { MemoryTransport } from "../../transport/memory.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
+import { foundByHand } from "./founding.js";
 import { machineOptions } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
 import { Process, ProcessStorage, ProcessTransport, wait } from "./process.js";
@@ -60,6 +61,8 @@ export class SimulatedServer {
   #transport: MemoryTransport | null = null;
   #jumpedAt = -Infinity;
   #hasRefusedToStart = false;
+  /** The other founders may all have left. The operator then follows the node's advice, and omits `peers`. */
+  #hasRefusedItsCluster = false;
   #runs = 0;
   #disks = 0;
   #isRetired = false;
@@ -158,6 +161,7 @@ export class SimulatedServer {
     cluster.note(`${runId} starts`);
     cluster.invariants.beginRun(id, { runId, delivery, metrics: () => node.metrics.value });
     this.#observe(run);
+    if (options.founding === "manual" && id === Object.keys(this.founders ?? {})[0]) foundByHand(run);
     run.node.start().then(
       () => {
         if (this.isDamaged) cluster.fail(new Error(`${runId} starts although its disk is corrupt`));
@@ -191,7 +195,8 @@ export class SimulatedServer {
       runId,
       clock: process,
       seed: this.dice.seedFor(runId),
-      ...(founders === null ? {} : { peers: founders }),
+      ...(founders === null || this.#hasRefusedItsCluster ? {} : { peers: founders }),
+      founding: cluster.plan.isFoundedManually === true ? "manual" : "auto",
       storage: new ProcessStorage(
         new MemoryStorage(disk),
         process,
@@ -254,6 +259,10 @@ export class SimulatedServer {
     run.node.events.subscribe({
       next: (event: RaftEvent) => {
         cluster.count("events", event.type);
+        if (event.type === "FoundingDelayed" && event.message.includes("start this node without `peers`")) {
+          this.#hasRefusedItsCluster = true;
+          this.crash("is restarted without peers");
+        }
         cluster.guard(() => cluster.invariants.observeEvent(id, event));
       },
       error: () => undefined, // the metrics have failed with the same error
