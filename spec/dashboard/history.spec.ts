@@ -1,3 +1,4 @@
+import { configurationOf } from "../../lib/core/configuration.js";
 import { framesOf } from "../../lib/dashboard/cluster.js";
 import { endOf, isEvent, sentenceOf, stateItem } from "../../lib/dashboard/facts.js";
 import { History } from "../../lib/dashboard/history.js";
@@ -126,6 +127,20 @@ describe("the history", () => {
   it("charts each write once, although every node commits it", () => {
     const series = seriesOf(historyOf(busyCluster(40, 100).events), { fromMs: START_MS + 2000, toMs: START_MS + 4000 });
     expect(series).toMatchObject({ writes: [10, 10], reads: [0, 0], commitMs: [4, 4], diskMs: [2, 2] });
+  });
+
+  it("charts no writes for the indexes that a new history skips", () => {
+    const cluster = busyCluster(20, 100);
+    const join = (node: string, history: number, index: number): void => {
+      const configuration = { ...configurationOf({ a: "a:1" }), identity: { history, incarnations: {} } };
+      const last = { index, term: 1 };
+      cluster.emit(node, "SnapshotInstalled", { last, lastLog: last, persisted: last, configuration });
+    };
+    join("a", 1, 20);
+    cluster.timeMs += 500;
+    join("b", 2, 2e14);
+    const { writes } = seriesOf(historyOf(cluster.events), { fromMs: START_MS + 2000, toMs: START_MS + 4000 });
+    expect(writes).toEqual([10, null]);
   });
 });
 
