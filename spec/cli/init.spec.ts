@@ -20,7 +20,7 @@ describe("rxraft init", () => {
       expect((await client.run("init", [], [url])).out).toContain("a belongs to a cluster already");
     } finally {
       client.close();
-      await rxraft.dispose();
+      rxraft.dispose();
     }
   });
 

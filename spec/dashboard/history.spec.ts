@@ -140,7 +140,7 @@ describe("the history", () => {
     cluster.timeMs += 500;
     join("b", 2, 2e14);
     const { writes } = seriesOf(historyOf(cluster.events), { fromMs: START_MS + 2000, toMs: START_MS + 4000 });
-    expect(writes).toEqual([10, null]);
+    expect(writes).toEqual([9, null]); // the writes at 2.1 to 2.9 s
   });
 });
 
