@@ -2,6 +2,7 @@ import { Command, CommanderError, InvalidArgumentError, Option } from "commander
 import { parseAddress, parseHosts, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
 import {
   campaignCommand,
+  initCommand,
   memberAddCommand,
   memberDemoteCommand,
   memberListCommand,
@@ -119,6 +120,12 @@ function serveCommand(): Command {
       parsed(parsePeers),
     )
     .addOption(new Option("--join", "join a cluster: a new node waits for `rxraft member add`").conflicts("peers"))
+    .addOption(
+      new Option(
+        "--founding <mode>",
+        "when empty nodes found the cluster of --peers: once all are up (auto, the default), or only at `rxraft init` (manual)",
+      ).choices(["auto", "manual"]),
+    )
     .option(
       "--listen <host:port>",
       "Raft address of this node (default: its address in --peers; required with --join)",
@@ -349,6 +356,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   getCommand,
   delCommand,
   listCommand,
+  initCommand,
   memberListCommand,
   memberAddCommand,
   memberRemoveCommand,

@@ -82,6 +82,7 @@ export type {
   DurableWrite,
   EntriesReadInput,
   FoundInput,
+  PermitFoundingInput,
   HaltInput,
   HardState,
   Input,

@@ -33,6 +33,7 @@ export type Input =
   | PauseElectionsInput
   | SuspendedInput
   | FoundInput
+  | PermitFoundingInput
   | StoppingInput
   | HaltInput;
 
@@ -232,6 +233,14 @@ export interface SuspendedInput {
 export interface FoundInput {
   readonly type: "found";
   readonly configuration: Configuration;
+  /** True if the founding also needs a `permitFounding` input. Default false. */
+  readonly isManual?: boolean;
+}
+
+/** Gives or withdraws the permission that a manual founding needs. */
+export interface PermitFoundingInput {
+  readonly type: "permitFounding";
+  readonly isPermitted: boolean;
 }
 
 /**

@@ -12,6 +12,7 @@ import type { Turn } from "../events/stream.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
 import { ClientCalls } from "./calls/client-calls.js";
+import { FoundCalls } from "./calls/found-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
 import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
 import type { NodeContext } from "./context.js";
@@ -61,6 +62,7 @@ export class Engine {
   readonly calls: ClientCalls;
   readonly admin: AdminCalls;
   readonly upgrades: Upgrades;
+  readonly foundCalls: FoundCalls;
   readonly snapshots: SnapshotKeeper;
   /**
    * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
@@ -127,6 +129,7 @@ export class Engine {
     this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
     this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
+    this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
     this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
     this.sender = new SnapshotSender(node, resolved.core.electionTimeoutMaxMs);
@@ -162,8 +165,13 @@ export class Engine {
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
     if (founders !== null) {
+      // This input comes first, because the founding must learn of every connection.
+      this.loop.enqueue({
+        type: "found",
+        configuration: founders,
+        isManual: this.options.resolved.founding === "manual",
+      });
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
-      this.loop.enqueue({ type: "found", configuration: founders });
     }
     if (outdated !== null) this.stopApplying(outdated);
     this.loop.run();
@@ -227,6 +235,7 @@ export class Engine {
     this.calls.end(reason, cause);
     this.admin.end(reason === "stopped" ? "stopped" : "failed");
     this.upgrades.end(reason === "stopped" ? "stopped" : "failed");
+    this.foundCalls.end(reason === "stopped" ? "stopped" : "failed");
     this.receiver.close();
     this.snapshots.close();
     publish({ events: [...halted, ...this.loop.takeReports(), ...lastEvents], at: now });
@@ -251,6 +260,7 @@ export class Engine {
     // together with the appends.
     if (output.messages.length > 0) transport.flush();
     this.admin.settle(output);
+    this.foundCalls.settle(output);
     for (const read of output.logReads) this.readLog(read);
     this.transferSnapshots(output, now);
     if (output.apply !== null) this.applier.apply(output.apply);

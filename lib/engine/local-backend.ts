@@ -21,6 +21,7 @@ import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
 import type { Proposal } from "./calls/proposals.js";
 import type { PendingRead } from "./calls/reads.js";
 import { Engine } from "./engine.js";
+import { jumpIfDue } from "./jump.js";
 import { leave } from "./leave.js";
 import type { NodeOptions, ResolvedOptions } from "./options.js";
 import type { TurnObserver } from "./turn-loop.js";
@@ -56,7 +57,8 @@ export class LocalBackend implements Backend {
     this.state = "open";
     try {
       const identity = withMigration({ clusterId: resolved.clusterId, nodeId: resolved.core.id }, parts.migrate);
-      const { state, outdated } = await recover(parts.storage, parts.stateMachine, identity, clock);
+      const { state: stored, outdated } = await recover(parts.storage, parts.stateMachine, identity, clock);
+      const state = await jumpIfDue(parts, stored, outdated);
       await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({
         ...parts,
@@ -102,9 +104,10 @@ export class LocalBackend implements Backend {
   }
 
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown> {
-    const { admin, snapshots } = this.running();
+    const { admin, foundCalls, snapshots, upgrades } = this.running();
+    if (request.type === "found") return foundCalls.found(request.timeoutMs, signal);
     if (request.type === "snapshot") return snapshots.take("manual");
-    if (request.type === "upgrade") return this.running().upgrades.agreeOn(request, signal);
+    if (request.type === "upgrade") return upgrades.agreeOn(request, signal);
     if (request.type === "transfer") return admin.transferLeadership(request.to, request.timeoutMs, signal);
     return admin.changeMembership(request.change, request, signal);
   }

@@ -175,7 +175,7 @@ class ThreadBackend implements Backend {
     try {
       this.post({ type: "ask", id, request, isAbortable: signal !== undefined });
     } catch (cause) {
-      const name = request.type === "transfer" ? "transferLeadership" : "changeMembership";
+      const name = request.type === "transfer" ? "transferLeadership" : request.type;
       const message = `the arguments of ${name} can't be sent to the node's thread (${textOf(cause)}); pass plain data`;
       this.calls.take(id)?.call.reject(new EncodingError(message, { cause }));
     }

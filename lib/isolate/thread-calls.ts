@@ -121,6 +121,7 @@ export class ThreadCalls {
       read: new StoppedError(state),
       snapshot: new StoppedError(state),
       upgrade: new StoppedError(state),
+      found: new StoppedError(state),
       changeMembership: new MembershipChangeError(`the node ${state}`, this.configuration(), "indeterminate"),
       transfer: new TransferError("aborted", `the node ${state}`),
     };

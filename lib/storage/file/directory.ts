@@ -238,7 +238,7 @@ export async function readIdentity(file: string, files = POOL): Promise<StoredId
   if (formatVersion === 2) throw new OldFormatError(file);
   if (typeof formatVersion === "number" && formatVersion > FORMAT_VERSION)
     throw new OutdatedError(FORMAT_VERSION, formatVersion, null, file);
-  if (typeof formatVersion === "number" && formatVersion !== FORMAT_VERSION) throw otherVersion(file, formatVersion);
+  if (typeof formatVersion === "number" && formatVersion !== FORMAT_VERSION) throw olderVersion(file, formatVersion);
   const isComplete = typeof clusterId === "string" && typeof nodeId === "string" && typeof incarnation === "number";
   if (!isComplete || checksum !== checksumOf({ clusterId, nodeId, incarnation })) {
     throw damage("identity", null, `${file} does not match its checksum`);
@@ -283,14 +283,10 @@ export function checkIdentity(found: StorageIdentity, wanted: StorageIdentity, d
   }
 }
 
-function otherVersion(file: string, version: number): StorageError {
-  const advice =
-    version > FORMAT_VERSION
-      ? "it was written by a newer rxraft: upgrade this server to at least that version"
-      : "it was written by an older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster in other directories, and let a client copy the data to it";
+function olderVersion(file: string, version: number): StorageError {
   return new StorageError(
     "open",
-    `${file} has format ${version}, but this build reads and writes format ${FORMAT_VERSION}; ${advice}`,
+    `${file} has format ${version}, but this build reads and writes format ${FORMAT_VERSION}; it was written by an older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster in other directories, and let a client copy the data to it`,
   );
 }
 

@@ -107,6 +107,8 @@ export interface SimulationPlan {
   readonly hasSchedules?: boolean;
   /** Upgrades the state machine server by server, and rolls servers back. Only in a run that changes no members. */
   readonly hasRollouts?: boolean;
+  /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
+  readonly isFoundedManually?: boolean;
   readonly node: SimulatedNodeOptions;
 }
 
@@ -156,6 +158,7 @@ export function planOf(seed: number): SimulationPlan {
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
     hasRollouts,
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
+    isFoundedManually: new Dice(seed, "founding").chance(0.3),
     node: {
       electionTimeoutMinMs,
       // Thesis §9.3: the range of election timeouts must be wider than a round trip, or every election may end in a
