@@ -1,5 +1,5 @@
 import { type Clock, type Codec, systemClock } from "./base/ports.js";
-import { msgpackCodec } from "./codec/index.js";
+import { defaultCommandCodec, msgpackCodec } from "./codec/index.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "./engine/options.js";
@@ -41,7 +41,7 @@ function nodeOnAdapters<C, R, Q, A>(
   wrapRead?: ReadWrapper<C, R, Q, A>,
 ): RaftNode<C, R, Q, A> {
   checkCreateOptions(options);
-  return createNode({ ...options, commandCodec: options.commandCodec ?? msgpackCodec<C>(), wrapRead });
+  return createNode({ ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>(), wrapRead });
 }
 
 /** The options of a node that stores its data in files and communicates over TCP. */
@@ -109,7 +109,7 @@ async function durableNode<C, R, Q, A>(
 ): Promise<RaftNode<C, R, Q, A>> {
   await checkOpenOptions(options);
   const { isolate = options.clock === undefined && options.turnObserver === undefined, dataDir, tls } = options;
-  const { commandCodec = msgpackCodec<C>(), listen = addressOf(options.peers?.[options.id]) } = options;
+  const { commandCodec = defaultCommandCodec<C>(), listen = addressOf(options.peers?.[options.id]) } = options;
   if (isolate) {
     const { createIsolatedNode } = await import("./isolate/node-thread.js");
     return createIsolatedNode({ ...options, commandCodec, listen, wrapRead });
@@ -184,7 +184,7 @@ export async function openReplicated<S, A, R = never>(
   const machine = withSessions(reduced, { ...options.sessions, version, resultCodec: msgpackCodec<Reduced>() });
   const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
     options.node;
-  const { maxPendingProposals, commandCodec = msgpackCodec<A>() } = options.node;
+  const { maxPendingProposals, commandCodec = defaultCommandCodec<A>() } = options.node;
   const nodeOptions = { ...options.node, stateMachine: machine, commandCodec: sessionCodec(commandCodec, version) };
   const announce = (created: ReplicatedNode<S, A>): void => {
     options.onCreated?.(created);

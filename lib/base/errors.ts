@@ -5,12 +5,25 @@ import type { LogIndex, NodeId, Term } from "../core/entry.js";
  * The base class of all error classes that `rxraft` exports. `instanceof` also recognises the errors of another copy of
  * the package, such as the copy in another bundle of a Next.js application.
  */
+// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- `code` has a default on the prototype
 export abstract class RaftError extends Error {
-  /** Each class sets its name as a string literal, because a minifier renames classes. */
-  abstract override readonly name: string;
-  /** Identifies the class, for example `RAFT_TIMEOUT`. Unlike the message, the code is the same in every release. */
-  abstract readonly code: string;
+  /** The classes of rxraft set their names as string literals, because a minifier renames classes. */
+  constructor(message?: string, options?: ErrorOptions) {
+    super(message, options);
+    if (this.name === "Error") this.name = new.target.name;
+  }
 }
+
+// Declared in an interface, so that a subclass may have a field, a getter, or neither.
+// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- as above
+export interface RaftError {
+  /**
+   * Identifies the class, for example `RAFT_TIMEOUT`. Unlike the message, the code is the same in every release. It is
+   * `RAFT_ERROR` in a subclass of your own that sets none.
+   */
+  readonly code: string;
+}
+Object.defineProperty(RaftError.prototype, "code", { value: "RAFT_ERROR", writable: true });
 
 /**
  * This node is not the leader, or could not get an answer from the leader. The call had no effect. Retry on the node
@@ -18,7 +31,7 @@ export abstract class RaftError extends Error {
  */
 export class NotLeaderError extends RaftError {
   override readonly name = "NotLeaderError";
-  readonly code = "RAFT_NOT_LEADER";
+  override readonly code = "RAFT_NOT_LEADER";
 
   constructor(
     readonly leaderId: NodeId | null,
@@ -36,7 +49,7 @@ export class NotLeaderError extends RaftError {
  */
 export class ProposalIndeterminateError extends RaftError {
   override readonly name = "ProposalIndeterminateError";
-  readonly code = "RAFT_PROPOSAL_INDETERMINATE";
+  override readonly code = "RAFT_PROPOSAL_INDETERMINATE";
   /** After a timeout: why the call made no progress, and what to do. */
   readonly diagnosis: string | null;
 
@@ -67,7 +80,7 @@ export class ProposalIndeterminateError extends RaftError {
 /** The command did not take effect and never will. A retry is safe. */
 export class ProposalRejectedError extends RaftError {
   override readonly name = "ProposalRejectedError";
-  readonly code = "RAFT_PROPOSAL_REJECTED";
+  override readonly code = "RAFT_PROPOSAL_REJECTED";
 
   constructor(
     readonly reason: string,
@@ -80,7 +93,7 @@ export class ProposalRejectedError extends RaftError {
 /** The command's session has expired, was closed or never existed. The command did not take effect. */
 export class SessionExpiredError extends RaftError {
   override readonly name = "SessionExpiredError";
-  readonly code = "RAFT_SESSION_EXPIRED";
+  override readonly code = "RAFT_SESSION_EXPIRED";
 
   constructor(
     readonly session: LogIndex,
@@ -97,7 +110,7 @@ export class SessionExpiredError extends RaftError {
  */
 export class ActionRefusedError extends RaftError {
   override readonly name = "ActionRefusedError";
-  readonly code = "RAFT_ACTION_REFUSED";
+  override readonly code = "RAFT_ACTION_REFUSED";
 
   constructor(
     readonly reason: string,
@@ -113,7 +126,7 @@ export class ActionRefusedError extends RaftError {
  */
 export class ResultLostError extends RaftError {
   override readonly name = "ResultLostError";
-  readonly code = "RAFT_RESULT_LOST";
+  override readonly code = "RAFT_RESULT_LOST";
 
   constructor(
     readonly index: LogIndex,
@@ -141,7 +154,7 @@ export class ResultLostError extends RaftError {
  */
 export class JobError extends RaftError {
   override readonly name = "JobError";
-  readonly code = "RAFT_JOB";
+  override readonly code = "RAFT_JOB";
 
   constructor(
     readonly reason: "stuck" | "badResult" | "skipped" | "gaveUp" | "unrecorded" | "clock",
@@ -157,7 +170,7 @@ export class JobError extends RaftError {
  */
 export class OutdatedError extends RaftError {
   override readonly name = "OutdatedError";
-  readonly code = "RAFT_OUTDATED";
+  override readonly code = "RAFT_OUTDATED";
 
   /** @param index the first entry that needs the newer version; null if a snapshot needs it. */
   constructor(
@@ -177,7 +190,7 @@ export class OutdatedError extends RaftError {
  */
 export class OverloadedError extends RaftError {
   override readonly name = "OverloadedError";
-  readonly code = "RAFT_OVERLOADED";
+  override readonly code = "RAFT_OVERLOADED";
 
   /** @param limit the limit that was reached; Infinity if only the leader knows the limit. */
   constructor(
@@ -198,7 +211,7 @@ export class OverloadedError extends RaftError {
  */
 export class CommandTooLargeError extends RaftError {
   override readonly name = "CommandTooLargeError";
-  readonly code = "RAFT_COMMAND_TOO_LARGE";
+  override readonly code = "RAFT_COMMAND_TOO_LARGE";
 
   /** @param bytes the length of the encoded command. */
   constructor(
@@ -217,7 +230,7 @@ export class CommandTooLargeError extends RaftError {
  */
 export class TimeoutError extends RaftError {
   override readonly name = "TimeoutError";
-  readonly code = "RAFT_TIMEOUT";
+  override readonly code = "RAFT_TIMEOUT";
   /** Why the call made no progress, and what to do; null if the reason is unknown. */
   readonly diagnosis: string | null;
 
@@ -239,7 +252,7 @@ export class TimeoutError extends RaftError {
  */
 export class StoppedError extends RaftError {
   override readonly name = "StoppedError";
-  readonly code = "RAFT_STOPPED";
+  override readonly code = "RAFT_STOPPED";
 
   constructor(
     readonly state: string,
@@ -256,7 +269,7 @@ export class StoppedError extends RaftError {
  */
 export class StorageError extends RaftError {
   override readonly name = "StorageError";
-  readonly code = "RAFT_STORAGE";
+  override readonly code = "RAFT_STORAGE";
 
   constructor(
     readonly operation: string,
@@ -273,7 +286,7 @@ export class StorageError extends RaftError {
  */
 export class StorageFullError extends RaftError {
   override readonly name = "StorageFullError";
-  readonly code = "RAFT_STORAGE_FULL";
+  override readonly code = "RAFT_STORAGE_FULL";
 
   constructor(
     readonly reason: string,
@@ -290,7 +303,7 @@ export class StorageFullError extends RaftError {
  */
 export class CorruptLogError extends RaftError {
   override readonly name = "CorruptLogError";
-  readonly code = "RAFT_CORRUPT_LOG";
+  override readonly code = "RAFT_CORRUPT_LOG";
 
   constructor(
     readonly where: string,
@@ -307,13 +320,13 @@ export class CorruptLogError extends RaftError {
  */
 export class TransportError extends RaftError {
   override readonly name = "TransportError";
-  readonly code = "RAFT_TRANSPORT";
+  override readonly code = "RAFT_TRANSPORT";
 }
 
 /** Either a value can't be encoded because it is not plain data, or decoding failed. The call had no effect. */
 export class EncodingError extends RaftError {
   override readonly name = "EncodingError";
-  readonly code = "RAFT_ENCODING";
+  override readonly code = "RAFT_ENCODING";
 }
 
 /** One wrong option. */
@@ -331,7 +344,7 @@ export interface ConfigProblem {
 /** One or more options are wrong. `problems` describes each of them. */
 export class ConfigError extends RaftError {
   override readonly name = "ConfigError";
-  readonly code = "RAFT_CONFIG";
+  override readonly code = "RAFT_CONFIG";
 
   constructor(readonly problems: readonly ConfigProblem[]) {
     super(`invalid options:\n${problems.map((problem) => `  ${describeProblem(problem)}`).join("\n")}`);
@@ -348,7 +361,7 @@ export class ConfigError extends RaftError {
  */
 export class MembershipChangeError extends RaftError {
   override readonly name = "MembershipChangeError";
-  readonly code = "RAFT_MEMBERSHIP_CHANGE";
+  override readonly code = "RAFT_MEMBERSHIP_CHANGE";
 
   constructor(
     readonly reason: string,
@@ -372,7 +385,7 @@ export class MembershipChangeError extends RaftError {
  */
 export class TransferError extends RaftError {
   override readonly name = "TransferError";
-  readonly code = "RAFT_TRANSFER";
+  override readonly code = "RAFT_TRANSFER";
 
   constructor(
     readonly outcome: "refused" | "aborted" | "timedOut",
@@ -387,7 +400,7 @@ export class TransferError extends RaftError {
 /** The node failed and has stopped. `cause` is the reason, which the `FatalErrorRaised` event reports too. */
 export class FatalError extends RaftError {
   override readonly name = "FatalError";
-  readonly code = "RAFT_FATAL";
+  override readonly code = "RAFT_FATAL";
 
   constructor(
     readonly operation: string,

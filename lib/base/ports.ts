@@ -4,6 +4,7 @@ import type { EventBodies, RaftEvent } from "../core/events.js";
 import type { MessageHeader, RaftMessage, SnapshotMeta } from "../core/messages.js";
 import type { Move } from "../core/move.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
+import { lentPrepare } from "./deprecated.js";
 import { EncodingError } from "./errors.js";
 
 /** The node's source of time. A simulation supplies its own clock. */
@@ -139,8 +140,8 @@ export interface StateMachine<C, R, Q = never, A = never> {
 }
 
 /** Returns the command that the node should encode. See {@link StateMachine.prepare}. */
-export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare">, command: C): C {
-  const prepared = machine.prepare?.(command);
+export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare" | "notices">, command: C): C {
+  const prepared = machine.prepare === undefined ? lentPrepare(machine)?.(command) : machine.prepare(command);
   // Null is a valid command, so `??` would be wrong here.
   if (prepared === undefined) return command;
   return prepared;
@@ -163,9 +164,9 @@ export interface RecoveredState {
   /**
    * Identifies the data of this store: a random whole number from 1 to 2^53 − 1. The store chooses it once, when it
    * creates the data. If a server restarts with a different incarnation, the cluster knows that the server lost its
-   * data.
+   * data. If a store has no incarnation, the cluster can't notice such a loss.
    */
-  readonly incarnation: Incarnation;
+  readonly incarnation?: Incarnation;
   /** The hard state that was written last, with all its fields. In a new store: term 0 and no vote. */
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
@@ -180,6 +181,9 @@ export interface RecoveredState {
   /** The members' new addresses, if an operator has run `recoverAddresses`. Only `FileStorage` sets this field. */
   readonly move?: Move;
 }
+
+/** What the stores of rxraft recover. */
+export type IdentifiedState = RecoveredState & { readonly incarnation: Incarnation };
 
 /**
  * A store for the durable state of one node: its log, its hard state and its snapshots.

@@ -35,8 +35,14 @@ export class Encoder {
   #stack: OpenContainer[] = [];
   #values = 0;
 
-  /** @param maxValues the limit on the total number of nested values and object keys in one input. */
-  constructor(private readonly maxValues: number) {}
+  /**
+   * @param maxValues the limit on the total number of nested values and object keys in one input.
+   * @param kindOfValue decides how a value is written, and which values are refused.
+   */
+  constructor(
+    private readonly maxValues: number,
+    private readonly kindOfValue = kindOf,
+  ) {}
 
   /**
    * @param reserveBytes leaves this many bytes at the beginning of the result, for the caller to fill.
@@ -88,7 +94,7 @@ export class Encoder {
     if (typeof value === "boolean") return this.#writeByte(value ? 0xc3 : 0xc2);
     if (value === null) return this.#writeByte(0xc0);
     if (value === undefined) return this.#writeHeader(0xd4, 2, EXTENSION.undefined << 8);
-    switch (kindOf(value)) {
+    switch (this.kindOfValue(value)) {
       case "primitive":
         return this.#writeBigint(value as bigint); // all other primitives were handled above
       case "array":

@@ -1,7 +1,7 @@
 import type { Codec } from "../base/ports.js";
 import { Decoder, type MsgpackRules } from "./decoder.js";
 import { Encoder } from "./encoder.js";
-import { MAX_DEPTH } from "./plain-data.js";
+import { kindOf, MAX_DEPTH } from "./plain-data.js";
 
 export type { MsgpackRules };
 
@@ -32,11 +32,28 @@ const SLICE_BYTES = 32 << 10;
  * codec.decode(codec.encode({ add: 1 })); // { add: 1 }
  */
 export function msgpackCodec<T>(): Codec<T> {
+  return codecOf(kindOf);
+}
+
+/**
+ * The codec of a node without a `commandCodec`. Unlike `msgpackCodec`, it takes an instance of the application's own
+ * class as its fields. That is safe for a command, because every node applies the decoded copy, even the proposer.
+ */
+export function defaultCommandCodec<T>(): Codec<T> {
+  return codecOf((value) => kindOf(value) ?? (hasOnlyFields(value) ? "object" : null));
+}
+
+/** False for a `Map`, an `Error` and the like, and for an instance whose content is all private. */
+function hasOnlyFields(value: unknown): boolean {
+  return Object.prototype.toString.call(value) === "[object Object]" && Object.keys(value as object).length > 0;
+}
+
+function codecOf<T>(kindOfValue: typeof kindOf): Codec<T> {
   let idle: Encoder | null = null;
   return {
     encode(value: T): Uint8Array {
       // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
-      const encoder = idle ?? new Encoder(COMMAND_RULES.maxValues);
+      const encoder = idle ?? new Encoder(COMMAND_RULES.maxValues, kindOfValue);
       idle = null;
       const bytes = encoder.encode(value);
       idle = encoder;

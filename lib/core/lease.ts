@@ -85,7 +85,7 @@ export function recordPromise(
   raft: RaftState,
   leadership: LeaderState,
   peer: PeerProgress,
-  { round, promiseMs }: AppendReply | HeartbeatReply,
+  { round, promiseMs = raft.options.electionTimeoutMinMs }: AppendReply | HeartbeatReply,
 ): void {
   if (round <= peer.promisedRound) return;
   const since = leadership.rounds.startOf(round);

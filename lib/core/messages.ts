@@ -118,8 +118,11 @@ export interface AppendReply {
    * has recently stepped down on request.
    */
   readonly willing: boolean;
-  /** The follower promises not to vote for this long after receiving `round`, even if it restarts. */
-  readonly promiseMs: number;
+  /**
+   * The follower promises not to vote for this long after receiving `round`, even if it restarts.
+   * Default: the leader's own `electionTimeoutMinMs`.
+   */
+  readonly promiseMs?: number;
   /** Present while the follower's disk is full. Then `willing` is false. */
   readonly full?: true;
 }
@@ -160,7 +163,7 @@ export interface HeartbeatReply {
   /** False if the follower is currently unwilling to become leader, as in `AppendReply`. */
   readonly willing: boolean;
   /** How long the follower promises not to vote, as in `AppendReply`. */
-  readonly promiseMs: number;
+  readonly promiseMs?: number;
   /** Present while the follower's disk is full. Then `willing` is false. */
   readonly full?: true;
 }

@@ -19,7 +19,7 @@ export interface CoreOptions {
   readonly electionTimeoutMaxMs: number;
   /**
    * The longest time between two heartbeats of a leader. Must be at most half of the shortest election timeout (§5.6),
-   * and at most two thirds of the lease's duration (see `leaseDriftMargin`). Default 100.
+   * and a node lowers it to two thirds of the lease's duration (see `leaseDriftMargin`). Default 100.
    */
   readonly heartbeatIntervalMs: number;
   /**

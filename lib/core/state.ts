@@ -4,7 +4,7 @@ import { type Entry, type Incarnation, type LogId, type LogIndex, type NodeId, O
 import type { RaftEventBody, ReplicationState, Role } from "./events.js";
 import { Fitness } from "./fitness.js";
 import type { Founding } from "./founding.js";
-import { address } from "./identity.js";
+import { address, hashOf } from "./identity.js";
 import { Rounds } from "./lease.js";
 import { RaftLog } from "./log.js";
 import { MembershipHistory } from "./membership.js";
@@ -319,7 +319,8 @@ interface ReadIndexRequest {
 
 /** The state that storage recovered when the node started. */
 export interface Restored {
-  readonly incarnation: Incarnation;
+  /** Default: a number that depends only on the server's id. The cluster then can't notice a loss of its data. */
+  readonly incarnation?: Incarnation;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
   /** The last entry that was compacted away, or `ORIGIN`. The log begins after this entry. */
@@ -338,7 +339,7 @@ export interface Restored {
  */
 export function restore(options: CoreOptions, restored: Restored, now: number): RaftState {
   const { hardState, snapshot, compacted, lastLog, terms, configurations } = restored;
-  const raft = new RaftState(options, restored.incarnation);
+  const raft = new RaftState(options, restored.incarnation ?? hashOf(options.id));
   raft.now = now;
   raft.term = hardState.term;
   raft.votedFor = hardState.votedFor;

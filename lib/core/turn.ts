@@ -51,6 +51,8 @@ export interface ProposeInput {
    * leader announces it at once.
    */
   readonly hasRemoteCaller?: boolean;
+  /** @deprecated Use `hasRemoteCaller`. */
+  readonly isAwaitedElsewhere?: boolean;
   /**
    * True if the node can forward the commands to the leader. A `notLeader` refusal is then not final, so the core emits
    * no `ProposalRejected` for it.
@@ -332,7 +334,8 @@ export interface ProposalOutcome {
 export interface ReadOutcome {
   readonly id: number;
   readonly index: LogIndex;
-  readonly refusal: "notLeader" | "leadershipLost" | null;
+  /** `leaseExpired` is deprecated, and does not occur. */
+  readonly refusal: "notLeader" | "leadershipLost" | "leaseExpired" | null;
 }
 
 /** The answer to a membership change. If `refusal` is null, the final configuration is committed at `index`. */

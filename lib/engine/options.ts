@@ -27,6 +27,8 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   readonly stateMachine: StateMachine<C, R, Q, A>;
   /** Turns commands into bytes and back. */
   readonly commandCodec: Codec<C>;
+  /** @deprecated Has no effect. Results don't travel, because each node takes them from its own state machine. */
+  readonly valueCodec?: Codec<unknown>;
   /**
    * The members of a new cluster, this node included. Maps each id to an address, or to an object with an address,
    * labels and a priority. Every node of the new cluster must have the same `peers`. The option applies only while the
@@ -62,7 +64,7 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<Omit<Co
   /**
    * The greatest length of an encoded command, bytes. `propose` rejects a longer command with CommandTooLargeError. The
    * option must have the same value on every node. A command must fit into one message of the transport
-   * (`maxFrameBytes`). Default 8 MiB, or less if the transport's messages are smaller. A large command delays later
+   * (`maxFrameBytes`). Default 64 MiB, or less if the transport's messages are smaller. A large command delays later
    * commands while it is being sent and written to disk.
    */
   readonly maxCommandBytes?: number;
@@ -135,7 +137,7 @@ type Numbers = Record<keyof NodeLimits | Exclude<keyof CoreOptions, "id" | "seed
 
 export const DEFAULT_LIMITS = {
   requestTimeoutMs: 10_000,
-  maxCommandBytes: 8 << 20,
+  maxCommandBytes: 64 << 20,
   maxPendingProposals: 100_000,
   maxPendingReads: 100_000,
   maxMemoryBytes: 256 << 20,
@@ -193,6 +195,7 @@ export const NODE_OPTIONS: readonly string[] = Object.keys({
   transport: true,
   stateMachine: true,
   commandCodec: true,
+  valueCodec: true,
   snapshotPolicy: true,
   clusterId: true,
   reporter: true,
@@ -222,6 +225,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   const numbers: Numbers = { ...DEFAULT_CORE_OPTIONS, ...DEFAULT_LIMITS, ...given, ...memoryShares(given) };
   numbers.stallThresholdMs = given.stallThresholdMs ?? numbers.heartbeatIntervalMs;
   checkTimes(numbers, problems);
+  fitToLease(numbers);
   fitToTransport(options, numbers, problems);
   checkPolicy(options.snapshotPolicy ?? {}, problems);
   checkIdentity(options, problems);
@@ -268,8 +272,7 @@ function checkPolicy(policy: Partial<SnapshotPolicy>, problems: ConfigProblem[])
 }
 
 function checkTimes(numbers: Numbers, problems: ConfigProblem[]): void {
-  const { electionTimeoutMinMs, electionTimeoutMaxMs, heartbeatIntervalMs, leaseDriftMargin } = numbers;
-  const leaseMs = electionTimeoutMinMs * (1 - leaseDriftMargin);
+  const { electionTimeoutMinMs, electionTimeoutMaxMs, heartbeatIntervalMs } = numbers;
   if (electionTimeoutMaxMs <= electionTimeoutMinMs) {
     problems.push({
       option: "electionTimeoutMaxMs",
@@ -283,17 +286,16 @@ function checkTimes(numbers: Numbers, problems: ConfigProblem[]): void {
       value: heartbeatIntervalMs,
       allowed: `at most half of electionTimeoutMinMs (${electionTimeoutMinMs}), so that one lost heartbeat doesn't start an election`,
     });
-  } else if (heartbeatIntervalMs * 1.5 > leaseMs) {
-    // Each heartbeat renews the lease. The next heartbeat must be sent within the first two thirds of the lease, so
-    // that the last third is left for its round trip.
-    problems.push({
-      option: "heartbeatIntervalMs",
-      value: heartbeatIntervalMs,
-      allowed:
-        `at most ${Math.floor(leaseMs / 1.5)}, so that the lease of ${Math.round(leaseMs)} ms does not end between two heartbeats; ` +
-        `for a longer lease, lower leaseDriftMargin (${leaseDriftMargin}) or raise electionTimeoutMinMs (${electionTimeoutMinMs})`,
-    });
   }
+}
+
+/**
+ * Each heartbeat renews the lease. The next heartbeat must be sent within the first two thirds of the lease, so that the
+ * last third is left for its round trip.
+ */
+function fitToLease(numbers: Numbers): void {
+  const leaseMs = numbers.electionTimeoutMinMs * (1 - numbers.leaseDriftMargin);
+  if (numbers.heartbeatIntervalMs * 1.5 > leaseMs) numbers.heartbeatIntervalMs = Math.max(1, Math.floor(leaseMs / 1.5));
 }
 
 /**

@@ -333,6 +333,7 @@ const REASONS = {
   leaderDiscovered: "it has heard from a leader",
   leadershipLost: "it no longer leads",
   logBehind: "the candidate's log is behind its own",
+  compacted: "the entries are compacted",
   logMismatch: "they don't continue its log",
   manual: "it was asked to",
   membership: "the members have changed",

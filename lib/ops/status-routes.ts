@@ -25,7 +25,9 @@ export const STATUS_ROUTES: Routes = {
     GET: (exchange, { node }) => {
       const { runningState } = node.metrics.value;
       const isHealthy = runningState === "initial" || runningState === "running";
-      exchange.json({ status: isHealthy ? "ok" : "failing", runningState }, isHealthy ? 200 : 503);
+      // This route is public, and the reason for a failure may name paths and data.
+      const fatalError = runningState === "failed" ? "see fatalError in /metrics.json" : null;
+      exchange.json({ status: isHealthy ? "ok" : "failing", runningState, fatalError }, isHealthy ? 200 : 503);
     },
   },
   "/readyz": {

@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, StorageError } from "../base/errors.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import type { IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
 import {
   type Configuration,
   decodeConfiguration,
@@ -278,7 +278,7 @@ async function ownerOf(dataDir: string): Promise<StorageIdentity> {
 async function withStorage<T>(
   path: string,
   identity: StorageIdentity,
-  use: (storage: Storage, state: RecoveredState) => Promise<T>,
+  use: (storage: Storage, state: IdentifiedState) => Promise<T>,
 ): Promise<T> {
   const storage = new FileStorage({ path });
   try {

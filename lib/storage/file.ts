@@ -2,7 +2,7 @@ import { resolve } from "node:path";
 import type { Observable } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../base/errors.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import type { IdentifiedState, Storage, StorageIdentity } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
@@ -24,6 +24,8 @@ export interface FileStorageOptions {
    * it to count writes and to make them fail. Default: none.
    */
   readonly aroundWrite?: AroundWrite;
+  /** @deprecated Use `aroundWrite`. */
+  readonly aroundCommit?: AroundWrite;
 }
 
 /**
@@ -100,14 +102,14 @@ export class FileStorage implements Storage {
   readonly #snapshotReaders = new SnapshotReaders();
 
   constructor(options: FileStorageOptions) {
-    refuseUnknownOptions(options, ["path", "aroundWrite"]);
+    refuseUnknownOptions(options, ["path", "aroundWrite", "aroundCommit"]);
     if (typeof options.path !== "string" || options.path === "")
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
     this.#directory = resolve(options.path);
-    this.#aroundWrite = options.aroundWrite ?? ((write) => write());
+    this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
   }
 
-  async open(identity: StorageIdentity): Promise<RecoveredState> {
+  async open(identity: StorageIdentity): Promise<IdentifiedState> {
     if (this.#state.type !== "new")
       throw new StorageError("open", "this storage was opened or closed before; make a new one");
     const opening = this.#open(identity);
@@ -203,7 +205,7 @@ export class FileStorage implements Storage {
     return this.#closing;
   }
 
-  async #open(identity: StorageIdentity): Promise<RecoveredState> {
+  async #open(identity: StorageIdentity): Promise<IdentifiedState> {
     let lock: DirectoryLock | null = null;
     try {
       await makeDirectory(this.#directory, this.#disk.thread("log"));

@@ -1,6 +1,6 @@
 import { refuseUnknownOptions } from "../base/check.js";
 import { CorruptLogError, StorageError } from "../base/errors.js";
-import type { Clock, RecoveredState, StorageIdentity } from "../base/ports.js";
+import type { Clock, IdentifiedState, StorageIdentity } from "../base/ports.js";
 import { entriesBytes, type Entry, type Incarnation, type LogId, type LogIndex, ORIGIN } from "../core/entry.js";
 import { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
@@ -55,6 +55,7 @@ export class MemoryDisk {
    */
   #poison: StorageError | null = null;
   #failNextSync: string | null = null;
+  #failAtWriteId: number | null = null;
   #limitBytes: number | null = null;
   /**
    * Incremented by each crash and each close. A sync has no effect if the epoch has changed since the sync began.
@@ -83,6 +84,14 @@ export class MemoryDisk {
   /** Makes the next sync fail. The operations of this sync and all later operations are rejected. */
   failNextSync(message = "EIO: i/o error, fdatasync"): void {
     this.#failNextSync = message;
+  }
+
+  /**
+   * Makes the sync fail that carries the write with this id.
+   * @deprecated Use `failNextSync`.
+   */
+  failSyncAtWrite(id: number): void {
+    this.#failAtWriteId = id;
   }
 
   /**
@@ -169,6 +178,10 @@ export class MemoryDisk {
     if (epoch !== this.#epoch) return;
     this.#isSyncing = false;
     if (this.#isHeld) return;
+    if (this.#failAtWriteId !== null && this.#carries(this.#failAtWriteId, carried)) {
+      this.#failAtWriteId = null;
+      this.failNextSync();
+    }
     if (this.#failNextSync !== null) {
       const failure = new StorageError("append", this.#failNextSync);
       this.#failNextSync = null;
@@ -189,6 +202,11 @@ export class MemoryDisk {
       resolve();
     }
     this.#startSync();
+  }
+
+  #carries(writeId: number, carried: number): boolean {
+    const group = this.#unsynced.slice(0, carried);
+    return group.some(({ operation }) => operation.type === "append" && operation.write.id === writeId);
   }
 
   #checkSpace(operation: MemoryOperation): void {
@@ -277,7 +295,7 @@ class MemoryImage {
     return entry;
   }
 
-  recover(): RecoveredState {
+  recover(): IdentifiedState {
     const summary = new LogSummary();
     for (const { index } of this.entries) summary.add(this.read(index));
     return {

@@ -1,7 +1,7 @@
 import { refuseWithout } from "../base/check.js";
 import { concatBytes } from "../base/chunks.js";
 import { CorruptLogError, StorageError } from "../base/errors.js";
-import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import type { IdentifiedState, Storage, StorageIdentity } from "../base/ports.js";
 import { type Entry, entryBytes, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
@@ -27,7 +27,7 @@ export class MemoryStorage implements Storage {
     refuseWithout("attach", "disk", disk, "a MemoryDisk");
   }
 
-  async open(identity: StorageIdentity): Promise<RecoveredState> {
+  async open(identity: StorageIdentity): Promise<IdentifiedState> {
     if (this.#state !== "new")
       throw new StorageError("open", "this storage was opened or closed before; make a new one");
     this.disk.attach(this);

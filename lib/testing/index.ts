@@ -3,6 +3,7 @@
  * test suites for adapters and state machines, a virtual clock, reproducible simulations of clusters with faults, and a
  * linearizability checker.
  */
+export { journalModel, type JournalOperation, type KnownJournal } from "./deprecated.js";
 export { FakeNode, type FakeNodeOptions } from "./fake-node.js";
 export { type DiskImage, Invariants, InvariantViolation, type ObservedRun } from "./invariants.js";
 export {

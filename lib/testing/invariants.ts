@@ -262,6 +262,11 @@ export class Invariants {
     return Math.max(0, ...this.#leaders.keys());
   }
 
+  /** @deprecated Use `transferTargetHasLed`. */
+  transfersLeadWhereTheySay(leader: NodeId): void {
+    this.transferTargetHasLed(leader);
+  }
+
   /** Call this when a node reports a successful leadership transfer. Checks that `leader` has led at least one term. */
   transferTargetHasLed(leader: NodeId): void {
     must(
@@ -314,7 +319,7 @@ export class Invariants {
 /** Thrown when a cluster breaks a property of Raft or of this library. */
 export class InvariantViolation extends RaftError {
   override readonly name = "InvariantViolation";
-  readonly code = "RAFT_INVARIANT_VIOLATED";
+  override readonly code = "RAFT_INVARIANT_VIOLATED";
 
   constructor(
     /** The name of the property, with its section in the paper or the thesis. */

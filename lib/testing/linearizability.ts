@@ -1,5 +1,7 @@
 import { refuseUnknownOptions } from "../base/check.js";
-import { ConfigError, RaftError } from "../base/errors.js";
+import { outOfRange } from "../base/deprecated.js";
+import { RaftError } from "../base/errors.js";
+import type { SearchHints } from "./deprecated.js";
 import { failureText, HistoryShrinker } from "./linearizability-failure.js";
 import { Search, type SearchLimits } from "./linearizability-search.js";
 
@@ -50,7 +52,7 @@ export type Linearizability<Operation, Result> = {
 /** Thrown when a history is not linearizable, or when the search reached a limit. */
 export class LinearizabilityError extends RaftError {
   override readonly name = "LinearizabilityError";
-  readonly code = "RAFT_NOT_LINEARIZABLE";
+  override readonly code = "RAFT_NOT_LINEARIZABLE";
 
   constructor(readonly verdict: Linearizability<unknown, unknown>) {
     super(verdict.text);
@@ -139,7 +141,7 @@ function partsOf<Operation, Result>(
     const { client, start } = call;
     const end = endOf(call);
     if (!(start <= end))
-      throw new ConfigError([
+      throw outOfRange([
         { option: `the end of a call of ${client}`, value: end, allowed: `its start (${start}) or later` },
       ]);
     const part = model.partition?.(call.operation) ?? "";
@@ -166,7 +168,7 @@ function nameOf(part: string): string {
 function count(options: LinearizabilityOptions, name: keyof LinearizabilityOptions, fallback: number): number {
   const value = options[name] ?? fallback;
   if (!Number.isSafeInteger(value) || value < 0)
-    throw new ConfigError([{ option: name, value, allowed: `a whole number from 0 to ${Number.MAX_SAFE_INTEGER}` }]);
+    throw outOfRange([{ option: name, value, allowed: `a whole number from 0 to ${Number.MAX_SAFE_INTEGER}` }]);
   return value;
 }
 
@@ -207,7 +209,7 @@ export interface Call<Operation, Result> {
  * cover every result that the operation could have had: any call that is valid after `step` must also be valid after
  * `stepOpen`. In the example, a read must be able to return any revision that the write could have created.
  */
-export interface Model<State, Operation, Result> {
+export interface Model<State, Operation, Result> extends SearchHints<State, Operation, Result> {
   readonly initial: State;
   /** The state after the operation; undefined if the operation can't have this result in this state. */
   step(state: State, operation: Operation, result: Result): State | undefined;

@@ -23,6 +23,8 @@ export interface ShrunkFailure<C = unknown, R = unknown, Q = unknown, A = unknow
   readonly decisions: readonly Decision[];
   /** A summary of this simulation, with one line for each fault, operation, answer and important event. */
   readonly transcript: readonly string[];
+  /** @deprecated Use `transcript`. */
+  readonly story: readonly string[];
   readonly runs: number;
 }
 
@@ -77,7 +79,14 @@ class SimulationShrinker<C, R, Q, A> {
     const { options } = this.smallest;
     // Run the simulation once more, so that the error message shows the final options.
     const error = (await failureOf(options)) ?? this.smallest.error;
-    return { options, error, decisions: error.decisions, transcript: error.story, runs: this.#runs };
+    return {
+      options,
+      error,
+      decisions: error.decisions,
+      transcript: error.story,
+      story: error.story,
+      runs: this.#runs,
+    };
   }
 
   /** The number of random decisions in the smallest failure so far. */

@@ -1,5 +1,6 @@
 import { unknownOptions } from "../base/check.js";
-import { ConfigError, type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
+import { outOfRange } from "../base/deprecated.js";
+import { type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
 import { isJoint, majorityOf } from "../core/configuration.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
@@ -56,7 +57,7 @@ export interface SimulationResult {
 /** Thrown when a simulation fails. The message says how to replay the run, and shows the last turns. */
 export class SimulationError extends RaftError {
   override readonly name = "SimulationError";
-  readonly code = "RAFT_SIMULATION_FAILED";
+  override readonly code = "RAFT_SIMULATION_FAILED";
 
   constructor(
     readonly seed: number,
@@ -148,7 +149,7 @@ function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" 
   const { seed, nodes, turns, plan = {} } = options;
   const problems: ConfigProblem[] = [
     ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "skip", "tamper"]),
-    ...unknownOptions(plan, Object.keys(planOf(1)), "plan"),
+    ...unknownOptions(plan, [...Object.keys(planOf(1)), "commandBytes"], "plan"),
   ];
   const refuse = (option: string, value: unknown, allowed: string): void =>
     void problems.push({ option, value, allowed });
@@ -164,7 +165,7 @@ function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" 
     if (everyMs !== undefined && everyMs[1] <= 0)
       refuse("plan.schedule.everyMs", everyMs, "a range whose second number is above 0");
   }
-  if (problems.length > 0) throw new ConfigError(problems);
+  if (problems.length > 0) throw outOfRange(problems);
 }
 
 /**

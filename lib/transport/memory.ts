@@ -1,6 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
-import { ConfigError, TransportError } from "../base/errors.js";
+import { outOfRange } from "../base/deprecated.js";
+import { TransportError } from "../base/errors.js";
 import {
   type Clock,
   type ConnectionChange,
@@ -38,11 +39,16 @@ export type Interception = "deliver" | "drop" | { readonly delayMs: number };
 /** A hook that decides what happens to a message. */
 export type Intercept = (from: NodeId, to: NodeId, message: PeerMessage) => Interception;
 
-const NO_FAULTS: LinkFaults = Object.freeze({
+const FAULTLESS: LinkFaults = Object.freeze({
   lossRate: 0,
   duplicateRate: 0,
   delayMs: Object.freeze([0, 0] as const),
 });
+
+/** @deprecated `setFaults({})` removes all faults. */
+export const NO_FAULTS: LinkFaults = FAULTLESS;
+
+export type { Scheduler } from "../base/deprecated.js";
 
 /**
  * A network inside one process, for tests. It can lose, delay, reorder and duplicate messages, and it can be
@@ -68,7 +74,7 @@ export class MemoryNetwork {
   readonly #isolated = new Set<NodeId>();
   /** Faults of single links, by `from/to`. */
   readonly #linkFaults = new Map<string, LinkFaults>();
-  #faults: LinkFaults = NO_FAULTS;
+  #faults: LinkFaults = FAULTLESS;
   #intercept: Intercept | null = null;
   /** Changes that the transports have not emitted yet. */
   #pending: { readonly transport: MemoryTransport; readonly change: ConnectionChange }[] = [];
@@ -94,7 +100,7 @@ export class MemoryNetwork {
    * setting of their own. Faults that are not listed in `faults` are turned off.
    */
   setFaults(faults: Partial<LinkFaults>, link?: { readonly from: NodeId; readonly to: NodeId }): void {
-    const whole = { ...NO_FAULTS, ...faults };
+    const whole = { ...FAULTLESS, ...faults };
     checkFaults(whole);
     if (link === undefined) this.#faults = whole;
     else this.#linkFaults.set(`${link.from}/${link.to}`, whole);
@@ -256,14 +262,11 @@ function keyOf(transport: MemoryTransport): string {
 function checkFaults(faults: LinkFaults): void {
   refuseUnknownOptions(faults, ["lossRate", "duplicateRate", "delayMs"]);
   const { lossRate, duplicateRate, delayMs } = faults;
-  if (!(lossRate >= 0 && lossRate <= 1))
-    throw new ConfigError([{ option: "lossRate", value: lossRate, allowed: "0 to 1" }]);
+  if (!(lossRate >= 0 && lossRate <= 1)) throw outOfRange([{ option: "lossRate", value: lossRate, allowed: "0 to 1" }]);
   if (!(duplicateRate >= 0 && duplicateRate <= 1))
-    throw new ConfigError([{ option: "duplicateRate", value: duplicateRate, allowed: "0 to 1" }]);
+    throw outOfRange([{ option: "duplicateRate", value: duplicateRate, allowed: "0 to 1" }]);
   if (!(delayMs[0] >= 0 && delayMs[1] >= delayMs[0] && Number.isFinite(delayMs[1]))) {
-    throw new ConfigError([
-      { option: "delayMs", value: delayMs, allowed: "two finite numbers ≥ 0, the smaller one first" },
-    ]);
+    throw outOfRange([{ option: "delayMs", value: delayMs, allowed: "two finite numbers ≥ 0, the smaller one first" }]);
   }
 }
 
@@ -365,6 +368,11 @@ export class MemoryTransport implements Transport {
     this.#isStopped = true;
     this.routes.clear();
     this.guests.clear();
+  }
+
+  /** @deprecated Use `disconnect`. */
+  cutOff(): void {
+    this.disconnect();
   }
 
   stop(): Promise<void> {

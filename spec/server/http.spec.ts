@@ -220,7 +220,7 @@ describe("the HTTP service", () => {
     const reply = await http.send("GET", "/healthz");
     expect([reply.status, JSON.parse(reply.body.toString())]).toEqual([
       503,
-      { status: "failing", runningState: "failed" },
+      { status: "failing", runningState: "failed", fatalError: "see fatalError in /metrics.json" },
     ]);
   });
 

@@ -1,6 +1,6 @@
 import { dirname, join } from "node:path";
 import { type CorruptLogError, StorageError } from "../../base/errors.js";
-import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
+import type { IdentifiedState, RecoveredState, StorageIdentity } from "../../base/ports.js";
 import { type LogId, ORIGIN } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import { damage, START_EMPTY } from "./damage.js";
@@ -66,7 +66,7 @@ export async function recover(
   identity: StorageIdentity,
   aroundWrite: AroundWrite,
   disk: Disk,
-): Promise<{ readonly store: OpenedStore; readonly state: RecoveredState }> {
+): Promise<{ readonly store: OpenedStore; readonly state: IdentifiedState }> {
   const files = disk.thread("log");
   const identityFile = join(directory, IDENTITY_FILE);
   const owner = await readIdentity(identityFile, files);

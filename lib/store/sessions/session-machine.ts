@@ -1,6 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
+import { lendPrepare } from "../../base/deprecated.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
 import {
   type Codec,
@@ -123,6 +124,9 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     private readonly version: number,
   ) {
     this.notices = this.noticed.asObservable();
+    lendPrepare<SessionCommand<C>>(this.notices, (command) =>
+      isSessionCommand(command) && command.type === "openSession" ? this.prepare(command) : command,
+    );
     this.table = this.emptyTable();
   }
 

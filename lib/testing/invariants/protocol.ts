@@ -96,7 +96,7 @@ export function durableBeforeSent(server: ServerRecord, run: RunRecord, to: Node
   if (message.type === "appendReply" || message.type === "heartbeatReply") {
     const { promiseMs = 0 } = image.hardState;
     must(
-      promiseMs >= message.promiseMs,
+      promiseMs >= (message.promiseMs ?? Infinity),
       property,
       () => `${id} promises ${to} to give no vote for ${message.promiseMs} ms; its disk records ${promiseMs} ms`,
     );

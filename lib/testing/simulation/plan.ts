@@ -1,4 +1,4 @@
-import { ConfigError } from "../../base/errors.js";
+import { outOfRange } from "../../base/deprecated.js";
 import { Random } from "../../core/random.js";
 import type { NodeOptions, SnapshotPolicy } from "../../engine/options.js";
 import type { SessionLimits } from "../../store/sessions/session-table.js";
@@ -73,7 +73,14 @@ export interface SimulationPlan {
   readonly maxBurst: number;
   readonly readShare: number;
   /** Snapshots are written and read in chunks of at most `chunkBytes`, with a pause of `chunkDelayMs` before each. */
-  readonly snapshot: { readonly chunkBytes: number; readonly chunkDelayMs: Range };
+  readonly snapshot: {
+    readonly chunkBytes: number;
+    readonly chunkDelayMs: Range;
+    /** @deprecated Has no effect. The simulated machine decides how large its snapshots are. */
+    readonly paddingBytes?: Range;
+  };
+  /** @deprecated Has no effect. The simulated machine decides how large its commands are. */
+  readonly commandBytes?: Range;
   /** The kinds of operations that simulated operators perform. `operationGapMs` is the time between two operations. */
   readonly operations: readonly OperationName[];
   readonly operationGapMs: Range;
@@ -329,7 +336,7 @@ function expanded(token: string): string[] {
   const kinds: readonly string[] = [...FAULT_NAMES, ...OPERATION_NAMES, "calls", "roaming client"];
   if (!isNumbered(token) && !kinds.includes(token)) {
     const allowed = "a fault, an operation, calls, roaming client, or numbers such as f3, o7-12 or c5";
-    throw new ConfigError([{ option: "skip", value: token, allowed }]);
+    throw outOfRange([{ option: "skip", value: token, allowed }]);
   }
   return [token];
 }
@@ -376,7 +383,7 @@ export class Dice {
   pick<T>(items: readonly T[]): T {
     const item = items[Math.floor(this.#random.next() * items.length)];
     if (item === undefined)
-      throw new ConfigError([{ option: "items", value: items, allowed: "at least one item to pick from" }]);
+      throw outOfRange([{ option: "items", value: items, allowed: "at least one item to pick from" }]);
     return item;
   }
 
