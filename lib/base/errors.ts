@@ -10,13 +10,15 @@ export abstract class RaftError extends Error {
   /** The classes of rxraft set their names as string literals, because a minifier renames classes. */
   constructor(message?: string, options?: ErrorOptions) {
     super(message, options);
-    if (this.name === "Error") this.name = new.target.name;
+    if (this.name === "Error") Object.assign(this, { name: new.target.name });
   }
 }
 
 // Declared in an interface, so that a subclass may have a field, a getter, or neither.
 // eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- as above
 export interface RaftError {
+  /** The name of the class. */
+  readonly name: string;
   /**
    * Identifies the class, for example `RAFT_TIMEOUT`. Unlike the message, the code is the same in every release. It is
    * `RAFT_ERROR` in a subclass of your own that sets none.

@@ -5,9 +5,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
 import { Subject } from "rxjs";
+import { runCheck } from "./check/command.js";
 import type { ProcessContext } from "./client-command.js";
-import { runCluster } from "./cluster-command.js";
-import { runClient, type Actions, runProgram } from "./program.js";
+import { type CommandContext, runCluster } from "./cluster-command.js";
+import { type Actions, runClient, runProgram } from "./program.js";
 import { recover, restore } from "./recovery-commands.js";
 import { createLog } from "./serve-log.js";
 import { serve, type ServeFlags } from "./serve.js";
@@ -29,25 +30,31 @@ const LOG_FLUSH_MS = 250;
 const actions: Actions = {
   serve: (flags) => serveUntilSignalled(flags),
   cluster: (flags) =>
-    runCluster(
-      {
-        dataDir: flags.data,
-        clusterId: flags.clusterId,
-        raftPort: flags.raftPort,
-        httpPort: flags.httpPort,
-        showsAll: flags.all,
-      },
-      {
-        // In the package, this code is in `chunks/`, so `import.meta.url` is not the script that users run.
-        script: fileURLToPath(new URL("../cli/main.js", import.meta.url)),
-        terminal: createTerminal(process.stdout, process.env),
-        interrupt: interruptSignal(),
-      },
-    ),
+    flags.check
+      ? runCheck(flags, clusterContext())
+      : runCluster(
+          {
+            dataDir: flags.data,
+            clusterId: flags.clusterId,
+            raftPort: flags.raftPort,
+            httpPort: flags.httpPort,
+            showsAll: flags.all,
+          },
+          clusterContext(),
+        ),
   recover: (flags) => recover(flags, processContext()),
   restore: (file, flags) => restore(file, flags, processContext()),
   client: (command, args, flags) => runClient(command, args, flags, processContext()),
 };
+
+function clusterContext(): CommandContext {
+  return {
+    // In the package, this code is in `chunks/`, so `import.meta.url` is not the script that users run.
+    script: fileURLToPath(new URL("../cli/main.js", import.meta.url)),
+    terminal: createTerminal(process.stdout, process.env),
+    interrupt: interruptSignal(),
+  };
+}
 
 function processContext(): ProcessContext {
   return {

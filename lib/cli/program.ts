@@ -1,3 +1,4 @@
+import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 import { parseAddress, parseHosts, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
 import {
   campaignCommand,
@@ -26,14 +27,13 @@ import {
   type ProcessContext,
 } from "./client-command.js";
 import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
-import { HttpClient } from "./http-client.js";
 import { eventsCommand } from "./events-command.js";
+import { HttpClient } from "./http-client.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
 import type { ServeFlags } from "./serve.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
-import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
 
 /** The functions behind the commands. Each resolves with the exit code. */
 export interface Actions {
@@ -50,6 +50,9 @@ export interface ClusterFlags {
   readonly raftPort: number;
   readonly httpPort: number;
   readonly all: boolean;
+  readonly check: boolean;
+  readonly keys: number;
+  readonly deadlineS: number;
 }
 
 interface Streams {
@@ -206,6 +209,9 @@ function clusterCommand(): Command {
     .option("--http-port <first>", "first of three consecutive ports for HTTP", integer(1, 65_533), 8101)
     .option("--cluster-id <id>", "name of the cluster", parsed(parseId), "rxraft-local")
     .option("--all", "show every event, not only the essential events", false)
+    .option("--check", "test a cluster with fresh data on free ports, then end", false)
+    .option("--keys <count>", "with --check: the number of keys to write", integer(100, 10_000_000), 10_000)
+    .option("--deadline-s <seconds>", "with --check: fail if the test takes longer", integer(1, 86_400), 180)
     .addHelpText("after", CLUSTER_HELP);
 }
 
@@ -306,7 +312,12 @@ const CLUSTER_HELP = `
 Ctrl-C stops the three nodes. The next start continues with their data.
 Exit codes: 0 stopped, 1 failed, 2 wrong usage, 130 ended by a second Ctrl-C.
 
+--check writes through all nodes, kills and restarts the leader, moves leadership and replaces a
+node. Then it reads every acknowledged write back from each node, and looks for gaps in the events.
+Exit codes: 0 passed, 1 failed (data and logs are kept), 2 wrong usage, 130 interrupted.
+
 Examples:
+  rxraft cluster --check                   test this machine and this installation
   rxraft cluster                           run until Ctrl-C
   rxraft cluster --http-port 9000 --all    other ports, every event`;
 

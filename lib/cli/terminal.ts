@@ -141,3 +141,13 @@ export function pause(ms: number, signal: AbortSignal): Promise<void> {
     if (signal.aborted) end();
   });
 }
+
+/** `1.23 s`. */
+export function seconds(durationMs: number): string {
+  return `${(durationMs / 1000).toFixed(2)} s`;
+}
+
+/** `12,345`. */
+export function number(value: number): string {
+  return value.toLocaleString("en-US");
+}

@@ -198,7 +198,9 @@ export class Engine {
         "committed",
         `entry ${from} is compacted into a snapshot; the log begins at ${core.compactedIndex + 1}`,
       );
-    return core.entries(from, core.appliedIndex, maxBytes) ?? readEntries(storage, from, core.appliedIndex, maxBytes);
+    // A state machine in another thread may have applied `from` before the core knows it.
+    const to = Math.max(from, core.appliedIndex);
+    return core.entries(from, to, maxBytes) ?? readEntries(storage, from, to, maxBytes);
   }
 
   /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */
@@ -310,8 +312,8 @@ export class Engine {
 
   /**
    * Settles the calls whose entries have now been applied. A turn calls this after the core has processed the `applied`
-   * input. So when a caller's `await` returns, the metrics and `committed()` already include the caller's entry. This
-   * guarantee covers only callers in the same thread as the engine.
+   * input. So when a caller's `await` returns, the metrics and `committed()` already include the caller's entry. For
+   * callers in another thread, see `AppliedEvents`.
    */
   private answerApplied(now: number): void {
     if (this.appliedRanges.length === 0) return;

@@ -2,6 +2,7 @@ import { Subscription } from "rxjs";
 import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import { type Clock, type Codec, type Committed, isPromise, type StateMachine } from "../base/ports.js";
 import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
+import type { AppliedEvents } from "./applied-events.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
 import type { ApplyRun, ToApplication, ToWorker } from "./messages.js";
@@ -13,6 +14,7 @@ interface MachineHostOptions {
   readonly commandCodec: Codec<unknown>;
   /** Holds the commands of the application's proposals. An `apply` message names these commands by their call ids. */
   readonly calls: ThreadCalls;
+  readonly applied: AppliedEvents;
   readonly post: (message: ToWorker) => void;
   readonly errors: ErrorCodec;
   readonly streams: ByteStreams;
@@ -58,7 +60,12 @@ export class MachineHost {
       const blockedMs = this.options.clock.now() - startedAt;
       const finish = (values: readonly unknown[]): void => {
         this.options.post({ type: "applied", count: values.length, blockedMs });
-        if (values.length === entries.length) this.answer(runs, values); // a wrong count makes the node fail
+        const last = entries.at(-1);
+        if (last === undefined || values.length !== entries.length) return; // a wrong count makes the node fail
+        if (runs.every((run) => "command" in run)) return; // no caller waits in this thread
+        const applyMs = isPromise(results) ? this.options.clock.now() - startedAt : blockedMs;
+        this.options.applied.report({ index: last.index, term: last.term }, applyMs);
+        this.answer(runs, values);
       };
       if (isPromise(results)) results.then(finish).catch((error: unknown) => this.failed(0, error));
       else finish(results);

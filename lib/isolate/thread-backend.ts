@@ -13,6 +13,7 @@ import { FairPace } from "../events/pace.js";
 import type { EventStream } from "../events/stream.js";
 import { type FrontOptions, Node } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
+import { AppliedEvents } from "./applied-events.js";
 import { Board } from "./board.js";
 import { ByteStreams } from "./byte-streams.js";
 import { Channel, type FramePort } from "./channel.js";
@@ -93,6 +94,7 @@ class ThreadBackend implements Backend {
   private readonly watch: ThreadWatch;
   private readonly calls: ThreadCalls;
   private readonly host: MachineHost;
+  private readonly applied: AppliedEvents;
   private readonly started = new PendingCall<void>(0, Infinity);
   /** Resolves with the error of closing storage and transport, or with null, once the thread is gone. */
   private readonly closed = new PendingCall<Error | null>(0, Infinity);
@@ -115,7 +117,17 @@ class ThreadBackend implements Backend {
     const abort = (id: number): void => post({ type: "abort", id });
     this.watch = new ThreadWatch(clock, () => post({ type: "probe" }));
     this.calls = new ThreadCalls(clock, errors, this.watch, abort, () => stream.fold.current.membership.effective);
-    this.host = new MachineHost({ machine, commandCodec, clock, calls: this.calls, post, errors, streams });
+    this.applied = new AppliedEvents(stream);
+    this.host = new MachineHost({
+      machine,
+      commandCodec,
+      clock,
+      calls: this.calls,
+      applied: this.applied,
+      post,
+      errors,
+      streams,
+    });
     this.log = new RemoteLog(stream, clock, errors, post);
     stream.isHeard.subscribe((isHeard) => (turns.board.isHeard = isHeard));
   }
@@ -201,7 +213,7 @@ class ThreadBackend implements Backend {
   private handle(message: ToApplication): void {
     switch (message.type) {
       case "turn":
-        this.stream.publish(message);
+        this.applied.publish(message);
         return this.turns.count(message.events.length);
       case "apply":
       case "machine":

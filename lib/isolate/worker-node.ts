@@ -45,6 +45,8 @@ export class WorkerNode {
   });
   /** How many of the application's proposals and reads are unanswered. */
   #callers = 0;
+  /** The batch that waits for the end of the turn; see `#postBatch`. */
+  #batch: ToApplication | null = null;
   #isBatchLazy = false;
   #isStopping = false;
   /** The signals that abort the application's unanswered calls, by call id. */
@@ -211,15 +213,27 @@ export class WorkerNode {
     const { term } = this.#backend;
     this.#board.setLease(term, this.#backend.leaseDeadline(term));
     this.#events.send({ events, at, wallTime: this.#clock.wallTime() });
+    this.#releaseBatch();
   }
 
   /**
-   * Sends committed commands to the application. The message may be delayed by up to 2 ms if the state machine is fast
-   * and this node has no pending proposals or reads. A follower then wakes the application's thread once for several
-   * writes. With a single client, this saves a tenth of the cluster's CPU time.
+   * Sends committed commands to the application, after the events of the current turn, if one is running. The metrics
+   * there then show the commit before `AppliedEvents` reports that the commands are applied.
    */
   #postBatch(batch: readonly Committed<Uint8Array>[]): void {
-    const message: ToApplication = { type: "apply", runs: this.#own.runsOf(batch) };
+    this.#batch = { type: "apply", runs: this.#own.runsOf(batch) };
+    void Promise.resolve().then(() => this.#releaseBatch());
+  }
+
+  /**
+   * The message may be delayed by up to 2 ms if the state machine is fast and this node has no pending proposals or
+   * reads. A follower then wakes the application's thread once for several writes. With a single client, this saves a
+   * tenth of the cluster's CPU time.
+   */
+  #releaseBatch(): void {
+    const message = this.#batch;
+    if (message === null) return;
+    this.#batch = null;
     this.#isBatchLazy = this.#callers === 0 && this.#machine[BLOCKED_MS] < FAST_BATCH_MS;
     this.#events.flush();
     if (this.#isBatchLazy) this.#channel.postLazily(message);

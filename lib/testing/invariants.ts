@@ -22,6 +22,7 @@ import { initialMetrics, type RaftMetrics } from "../events/metrics.js";
 import { AgreedLog, isSame, nameOf } from "./invariants/agreed-log.js";
 import {
   eventsAreGapless,
+  expectLateTurn,
   foldEqualsState,
   lateFoldEqualsState,
   leadershipsArePaired,
@@ -202,8 +203,7 @@ export class Invariants {
     oneVotePerTerm(server, turn.output);
     persistedStateNeverGoesBack(server);
     if (run.delivery === "at once") foldEqualsState(id, run, status);
-    else if (run.delivery === "late" && turn.events.length > 0)
-      run.unpublished.push({ left: turn.events.length, status });
+    else if (run.delivery === "late") expectLateTurn(run, turn.events, status);
     if (this.#areLeasesSafe) leaseExclusivity(this.#servers, id, status);
   }
 
@@ -357,7 +357,7 @@ export interface RunRecord {
   readonly metrics: () => RaftMetrics;
   readonly delivery: NonNullable<ObservedRun["delivery"]>;
   /** For `late` delivery: the turns whose events are on their way, with the number of these, and the state after them. */
-  readonly unpublished: Queue<{ left: number; readonly status: CoreStatus }>;
+  readonly unpublished: Queue<{ left: number; readonly status: CoreStatus; readonly endsWithApplied: boolean }>;
   /** Metrics that are computed from the published events alone, independently of the node's own metrics. */
   readonly fold: MetricsFold;
   /**

@@ -1,12 +1,12 @@
+import { Acknowledgements } from "../../lib/cli/check/writes.js";
 import { ClusterClient } from "../../lib/cli/cluster-client.js";
+import { metricsOf, poll, untilReady } from "../../lib/cli/cluster.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
-import { untilReady, poll, metricsOf } from "../../lib/cli/cluster.js";
-import { messageOf, pause, type Terminal } from "../../lib/cli/terminal.js";
+import { messageOf, number, pause, seconds, type Terminal } from "../../lib/cli/terminal.js";
 import type { KeyValueOperation, KeyValueResult } from "../../lib/testing/linearizability-models.js";
 import { History } from "../../lib/testing/linearizability.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
-import { Acknowledgements } from "../check/writes.js";
-import { number, Progress, seconds } from "../support/tool.js";
+import { Progress } from "../support/tool.js";
 import { converge, foldProblems, judgeHistory, readBack } from "./checks.js";
 import { Clients } from "./clients.js";
 import { ChaosCluster, type MemberPlan } from "./cluster.js";

@@ -1,4 +1,5 @@
-import type { HttpReply, HttpClient } from "../../lib/cli/http-client.js";
+import type { Acknowledgements } from "../../lib/cli/check/writes.js";
+import type { HttpClient, HttpReply } from "../../lib/cli/http-client.js";
 import type { KvResult } from "../../lib/server/kv-machine.js";
 import type {
   KeyValueExpectation,
@@ -7,7 +8,6 @@ import type {
 } from "../../lib/testing/linearizability-models.js";
 import type { History } from "../../lib/testing/linearizability.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
-import type { Acknowledgements } from "../check/writes.js";
 import { Ledger, type Register, Registers } from "./checks.js";
 import type { ChaosMember } from "./cluster.js";
 import type { SessionAnswer, SessionWrite } from "./sessions.js";

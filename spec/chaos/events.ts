@@ -1,6 +1,6 @@
+import { GapTracker, type RunRecord } from "../../lib/cli/check/events.js";
 import { EventTail, type SseMessage } from "../../lib/cli/events-command.js";
 import type { EventType, RaftEvent } from "../../lib/core/events.js";
-import { GapTracker, type RunRecord } from "../check/events.js";
 import type { ChaosMember } from "./cluster.js";
 
 /** Events that are parsed. The others are only counted. */

@@ -1,6 +1,5 @@
-import type { Style } from "../../lib/cli/terminal.js";
-import type { Acknowledgements } from "../check/writes.js";
-import { number } from "../support/tool.js";
+import type { Acknowledgements } from "../../lib/cli/check/writes.js";
+import { number, type Style } from "../../lib/cli/terminal.js";
 import type { FaultKind } from "./schedule.js";
 
 /** The result of a run, as `--json` prints it. */

@@ -1,10 +1,10 @@
 import { MembershipChangeError, TransferError } from "../../lib/base/errors.js";
+import { Changes, type ChangesParts } from "../../lib/cli/check/changes.js";
 import type { NodePlan } from "../../lib/cli/cluster.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
 import { configurationOf } from "../../lib/core/configuration.js";
 import type { MembershipChange } from "../../lib/core/membership.js";
 import { HttpFixture } from "../support/http-fixture.js";
-import { Changes, type ChangesParts } from "./changes.js";
 
 type Id = "a" | "b" | "d";
 

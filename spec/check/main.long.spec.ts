@@ -3,15 +3,15 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { RxraftCommand } from "../support/rxraft-command.js";
 
-describe("npm start -- --check", () => {
-  const command = new RxraftCommand("spec/check/main.ts");
+describe("rxraft cluster --check", () => {
+  const command = new RxraftCommand();
   let data: string;
   beforeEach(() => (data = mkdtempSync(join(tmpdir(), "rxraft-check-"))));
   afterEach(() => rmSync(data, { recursive: true, force: true }));
   afterAll(() => command.dispose());
 
   it("loses no write and no event while it kills the leader, transfers leadership and replaces a node by a new one, which gets a snapshot", async () => {
-    const check = command.run("--data", data);
+    const check = command.run("cluster", "--check", "--data", data);
     const code = await check.ended;
     const saw = (pattern: RegExp): void => expect(check.output).toMatch(pattern);
     saw(/^ {2}writes +10,000 acknowledged in /m);
@@ -35,7 +35,7 @@ describe("npm start -- --check", () => {
   });
 
   it("fails at its deadline, says why, keeps the data and leaves no process", async () => {
-    const check = command.run("--data", data, "--keys", "1000000", "--deadline-s", "5");
+    const check = command.run("cluster", "--check", "--data", data, "--keys", "1000000", "--deadline-s", "5");
     expect(await check.ended).toBe(1);
     expect(check.output).toMatch(/^failed: not done within 5 s/m);
     expect(check.output).toMatch(/^data and logs are kept in .*check-/m);
@@ -47,7 +47,7 @@ describe("npm start -- --check", () => {
   });
 
   it("stops after an interrupt and leaves no process", async () => {
-    const check = command.run("--data", data);
+    const check = command.run("cluster", "--check", "--data", data);
     await check.printed(/leader +\w leads/);
     check.child.kill("SIGINT");
     expect(await check.ended).toBe(130);

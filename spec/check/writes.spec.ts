@@ -1,4 +1,4 @@
-import { GapTracker } from "./events.js";
+import { GapTracker } from "../../lib/cli/check/events.js";
 import {
   Acknowledgements,
   keyOf,
@@ -9,7 +9,7 @@ import {
   type VerifyReport,
   writeAll,
   type WriteReport,
-} from "./writes.js";
+} from "../../lib/cli/check/writes.js";
 
 describe("writeAll", () => {
   it("writes every key once, spread over all nodes, and returns the revisions", async () => {

@@ -41,7 +41,7 @@ export async function problemWith(line: string): Promise<string | null> {
     const words = wordsOf(command);
     const script = /^npm (?:run )?(start|test|(?<=run )[\w:]+)(?: |$)/.exec(command)?.[1];
     if (script !== undefined && !(script in scripts)) return `package.json has no script "${script}"`;
-    if (script === "start" && !words.includes("--check")) return await usageError(["cluster", ...words.slice(3)]);
+    if (script === "start") return await usageError(["cluster", ...words.slice(3)]);
     const tarball = words.find((word) => word.endsWith(".tgz"));
     if (tarball !== undefined && !tarball.endsWith(`/${name}-${version}.tgz`))
       return `npm pack does not make ${tarball}`;

@@ -65,7 +65,7 @@ describe("resolveOptions", () => {
 
   test("commands and appends fit into one message of the transport", () => {
     const transport = { ...GOOD.transport, maxPayloadBytes: 1000 };
-    expect(resolve({}).limits.maxCommandBytes).toBe(8 << 20);
+    expect(resolve({}).limits.maxCommandBytes).toBe(64 << 20);
     expect(resolve({ transport })).toMatchObject({ limits: { maxCommandBytes: 1000 }, core: { maxAppendBytes: 1000 } });
     expect(resolve({ transport, maxCommandBytes: 999 }).limits.maxCommandBytes).toBe(999);
     const allowed =

@@ -131,6 +131,27 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
     return node;
   }
 
+  it.each([
+    ["synchronous", () => new ListMachine()],
+    ["asynchronous", () => new HeldMachine([])],
+  ])("has a proposal in its metrics and in committed() once it resolves, with a %s machine", async (_, machine) => {
+    const events: RaftEvent[] = [];
+    const node = await leader({ stateMachine: machine(), reporter: (event: RaftEvent) => void events.push(event) });
+    const write = async (name: string): Promise<void> => {
+      for (let i = 0; i < 20; i += 1) {
+        const { index } = await node.propose(`${name}${i}`);
+        const { lastLog, committed, applied } = node.metrics.value;
+        expect(Math.min(lastLog.index, committed.index, applied.index)).toBeGreaterThanOrEqual(index);
+        expect(await firstValueFrom(node.committed({ from: index }))).toMatchObject({ index, command: `${name}${i}` });
+      }
+    };
+    await Promise.all(["x", "y", "z"].map(write));
+    await node.stop();
+    const ranges = events.filter((event) => event.type === "EntriesApplied");
+    expect(ranges.map(({ from }) => from)).toEqual([1, ...ranges.slice(0, -1).map(({ to }) => to.index + 1)]);
+    expect(ranges.at(-1)?.to).toEqual(node.metrics.value.lastLog);
+  });
+
   describe("in each state", () => {
     it("refuses every call while it does not run, and names its state", async () => {
       const refused: Promise<void>[] = [];

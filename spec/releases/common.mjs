@@ -8,6 +8,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
+export { sleep };
+
 export const ROOT = join(import.meta.dirname, "../..");
 /** Ends a wait that would never end. No check depends on being faster than this. */
 export const PATIENCE_MS = 60_000;

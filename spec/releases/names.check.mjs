@@ -3,17 +3,18 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
 import { publicNames } from "./names.mjs";
-import { pathIn, releases } from "./releases.mjs";
+import { pathIn, releases, rulingsOf } from "./releases.mjs";
 
 const current = await publicNames();
 
 for (const release of releases())
   describe(`the names of ${release}`, () => {
     const { required, ...kinds } = JSON.parse(readFileSync(pathIn(release, "names.json"), "utf8"));
+    const { internals } = rulingsOf(release);
 
     for (const [kind, owners] of Object.entries(kinds))
       test(`${kind}: no name is missing`, () => {
-        const missing = Object.keys(owners).flatMap((owner) => difference(owner, owners, current[kind]));
+        const missing = Object.keys(owners).flatMap((owner) => difference(owner, owners, current[kind], internals));
         assert.deepEqual(missing, []);
       });
 
@@ -23,10 +24,10 @@ for (const release of releases())
     });
   });
 
-/** The names that `owner` has in `these`, but not in `those`. */
-function difference(owner, these, those) {
+/** The names that `owner` has in `these`, but in none of `those`. */
+function difference(owner, these, ...those) {
   const namesIn = (owners) => owners?.[owner]?.match(/\S+/g) ?? [];
-  const known = new Set(namesIn(those));
+  const known = new Set(those.flatMap(namesIn));
   return namesIn(these)
     .filter((name) => !known.has(name))
     .map((name) => `${owner}: ${name}`);

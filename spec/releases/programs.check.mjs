@@ -5,16 +5,17 @@ import { describe, test } from "node:test";
 import ts from "typescript";
 import { finish, ROOT } from "./common.mjs";
 import { compile } from "./compiler.mjs";
-import { pathIn, releases } from "./releases.mjs";
+import { pathIn, releases, rulingsOf } from "./releases.mjs";
 
 const FORMAT = { getCurrentDirectory: () => ROOT, getCanonicalFileName: (name) => name, getNewLine: () => "\n" };
 
 for (const release of releases()) {
   const { default: programs } = await import(`./${release}/programs.mjs`);
+  const rulings = rulingsOf(release);
 
   describe(`the programs of ${release}`, () => {
     for (const name of Object.keys(programs))
-      test(name, async () => {
+      test(name, { skip: rulings.programs[name] }, async () => {
         const { code, out, err } = await finish([join(import.meta.dirname, "run-program.mjs"), release, name]);
         assert.equal(code, 0, `the program ended with ${code}:\n${err}`);
         assert.match(out, /^done$/m);

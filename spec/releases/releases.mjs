@@ -1,7 +1,7 @@
 // Each folder beside this file belongs to one release.
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { readdirSync, readFileSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 
 export const CHECKSUMS = "SHA256SUMS";
@@ -14,6 +14,15 @@ export function releases() {
 
 export function pathIn(release, ...parts) {
   return join(import.meta.dirname, release, ...parts);
+}
+
+/**
+ * The differences from a release that are no breaks. `programs` maps the name of a program to the reason why it no longer
+ * works. `internals` maps a type to its members that were never meant for users.
+ */
+export function rulingsOf(release) {
+  const file = pathIn(release, "rulings.json");
+  return existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : { programs: {}, internals: {} };
 }
 
 /** The checksums of the files of a release, in the format of `sha256sum`. */

@@ -1,21 +1,30 @@
 /**
  * Upgrades three processes of an earlier release to this build, one by one, while clients write through all of them.
- * Usage: node spec/releases/rolling.mjs <built checkout of the earlier release>
+ * Then rolls one back. Usage: node spec/releases/rolling.mjs <commit of the earlier release, or its built checkout>
  *
  * While the versions are mixed, each must lead once, and must accept the writes that the other forwards. Each upgraded
- * node must catch up from a snapshot. In the end, all nodes must hold every acknowledged write at its revision.
+ * node must catch up from a snapshot. The node that goes back must read the snapshot and the log that this build has
+ * written, and must lead. In the end, all nodes must hold every acknowledged write at its revision.
  */
 import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { buildRelease } from "./build-release.mjs";
 import { allKeys, call, freePorts, ROOT, scratch, serve, until } from "./common.mjs";
+import { releases } from "./releases.mjs";
 
 const IDS = ["a", "b", "c"];
 
-const [oldRoot] = process.argv.slice(2);
-if (oldRoot === undefined) {
-  console.error("usage: node spec/releases/rolling.mjs <built checkout of the earlier release>");
+const [release] = process.argv.slice(2);
+if (release === undefined || !(existsSync(release) || releases().includes(release))) {
+  console.error(`usage: node spec/releases/rolling.mjs <${releases().join(", ")}, or the built checkout of a release>`);
   process.exit(2);
+}
+const oldRoot = existsSync(release) ? resolve(release) : buildRelease(release);
+if (oldRoot === null) {
+  console.log(`The rolling upgrade is skipped, because this copy of the repository lacks the commit ${release}.`);
+  process.exit(0);
 }
 
 const folder = scratch();
@@ -26,10 +35,11 @@ const runs = {};
 const writes = [];
 let isWriting = true;
 
-await Promise.all(IDS.map((id) => up(id, resolve(oldRoot))));
+await Promise.all(IDS.map((id) => up(id, oldRoot)));
 const writers = IDS.map(keepWriting);
 await writesThrough(IDS);
 for (const id of IDS) await upgrade(id);
+await rollBack("b");
 isWriting = false;
 await Promise.all(writers);
 await compare();
@@ -77,6 +87,19 @@ async function upgrade(id) {
     await writesThrough(IDS);
   }
   console.log(`${id} is upgraded; its snapshot ends at ${(await metricsOf(id)).snapshot.index}`);
+}
+
+async function rollBack(id) {
+  await until(`${id} to compact its log`, () => send(id, "POST", "/snapshot", { compact: true }));
+  await writesThrough(IDS);
+  await runs[id].stop();
+  await writesThrough(IDS.filter((other) => other !== id));
+  await up(id, oldRoot);
+  for (const leader of [id, "a"]) {
+    await makeLeader(leader);
+    await writesThrough(IDS);
+  }
+  console.log(`${id} is rolled back; its snapshot ends at ${(await metricsOf(id)).snapshot.index}`);
 }
 
 function makeLeader(id) {

@@ -2,8 +2,7 @@ import { parseInteger } from "../../lib/cli/addresses.js";
 import { EXIT, messageOf, type Terminal } from "../../lib/cli/terminal.js";
 
 /**
- * Shared code of the tools for developers (bench, chaos, check, simulate): flags, Ctrl-C, progress, and formatted
- * numbers.
+ * Shared code of the tools for developers (bench, chaos, simulate): flags, Ctrl-C and progress.
  */
 
 /**
@@ -97,24 +96,4 @@ export class Progress {
   end(): void {
     this.#terminal.progress("");
   }
-}
-
-/** `1.23 s`. */
-export function seconds(durationMs: number): string {
-  return `${(durationMs / 1000).toFixed(2)} s`;
-}
-
-/** `12,345`. */
-export function number(value: number): string {
-  return value.toLocaleString("en-US");
-}
-
-/** Settles like the promise, but rejects as soon as the signal is aborted. */
-export function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason as Error);
-    if (signal.aborted) abort();
-    signal.addEventListener("abort", abort, { once: true });
-    void promise.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
-  });
 }

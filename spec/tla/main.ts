@@ -1,7 +1,7 @@
 import { parseArgs } from "node:util";
-import { EXIT } from "../../lib/cli/terminal.js";
+import { EXIT, number, seconds } from "../../lib/cli/terminal.js";
 import type { RaftEvent } from "../../lib/core/events.js";
-import { integerFlag, number, runTool, seconds } from "../support/tool.js";
+import { integerFlag, runTool } from "../support/tool.js";
 import { checkModel, findsMistake, MISTAKES, MODELS } from "./model.js";
 import { record } from "./record.js";
 import { whyTlcIsMissing } from "./tlc.js";

@@ -1,5 +1,5 @@
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
-import type { RaftEvent, ReplicationState, Role } from "../../core/events.js";
+import type { RaftEvent, RaftEventBody, ReplicationState, Role } from "../../core/events.js";
 import type { CoreStatus } from "../../core/state.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 import { must, type RunRecord } from "../invariants.js";
@@ -23,24 +23,46 @@ export function foldEqualsState(id: NodeId, run: RunRecord, status: CoreStatus):
   must(told === folded, property, () => `${id}: metrics are ${told}, an independent fold is ${folded}`);
 }
 
+/** Notes a turn whose events are on their way to the application's thread, for `lateFoldEqualsState`. */
+export function expectLateTurn(run: RunRecord, events: readonly RaftEventBody[], status: CoreStatus): void {
+  const left = events.filter(isFromNodeThread).length;
+  if (left > 0) run.unpublished.push({ left, status, endsWithApplied: events.at(-1)?.type === "EntriesApplied" });
+}
+
+/** The application's thread publishes events of these two kinds itself. */
+function isFromNodeThread({ type }: Pick<RaftEventBody, "type">): boolean {
+  return type !== "SubscriberFailed" && type !== "EntriesApplied";
+}
+
 /**
  * Like `foldEqualsState`, for events that come late: after the last event of a turn, the fold must equal the state that
  * the core had after that turn. Merged events have lost their turns, so only the log at the end is compared.
+ *
+ * The application's thread knows first what it has applied. So `applied` may be ahead of the core's, but never ahead of
+ * the commit index.
  */
 export function lateFoldEqualsState(id: NodeId, run: RunRecord, event: RaftEvent): void {
   const compare = (told: unknown, actual: unknown): void => {
     const difference = differenceOf(told, actual, run.equalConfigurations);
     must(difference === null, "folding the events gives the state", () => `${id}${String(difference)}`);
   };
+  const { applied, committed } = run.fold.current;
+  const caughtUp = (status: CoreStatus): CoreStatus =>
+    applied.index > status.applied.index ? { ...status, applied } : status;
+  must(
+    applied.index <= committed.index,
+    "only committed entries are applied",
+    () => `${id}: the events say ${applied.index} is applied and ${committed.index} is committed`,
+  );
   const turn = run.unpublished.first;
-  if (turn !== undefined && event.type !== "SubscriberFailed" && --turn.left === 0) {
+  if (turn !== undefined && isFromNodeThread(event) && --turn.left === 0) {
     run.unpublished.shift();
-    compare(statusOf(run.fold.snapshot()), turn.status);
+    compare(statusOf(run.fold.snapshot()), turn.endsWithApplied ? { ...turn.status, applied } : caughtUp(turn.status));
   }
   if (event.type !== "NodeStopped" || event.reason !== "requested" || run.status === null) return;
   compare(run.fold.snapshot(), run.metrics());
   for (const field of ["lastLog", "persisted", "committed", "applied"] as const)
-    compare({ [field]: run.fold.current[field] }, { [field]: run.status[field] });
+    compare({ [field]: run.fold.current[field] }, { [field]: caughtUp(run.status)[field] });
 }
 
 /** Checks that after each start of a node, the sequence numbers of its events count from 1 without a gap. */
@@ -63,6 +85,15 @@ export function metricsAreCurrent(id: NodeId, run: RunRecord, event: RaftEvent):
     seq >= event.seq,
     "metrics are current inside every handler",
     () => `${id}: metrics are at event ${seq} while ${event.type}, ${event.seq}, is handled`,
+  );
+}
+
+/** Checks that a running node's metrics include a proposal by the time it resolves. */
+export function metricsIncludeProposal(id: NodeId, { runningState, applied }: RaftMetrics, index: LogIndex): void {
+  must(
+    runningState !== "running" || applied.index >= index,
+    "metrics include a proposal that has resolved",
+    () => `${id}: the proposal at ${index} has resolved, but the metrics have applied only ${applied.index}`,
   );
 }
 

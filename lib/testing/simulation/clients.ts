@@ -17,6 +17,7 @@ import {
 } from "../../store/sessions/client-session.js";
 import type { SessionCommand, SessionId, SessionResult } from "../../store/sessions/session-machine.js";
 import { type CommandCall, textOf } from "../invariants/clients.js";
+import { metricsIncludeProposal } from "../invariants/events.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { TaggedCommand } from "./machines.js";
 import { Dice } from "./plan.js";
@@ -109,10 +110,10 @@ export class Clients {
     const { run, timeoutMs, dice } = request;
     const call = this.cluster.history.beginCommand(run.server.id, this.cluster.machine.nextCommand(dice));
     const plain = { type: "plain", command: { id: call.id, command: call.command } };
-    const answer = run.node.propose(plain, { timeoutMs }).then(({ index, value }) => ({
-      index,
-      value: (value as { readonly value: unknown }).value,
-    }));
+    const answer = run.node.propose(plain, { timeoutMs }).then(({ index, value }) => {
+      this.cluster.guard(() => metricsIncludeProposal(run.server.id, run.node.metrics.value, index));
+      return { index, value: (value as { readonly value: unknown }).value };
+    });
     this.#follow(run, "propose", call, answer, isRefusal, onAcknowledged);
   }
 

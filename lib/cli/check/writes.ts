@@ -1,5 +1,5 @@
-import type { HttpReply, HttpClient } from "../../lib/cli/http-client.js";
-import type { NodePlan } from "../../lib/cli/cluster.js";
+import type { NodePlan } from "../cluster.js";
+import type { HttpClient, HttpReply } from "../http-client.js";
 
 interface WriterOptions {
   /** The number of the first key. Default 0. */

@@ -1,7 +1,7 @@
-import { ClusterClient } from "../../lib/cli/cluster-client.js";
-import type { HttpClient } from "../../lib/cli/http-client.js";
-import { type NodePlan, poll, metricsOf, leaderOf, exitText, type NodeProcess } from "../../lib/cli/cluster.js";
-import type { MembersReport } from "../../lib/ops/member-report.js";
+import type { MembersReport } from "../../ops/member-report.js";
+import { ClusterClient } from "../cluster-client.js";
+import { exitText, leaderOf, metricsOf, type NodePlan, type NodeProcess, poll } from "../cluster.js";
+import type { HttpClient } from "../http-client.js";
 
 /** The part of a cluster that `Changes` uses to start and stop nodes. */
 interface Processes {

@@ -1,18 +1,17 @@
-import type { HttpClient } from "../../lib/cli/http-client.js";
 import {
-  type NodePlan,
-  untilReady,
-  type StateReport,
-  stateOf,
-  poll,
-  metricsOf,
-  type LocalCluster,
-  leaderOf,
   exitText,
-} from "../../lib/cli/cluster.js";
-import { EventTail, type SseMessage } from "../../lib/cli/events-command.js";
-import type { Terminal } from "../../lib/cli/terminal.js";
-import { number, seconds, unlessAborted } from "../support/tool.js";
+  leaderOf,
+  type LocalCluster,
+  metricsOf,
+  type NodePlan,
+  poll,
+  stateOf,
+  type StateReport,
+  untilReady,
+} from "../cluster.js";
+import { EventTail, type SseMessage } from "../events-command.js";
+import type { HttpClient } from "../http-client.js";
+import { number, seconds, type Terminal } from "../terminal.js";
 import { Changes } from "./changes.js";
 import { GapTracker, SnapshotWatch } from "./events.js";
 import {
@@ -326,4 +325,14 @@ export class Check {
     terminal.progress("");
     terminal.line(`  ${terminal.style("bold", what.padEnd(9))}  ${text}`);
   }
+}
+
+/** Settles like the promise, but rejects as soon as the signal is aborted. */
+function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal.reason as Error);
+    if (signal.aborted) abort();
+    signal.addEventListener("abort", abort, { once: true });
+    void promise.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
+  });
 }

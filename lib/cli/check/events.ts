@@ -1,5 +1,5 @@
-import type { SseMessage } from "../../lib/cli/events-command.js";
-import type { EventOf } from "../../lib/core/events.js";
+import type { EventOf } from "../../core/events.js";
+import type { SseMessage } from "../events-command.js";
 
 /** The received events of one run of a node. */
 export interface RunRecord {

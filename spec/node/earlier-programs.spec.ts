@@ -1,0 +1,99 @@
+/* eslint-disable @typescript-eslint/no-deprecated -- the subject of these tests */
+import { resolveOptions } from "../../lib/engine/options.js";
+import {
+  ConfigError,
+  createRaftNode,
+  EncodingError,
+  MemoryDisk,
+  MemoryNetwork,
+  MemoryStorage,
+  msgpackCodec,
+  openReplicated,
+  RaftError,
+  replicatedMachine,
+  StorageError,
+} from "../../lib/index.js";
+import { checkLinearizable, journalModel } from "../../lib/testing/index.js";
+
+const parts = (): {
+  id: string;
+  peers: { a: string };
+  storage: MemoryStorage;
+  transport: ReturnType<MemoryNetwork["transport"]>;
+} => ({
+  id: "a",
+  peers: { a: "" },
+  storage: new MemoryStorage(),
+  transport: new MemoryNetwork().transport(),
+});
+
+describe("an instance in an action", () => {
+  class Payment {
+    readonly cents = 250;
+  }
+  class Secret {
+    readonly #cents = 250;
+    get cents(): number {
+      return this.#cents;
+    }
+  }
+
+  it("arrives as a plain object, unless that would lose its content", async () => {
+    await using store = await openReplicated<unknown, unknown>({
+      node: parts(),
+      reducer: (_, action) => action,
+      initial: null,
+    });
+    await store.dispatch({ payment: new Payment() });
+    for (const value of [new Secret(), new Map([[1, 2]]), Object.assign(new Error("no"), { code: 1 })])
+      await expect(store.dispatch(value)).rejects.toThrow(EncodingError);
+    expect(store.state.value).toStrictEqual({ payment: { cents: 250 } });
+  });
+});
+
+test("a heartbeat that is too slow for the lease is lowered to two thirds of it", () => {
+  const given = { ...parts(), stateMachine: replicatedMachine((sum: number) => sum, 0), commandCodec: msgpackCodec() };
+  const times = { electionTimeoutMinMs: 500, heartbeatIntervalMs: 250 };
+  expect(resolveOptions({ ...given, ...times, leaseDriftMargin: 0.3 }).core.heartbeatIntervalMs).toBe(233);
+  expect(resolveOptions({ ...given, ...times, leaseDriftMargin: 0.1 }).core.heartbeatIntervalMs).toBe(250);
+  expect(() => createRaftNode({ ...given, ...times, heartbeatIntervalMs: 251 })).toThrow(ConfigError);
+});
+
+test.each([RangeError, ConfigError, RaftError])("a wrong fault of a MemoryNetwork is a %p", (type) => {
+  expect(() => new MemoryNetwork().setFaults({ lossRate: 2 })).toThrow(type as typeof Error);
+});
+
+test("a subclass of RaftError has a name and a code, whether it sets them or not", () => {
+  class Bare extends RaftError {}
+  class WithGetter extends RaftError {
+    override get code(): string {
+      return "QUOTA";
+    }
+  }
+  expect(new Bare("full")).toMatchObject({ name: "Bare", code: "RAFT_ERROR", message: "full" });
+  expect(new WithGetter().code).toBe("QUOTA");
+});
+
+test("failSyncAtWrite fails the sync of that write, and no earlier one", async () => {
+  const disk = new MemoryDisk();
+  const storage = new MemoryStorage(disk);
+  await storage.open({ clusterId: "c", nodeId: "a" });
+  const append = (id: number): Promise<void> =>
+    storage.append({ id, hardState: { term: id, votedFor: null }, truncateAfter: null, entries: [] });
+  disk.failSyncAtWrite(2);
+  await append(1);
+  await expect(append(2)).rejects.toThrow(StorageError);
+});
+
+test.each([
+  [1, "linearizable"],
+  [0, "not linearizable"],
+])("journalModel judges a read of %d commands after one append as %s", (count, verdict) => {
+  const returned = (at: number, n: number) =>
+    ({ type: "returned", at, result: { index: 3 * n, count: n, digest: 7 * n } }) as const;
+  const result = checkLinearizable(journalModel, [
+    { client: "a", operation: { type: "append", id: 7, bytes: 8 }, start: 0, outcome: returned(1, 1) },
+    { client: "b", operation: { type: "read" }, start: 2, outcome: returned(3, count) },
+  ]);
+  expect(result.type).toBe(verdict);
+});
