@@ -1,7 +1,6 @@
 import { poll } from "../../lib/cli/cluster.js";
-import { messageOf, pause } from "../../lib/cli/terminal.js";
+import { messageOf, number, pause } from "../../lib/cli/terminal.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
-import { number } from "../support/tool.js";
 import type { ChaosCluster } from "./cluster.js";
 import { jobProblems, type JobRecord, TicketLedger, type Tickets } from "./store-checks.js";
 import { machineTime } from "./store-host.js";
