@@ -1,5 +1,5 @@
 import { finalize, NEVER } from "rxjs";
-import { ConfigError, MemoryDisk, type NodeId, whileLeader } from "../../lib/index.js";
+import { MemoryDisk, type NodeId, whileLeader } from "../../lib/index.js";
 import { MemoryCluster, type MemoryClusterOptions, outcomeOf } from "../support/memory-cluster.js";
 
 /** The default of `electionTimeoutMaxMs`. */
@@ -213,11 +213,8 @@ describe("a suspended machine", () => {
 });
 
 describe("the heartbeat interval", () => {
-  test("S102 an interval that is too long for the lease is refused, and the advised interval keeps the job running", async () => {
-    const create = (): unknown => new MemoryCluster().create("a", { heartbeatIntervalMs: 250, leaseDriftMargin: 0.5 });
-    expect(create).toThrow(ConfigError);
-    expect(create).toThrow(/heartbeatIntervalMs.*at most 166, so that the lease of 250 ms.*lower leaseDriftMargin/);
-    const { cluster, jobs } = await ledByA({ settings: { heartbeatIntervalMs: 166, leaseDriftMargin: 0.5 } });
+  test("S102 an interval that is too long for the lease is lowered, which keeps the job running", async () => {
+    const { cluster, jobs } = await ledByA({ settings: { heartbeatIntervalMs: 250, leaseDriftMargin: 0.5 } });
     cluster.network.setFaults({ delayMs: [20, 20] });
     await cluster.advance(5 * TIMEOUT_MS);
     expect(jobs).toMatchObject({ running: new Map([["a", 2]]), starts: 1 });
