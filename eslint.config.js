@@ -161,6 +161,12 @@ export default defineConfig(
     },
   },
 
+  {
+    // These files accept or export deprecated names.
+    files: ["lib/core/leader.ts", "lib/storage/file.ts", "lib/testing/index.ts", "lib/transport/memory.ts"],
+    rules: { "@typescript-eslint/no-deprecated": "off" },
+  },
+
   // Programs print.
   { files: ["lib/cli/**", "lib/server/**", "spec/**"], rules: { "no-console": "off" } },
   { files: ["examples/**"], rules: { "no-console": "off" } },

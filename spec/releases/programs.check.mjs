@@ -9,8 +9,10 @@ import { pathIn, releases, rulingsOf } from "./releases.mjs";
 
 const FORMAT = { getCurrentDirectory: () => ROOT, getCanonicalFileName: (name) => name, getNewLine: () => "\n" };
 
-for (const release of releases()) {
-  const { default: programs } = await import(`./${release}/programs.mjs`);
+// Load all programs before the first test, because --test-force-exit ends the process once the known tests are done.
+const loaded = await Promise.all(releases().map(async (name) => [name, await import(`./${name}/programs.mjs`)]));
+
+for (const [release, { default: programs }] of loaded) {
   const rulings = rulingsOf(release);
 
   describe(`the programs of ${release}`, () => {
