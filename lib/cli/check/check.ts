@@ -60,7 +60,7 @@ export class Check {
   async run(): Promise<void> {
     await this.#start();
     const written = await this.#writeThroughFailover();
-    const writtenDuring = await this.#changeWhileWriting();
+    const writtenDuring = await this.#changeWhileWriting(written.revisions.length);
     await this.#verify({ revisions: [...written.revisions, ...writtenDuring.revisions] });
     await this.#compareStates();
     await this.#drainEvents();
@@ -113,8 +113,11 @@ export class Check {
     const acknowledgements = new Acknowledgements(now);
     const stop = new AbortController();
     const startedAt = now();
+    let hasFailedOver = false;
     const writing = writeAll(targets, {
-      keys,
+      keys: Infinity,
+      // A few keys can all be written before the kill, and the failover ends only with a later write.
+      isEnough: (begun) => begun >= keys && hasFailedOver,
       clients: CLIENTS,
       signal: AbortSignal.any([signal, stop.signal]),
       now,
@@ -123,13 +126,14 @@ export class Check {
         acknowledgements.note(count, sentAtMs);
       },
     });
-    const failover = this.#failOver(acknowledgements);
+    const failover = this.#failOver(acknowledgements, () => (hasFailedOver = true));
     try {
       const [written, { killed, killedTerm, writesBefore, failoverMs }] = await Promise.all([writing, failover]);
       const elapsedMs = now() - startedAt;
+      const count = written.revisions.length;
       this.#say(
         "writes",
-        `${number(keys)} acknowledged in ${seconds(elapsedMs)} (${number(Math.round((keys / elapsedMs) * 1000))} a second) through all nodes; ${written.retries.text}`,
+        `${number(count)} acknowledged in ${seconds(elapsedMs)} (${number(Math.round((count / elapsedMs) * 1000))} a second) through all nodes; ${written.retries.text}`,
       );
       this.#say(
         "kills",
@@ -146,7 +150,7 @@ export class Check {
     }
   }
 
-  async #failOver(acknowledgements: Acknowledgements): Promise<Failover> {
+  async #failOver(acknowledgements: Acknowledgements, onFailedOver: () => void): Promise<Failover> {
     const { cluster, client, keys, signal, now } = this.#parts;
     await unlessAborted(acknowledgements.reached(Math.floor(keys / 2)), signal);
     const { member, term } = await poll(() => leaderOf(client, cluster.members), signal, "a leader to kill");
@@ -155,19 +159,20 @@ export class Check {
     const killedAt = now();
     process.kill();
     const acknowledgedAt = await unlessAborted(acknowledgements.sentAfter(killedAt), signal);
+    onFailedOver();
     await process.exited;
     await cluster.startMember(member);
     return { killed: member, killedTerm: term, writesBefore, failoverMs: acknowledgedAt - killedAt };
   }
 
   /** Transfers leadership and replaces a node, while a few clients write through all nodes. */
-  async #changeWhileWriting(): Promise<WriteReport> {
-    const { cluster, client, keys, signal, now, joiner, terminal } = this.#parts;
+  async #changeWhileWriting(first: number): Promise<WriteReport> {
+    const { cluster, client, signal, now, joiner, terminal } = this.#parts;
     const targets: Target[] = this.#members.map((member) => httpTarget(client, member));
     const stop = new AbortController();
     let isDone = false;
     const writing = writeAll(targets, {
-      first: keys,
+      first,
       keys: Infinity,
       isEnough: () => isDone,
       clients: CLIENTS_DURING_CHANGES,

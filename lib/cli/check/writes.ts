@@ -7,7 +7,7 @@ interface WriterOptions {
   /** The maximum number of keys. */
   readonly keys: number;
   /** Called before each key. Writing ends when it returns true. Default: never. */
-  readonly isEnough?: () => boolean;
+  readonly isEnough?: (begun: number) => boolean;
   /** Requests in progress at once. */
   readonly clients: number;
   readonly signal: AbortSignal;
@@ -48,7 +48,7 @@ export async function writeAll(targets: readonly Target[], options: WriterOption
   let acknowledged = 0;
   const retries = new Retries();
   const client = async (): Promise<void> => {
-    while (next < keys && !isEnough()) {
+    while (next < keys && !isEnough(next)) {
       const at = next++;
       revisions[at] = await write(first + at);
     }
