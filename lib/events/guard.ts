@@ -4,7 +4,10 @@ import { isPromise } from "../base/ports.js";
 import type { ListenerFailures } from "./failures.js";
 import type { LiveValue } from "./metrics.js";
 
-type Failures = Pick<ListenerFailures, "ofListener">;
+interface Failures extends Pick<ListenerFailures, "ofListener"> {
+  /** True if every error that finds no error handler follows the rule of RxJS, not only an error of rxraft. */
+  readonly isEveryErrorFatal?: boolean;
+}
 
 /**
  * Returns a stream whose listeners' exceptions go to `failures`. RxJS would rethrow them from a timer, and so end the
@@ -17,13 +20,23 @@ export function guarded<T>(source: Observable<T>, failures: Failures | undefined
   return failures === undefined ? source : new Guarded(shielded(source, failures), failures);
 }
 
+/**
+ * Like `guarded`, for the values of a job. An error without a handler is not caught: it has ended the job, and a leader
+ * that went on without its job would keep every other node from running it.
+ */
+export function guardedJob<T>(source: Observable<T>, failures: Failures | undefined): Observable<T> {
+  if (failures === undefined) return source;
+  return new Guarded(source, { ofListener: () => failures.ofListener(), isEveryErrorFatal: true });
+}
+
 class Guarded<T> extends Observable<T> {
-  readonly #failures: Failures | undefined;
+  /** Not a `#` field, which can't be read through a Proxy, such as one of Vue's `reactive`. */
+  private readonly failures: Failures | undefined;
 
   /** Without `failures`, the stream is an ordinary Observable. */
-  constructor(source: Observable<T>, failures: Failures | undefined) {
-    super((subscriber) => source.subscribe(subscriber));
-    this.#failures = failures;
+  constructor(values: Observable<T>, failures: Failures | undefined) {
+    super((subscriber) => values.subscribe(subscriber));
+    this.failures = failures;
   }
 
   override subscribe(
@@ -31,26 +44,26 @@ class Guarded<T> extends Observable<T> {
     error?: ((error: unknown) => void) | null,
     complete?: (() => void) | null,
   ): Subscription {
-    const observer = (typeof first === "object" && first) || { next: first, error, complete };
-    if (this.#failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
-    return super.subscribe(catching(observer as Partial<Observer<T>>, this.#failures));
+    const observer = typeof first === "object" && first !== null ? first : { next: first, error, complete };
+    if (this.failures === undefined || isSubscriber(observer)) return super.subscribe(observer as Observer<T>);
+    return super.subscribe(catching(observer as Partial<Observer<T>>, this.failures));
   }
 
   override pipe(...operators: OperatorFunction<never, unknown>[]): Observable<never> {
     const piped = super.pipe(...(operators as [])) as Observable<never>;
     const isPlain = Object.getPrototypeOf(piped) === Observable.prototype; // not a Subject, and not connectable
-    return isPlain ? new Guarded(piped, this.#failures) : piped;
+    return isPlain ? new Guarded(piped, this.failures) : piped;
   }
 }
 
 /** A guarded stream whose current value can be read, even after it has ended. */
 export class CurrentValue<T> extends Guarded<T> implements LiveValue<T> {
   constructor(
-    source: Observable<T>,
+    values: Observable<T>,
     readonly getValue: () => T,
     failures: Failures | undefined,
   ) {
-    super(failures === undefined ? source : shielded(source, failures), failures);
+    super(failures === undefined ? values : shielded(values, failures), failures);
   }
 
   get value(): T {
@@ -83,7 +96,7 @@ function catching<T>(observer: Partial<Observer<T>>, failures: Failures): Observ
     complete: () => call(observer.complete, undefined),
     error(error: unknown) {
       if (typeof observer.error === "function") call(observer.error, error);
-      else if (error instanceof RaftError) throw error;
+      else if (error instanceof RaftError || failures.isEveryErrorFatal === true) throw error;
       else fail(error);
     },
   };
