@@ -52,6 +52,9 @@ export interface ClusterFlags {
   readonly raftPort: number;
   readonly httpPort: number;
   readonly all: boolean;
+  readonly check: boolean;
+  readonly keys: number;
+  readonly deadlineS: number;
 }
 
 interface Streams {
@@ -214,6 +217,9 @@ function clusterCommand(): Command {
     .option("--http-port <first>", "first of three consecutive ports for HTTP", integer(1, 65_533), 8101)
     .option("--cluster-id <id>", "name of the cluster", parsed(parseId), "rxraft-local")
     .option("--all", "show every event, not only the essential events", false)
+    .option("--check", "test a cluster with fresh data on free ports, then end", false)
+    .option("--keys <count>", "with --check: the number of keys to write", integer(100, 10_000_000), 10_000)
+    .option("--deadline-s <seconds>", "with --check: fail if the test takes longer", integer(1, 86_400), 180)
     .addHelpText("after", CLUSTER_HELP);
 }
 
@@ -314,7 +320,12 @@ const CLUSTER_HELP = `
 Ctrl-C stops the three nodes. The next start continues with their data.
 Exit codes: 0 stopped, 1 failed, 2 wrong usage, 130 ended by a second Ctrl-C.
 
+--check writes through all nodes, kills and restarts the leader, moves leadership and replaces a
+node. Then it reads every acknowledged write back from each node, and looks for gaps in the events.
+Exit codes: 0 passed, 1 failed (data and logs are kept), 2 wrong usage, 130 interrupted.
+
 Examples:
+  rxraft cluster --check                   test this machine and this installation
   rxraft cluster                           run until Ctrl-C
   rxraft cluster --http-port 9000 --all    other ports, every event`;
 

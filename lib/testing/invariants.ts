@@ -22,6 +22,7 @@ import { initialMetrics, type RaftMetrics } from "../events/metrics.js";
 import { AgreedLog, isSame, nameOf } from "./invariants/agreed-log.js";
 import {
   eventsAreGapless,
+  expectLateTurn,
   foldEqualsState,
   lateFoldEqualsState,
   leadershipsArePaired,
@@ -202,8 +203,7 @@ export class Invariants {
     oneVotePerTerm(server, turn.output);
     persistedStateNeverGoesBack(server);
     if (run.delivery === "at once") foldEqualsState(id, run, status);
-    else if (run.delivery === "late" && turn.events.length > 0)
-      run.unpublished.push({ left: turn.events.length, status });
+    else if (run.delivery === "late") expectLateTurn(run, turn.events, status);
     if (this.#areLeasesSafe) leaseExclusivity(this.#servers, id, status);
   }
 
@@ -262,6 +262,11 @@ export class Invariants {
     return Math.max(0, ...this.#leaders.keys());
   }
 
+  /** @deprecated Use `transferTargetHasLed`. */
+  transfersLeadWhereTheySay(leader: NodeId): void {
+    this.transferTargetHasLed(leader);
+  }
+
   /** Call this when a node reports a successful leadership transfer. Checks that `leader` has led at least one term. */
   transferTargetHasLed(leader: NodeId): void {
     must(
@@ -314,7 +319,7 @@ export class Invariants {
 /** Thrown when a cluster breaks a property of Raft or of this library. */
 export class InvariantViolation extends RaftError {
   override readonly name = "InvariantViolation";
-  readonly code = "RAFT_INVARIANT_VIOLATED";
+  override readonly code = "RAFT_INVARIANT_VIOLATED";
 
   constructor(
     /** The name of the property, with its section in the paper or the thesis. */
@@ -352,7 +357,7 @@ export interface RunRecord {
   readonly metrics: () => RaftMetrics;
   readonly delivery: NonNullable<ObservedRun["delivery"]>;
   /** For `late` delivery: the turns whose events are on their way, with the number of these, and the state after them. */
-  readonly unpublished: Queue<{ left: number; readonly status: CoreStatus }>;
+  readonly unpublished: Queue<{ left: number; readonly status: CoreStatus; readonly endsWithApplied: boolean }>;
   /** Metrics that are computed from the published events alone, independently of the node's own metrics. */
   readonly fold: MetricsFold;
   /**

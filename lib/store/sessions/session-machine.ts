@@ -1,6 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
+import { lendPrepare } from "../../base/deprecated.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
 import { checkCommandFormat, hasNewerFormat } from "../../base/formats.js";
 import {
@@ -137,6 +138,9 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   ) {
     this.versioning = { version, neededFor: (command) => this.neededFor(command) };
     this.notices = this.noticed.asObservable();
+    lendPrepare<SessionCommand<C>>(this.notices, (command) =>
+      isSessionCommand(command) && command.type === "openSession" ? this.prepare(command) : command,
+    );
     this.table = this.emptyTable();
   }
 
