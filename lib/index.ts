@@ -115,6 +115,7 @@ export {
   type StateMachine,
   type Storage,
   type StorageIdentity,
+  type StoredCommit,
   systemClock,
   type Transport,
   type TransportIdentity,

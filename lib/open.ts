@@ -8,6 +8,7 @@ import type { ObservedNode } from "./events/operators.js";
 import { createNode, type ReadWrapper } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
+import { catchUp } from "./store/catch-up.js";
 import { type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
 import {
   sessionCodec,
@@ -91,10 +92,12 @@ export async function openRaftNode<C, R, Q = never, A = never>(
 async function started<C, R, Q, A>(
   node: RaftNode<C, R, Q, A>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
+  afterStart?: (node: RaftNode<C, R, Q, A>) => Promise<void>,
 ): Promise<RaftNode<C, R, Q, A>> {
   try {
     onCreated?.(node);
     await node.start();
+    await afterStart?.(node);
     return node;
   } catch (error) {
     await node.stop().catch(() => undefined); // a second error must not hide the first
@@ -168,8 +171,9 @@ export interface OpenReplicatedOptions<S, A, R = never> {
 
 /**
  * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
- * it uses the given `storage` and `transport`. Resolves once the node runs. The store's state may be stale at first,
- * until the node has applied the newest entries.
+ * it uses the given `storage` and `transport`. Resolves once the node runs, with the state that it had before a
+ * restart. After a crash, this may take up to two election timeouts. The state lacks what the cluster has done
+ * meanwhile, until the node has applied the newest entries.
  * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.
@@ -194,7 +198,7 @@ export async function openReplicated<S, A, R = never>(
   const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
     waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
   const node = hasAdapters ? nodeOnAdapters(nodeOptions, wrapRead) : await durableNode(nodeOptions, wrapRead);
-  await started(node, announce);
+  await started(node, announce, catchUp);
   const { maxPendingBytes } = memoryShares(options.node);
   const settings = { clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
   return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, ...settings });

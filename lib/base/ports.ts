@@ -179,6 +179,17 @@ export interface RecoveredState {
   readonly configurations: readonly Entry[];
   /** The members' new addresses, if an operator has run `recoverAddresses`. Only `FileStorage` sets this field. */
   readonly move?: Move;
+  /** The value of an earlier `saveCommit`, not necessarily of the last one. Missing if the store has none. */
+  readonly commit?: StoredCommit;
+  /** Describes the incomplete write that `open` has dropped, if there was one. The node publishes it as a warning. */
+  readonly discarded?: string;
+}
+
+/** The arguments of `Storage.saveCommit`. */
+export interface StoredCommit {
+  readonly last: LogId;
+  /** True only at the first `open` after the `close` that followed a final value. */
+  readonly isFinal: boolean;
 }
 
 /**
@@ -215,6 +226,15 @@ export interface Storage {
    * the log without a gap.
    */
   append(write: DurableWrite): Promise<void>;
+
+  /**
+   * Notes that the log is committed through `last`, so that the node can apply these entries at its next start. Never
+   * throws. The store writes the value only after all earlier appends are durable, and no append waits for it. It may
+   * skip values, and a crash may lose the newest ones, but `close` makes the last one durable. Without this method, a
+   * restarted node has the state of its snapshot until a leader answers.
+   * @param isFinal true if the node stops cleanly: `close` follows, and the node has applied nothing after `last`.
+   */
+  saveCommit?(last: LogId, isFinal: boolean): void;
 
   /**
    * Reads consecutive entries from `from` through `to`. The first entry is always returned. Further entries are

@@ -35,8 +35,8 @@ export interface EventBodies {
     readonly configuration: Configuration;
     readonly configurationIndex: LogIndex;
     /**
-     * The newest configuration that is known to be committed. At startup, this is the snapshot's configuration. If
-     * there is no snapshot, it is the empty configuration.
+     * The newest configuration that is known to be committed, from the snapshot or the stored commit index. If there is
+     * none, it is the empty configuration.
      */
     readonly committedConfiguration: Configuration;
     readonly committedConfigurationIndex: LogIndex;

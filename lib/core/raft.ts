@@ -154,6 +154,11 @@ export class RaftCore {
     return this.#raft.commitIndex;
   }
 
+  /** The last entry that is known to be committed. */
+  get committed(): LogId {
+    return plainLogId(this.#raft.log.idAt(this.#raft.commitIndex));
+  }
+
   get appliedIndex(): number {
     return this.#raft.appliedIndex;
   }

@@ -330,12 +330,11 @@ export interface Restored {
   /** The configuration entries in the log. */
   readonly configurations: readonly Entry[];
   readonly move?: Move;
+  /** How far the log is known to be committed, and how far the node has applied it. Default: through the snapshot. */
+  readonly replayed?: { readonly committed: LogIndex; readonly applied: LogIndex };
 }
 
-/**
- * Creates a server's state when its node starts. Only the entries that a snapshot covers are known to be committed
- * (§5.3).
- */
+/** Creates a server's state when its node starts. */
 export function restore(options: CoreOptions, restored: Restored, now: number): RaftState {
   const { hardState, snapshot, compacted, lastLog, terms, configurations } = restored;
   const raft = new RaftState(options, restored.incarnation);
@@ -347,10 +346,11 @@ export function restore(options: CoreOptions, restored: Restored, now: number): 
   raft.move = restored.move ?? null;
   raft.log.restore(compacted, lastLog, terms);
   raft.durability.restore(hardState, lastLog.index);
-  const committed = Math.max(snapshot?.last.index ?? 0, compacted.index);
+  const covered = Math.max(snapshot?.last.index ?? 0, compacted.index);
+  const { committed, applied } = restored.replayed ?? { committed: covered, applied: covered };
   raft.commitIndex = committed;
-  raft.appliedIndex = committed;
-  raft.applyingThrough = committed;
+  raft.appliedIndex = applied;
+  raft.applyingThrough = applied;
   raft.fitness.lag.replayThrough = lastLog.index;
   if (snapshot !== null)
     raft.membership.restore({

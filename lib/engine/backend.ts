@@ -2,6 +2,7 @@ import type { CallSignal, ExportedSnapshot } from "../base/ports.js";
 import type { Term } from "../core/entry.js";
 import type { CampaignInput, CompactInput, PauseElectionsInput, StepDownInput } from "../core/turn.js";
 import type { AppliedLog } from "../events/committed.js";
+import type { Recall } from "../events/internals.js";
 import type { Turn } from "../events/stream.js";
 import type { AdminRequest } from "./calls/admin-calls.js";
 import type { Proposal } from "./calls/proposals.js";
@@ -12,10 +13,12 @@ import type { PendingRead } from "./calls/reads.js";
  * every call already, and makes calls only while it is running. A backend settles each call that it gets, in time.
  */
 export interface Backend {
-  /** Resolves after the first turn. If it rejects, the backend has ended. */
+  /** Resolves after the first turn, or if `expectStop` interrupts the replay. If it rejects, the backend has ended. */
   start(): Promise<void>;
+  /** Known once `start` has resolved. */
+  readonly recall: Recall;
   /** Called once, as soon as the node is asked to stop. `start` may still be pending. */
-  expectStop?(): void;
+  expectStop(): void;
   /** Called once, after `start` has settled or instead of it. Resolves when transport and storage are closed. */
   stop(): Promise<void>;
 

@@ -14,6 +14,7 @@ import { ClientCalls } from "./calls/client-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
 import type { NodeContext } from "./context.js";
 import type { ResolvedOptions } from "./options.js";
+import type { Replay } from "./replay.js";
 import { SnapshotKeeper } from "./snapshots/keeper.js";
 import { SnapshotReceiver } from "./snapshots/receiver.js";
 import { SnapshotSender } from "./snapshots/sender.js";
@@ -80,6 +81,8 @@ export class Engine {
   private peers = new Map<NodeId, string>();
   private cancelDisconnect = (): void => undefined;
   private knownApplied: LogIndex = 0;
+  /** The commit index that storage was last told of. */
+  private savedCommit: LogIndex;
   /**
    * Applied entries whose callers have no results yet. The next turn tells the core that these entries are applied,
    * then gives the callers their results.
@@ -99,6 +102,7 @@ export class Engine {
     const fail = (operation: string, error: unknown): void =>
       error instanceof OutdatedError ? this.stopApplying(error) : this.fail(operation, error);
     this.core = core;
+    this.savedCommit = core.commitIndex;
     this.progress = this.progressed.asObservable();
     this.writes = new WriteWatch(limits.storageStallMs);
     this.loop = new TurnLoop({
@@ -131,9 +135,9 @@ export class Engine {
   /**
    * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
-   * @param outdated null unless the stored snapshot needs a newer version of the state machine.
+   * @param discarded see `RecoveredState.discarded`.
    */
-  begin(outdated: OutdatedError | null): void {
+  begin({ applied, bytes, outdated }: Replay, discarded: string | undefined): void {
     const { core, founders, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
@@ -160,6 +164,9 @@ export class Engine {
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
       this.loop.enqueue({ type: "found", configuration: founders });
     }
+    this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
+    if (discarded !== undefined)
+      report({ type: "CorruptionDetected", term: core.term, where: discarded, action: "discarded" });
     if (outdated !== null) this.stopApplying(outdated);
     this.loop.run();
   }
@@ -243,6 +250,10 @@ export class Engine {
     // `calls.settle` replies to followers that have forwarded proposals. Flush after it, so that these replies go out
     // together with the appends.
     if (output.messages.length > 0) transport.flush();
+    if (core.commitIndex > this.savedCommit) {
+      this.savedCommit = core.commitIndex;
+      this.options.storage.saveCommit?.(core.committed, false);
+    }
     this.admin.settle(output);
     for (const read of output.logReads) this.readLog(read);
     this.transferSnapshots(output, now);

@@ -1,27 +1,19 @@
-import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
-import { CorruptLogError, FatalError, messageOf, type OutdatedError, StoppedError } from "../base/errors.js";
-import type {
-  CallSignal,
-  Clock,
-  ExportedSnapshot,
-  RecoveredState,
-  StateMachine,
-  Storage,
-  StorageIdentity,
-} from "../base/ports.js";
+import { CorruptLogError, FatalError, messageOf, StoppedError } from "../base/errors.js";
+import type { CallSignal, Clock, ExportedSnapshot } from "../base/ports.js";
 import type { Configuration } from "../core/configuration.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import type { NewNode } from "../core/membership.js";
 import { RaftCore } from "../core/raft.js";
 import type { AppliedLog } from "../events/committed.js";
-import { restoreMachine } from "./applier.js";
+import type { Recall } from "../events/internals.js";
 import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
 import type { Proposal } from "./calls/proposals.js";
 import type { PendingRead } from "./calls/reads.js";
 import { Engine } from "./engine.js";
 import { leave } from "./leave.js";
 import type { NodeOptions, ResolvedOptions } from "./options.js";
+import { Replay } from "./replay.js";
 import type { TurnObserver } from "./turn-loop.js";
 
 export interface LocalBackendParts extends Pick<
@@ -38,6 +30,8 @@ export interface LocalBackendParts extends Pick<
 export class LocalBackend implements Backend {
   /** Null until storage and transport are open. */
   engine: Engine | null = null;
+  recall: Recall = "complete";
+  private readonly replay: Replay;
   private state: "initial" | "open" | "stopped" | "failed" = "initial";
   /** Resolves when transport and storage are closed after a fatal error. */
   private failing: Promise<void> = Promise.resolve();
@@ -45,29 +39,37 @@ export class LocalBackend implements Backend {
   constructor(
     private readonly parts: LocalBackendParts,
     private readonly sink: TurnSink,
-  ) {}
+  ) {
+    this.replay = new Replay(parts, parts.resolved.core.maxApplyBytes);
+  }
 
   async start(): Promise<void> {
-    const { parts } = this;
+    const { parts, replay } = this;
     const { resolved, clock, peers } = parts;
     this.state = "open";
     try {
       const identity = { clusterId: resolved.clusterId, nodeId: resolved.core.id };
-      const { state, outdated } = await recover(parts.storage, parts.stateMachine, identity, clock);
+      const state = await parts.storage.open(identity);
+      this.recall = await replay.run(state);
+      if (this.recall === "interrupted") return; // `stop` follows
       await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({
         ...parts,
         founders: peers === undefined ? null : configurationOfPeers(peers),
-        core: new RaftCore(resolved.core, state, clock.now()),
+        core: new RaftCore(resolved.core, { ...state, replayed: replay }, clock.now()),
         publish: (turn) => this.sink.publish(turn),
         onFault: (operation, error) => this.fail(operation, error),
       });
-      this.engine.begin(outdated);
+      this.engine.begin(replay, state.discarded);
     } catch (error) {
       this.fail("start", error);
       await this.failing;
       throw error;
     }
+  }
+
+  expectStop(): void {
+    this.replay.interrupt();
   }
 
   async stop(): Promise<void> {
@@ -82,6 +84,7 @@ export class LocalBackend implements Backend {
     try {
       await transport.stop();
     } finally {
+      if (engine !== null && engine.core.commitIndex > 0) storage.saveCommit?.(engine.core.committed, true);
       if (state !== "initial") await storage.close();
     }
   }
@@ -168,23 +171,6 @@ export class LocalBackend implements Backend {
       }
     }
   }
-}
-
-/**
- * Opens the storage, and restores the state machine from the latest snapshot. `outdated` is null unless the snapshot
- * needs a newer version of the state machine.
- */
-async function recover<C, R, Q, A>(
-  storage: Storage,
-  stateMachine: StateMachine<C, R, Q, A>,
-  identity: StorageIdentity,
-  clock: Clock,
-): Promise<{ readonly state: RecoveredState; readonly outdated: OutdatedError | null }> {
-  const state = await storage.open(identity);
-  await stateMachine.reset();
-  const snapshot = state.snapshot === null ? null : await storage.readSnapshot();
-  if (snapshot === null) return { state, outdated: null };
-  return { state, outdated: await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES)) };
 }
 
 /** Returns the first configuration of a new cluster. */

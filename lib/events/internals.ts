@@ -14,7 +14,22 @@ export interface NodeInternals {
   readonly failures: ListenerFailures;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
+  /** Call it once the node has started. */
+  readonly restart: () => Restart;
 }
+
+export interface Restart {
+  readonly recall: Recall;
+  readonly electionTimeoutMaxMs: number;
+}
+
+/**
+ * What the state machine knows after a start:
+ * - `complete`: all that it knew before. Also if the storage keeps no commit index, so that nobody can tell.
+ * - `uncertain`: perhaps less, because the node did not stop cleanly and its log goes on beyond the stored index.
+ * - `interrupted`: less, because the node was asked to stop during the replay.
+ */
+export type Recall = "complete" | "uncertain" | "interrupted";
 
 /** A registered symbol, because a process may have several copies of rxraft. */
 const INTERNALS = Symbol.for("rxraft.internals");

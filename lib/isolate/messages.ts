@@ -4,6 +4,7 @@ import type { Entry, LogIndex, Term } from "../core/entry.js";
 import type { BackendRequest, Order } from "../engine/backend.js";
 import type { LocalBackendParts } from "../engine/local-backend.js";
 import type { NodeLimits, ResolvedOptions } from "../engine/options.js";
+import type { Recall } from "../events/internals.js";
 import type { Turn } from "../events/stream.js";
 import type { StreamMessage } from "./byte-streams.js";
 import type { EncodedError } from "./error-codec.js";
@@ -55,6 +56,8 @@ export type ToWorker =
   | { readonly type: "pong" }
   /** Asks for `probed`, which proves that the node's thread has handled all earlier messages. */
   | { readonly type: "probe" }
+  /** Ends the replay of a node that is still starting. `stop` follows once it has answered with `started`. */
+  | { readonly type: "expectStop" }
   | { readonly type: "stop" }
   | StreamMessage;
 
@@ -79,6 +82,8 @@ export type ToApplication =
   /** Asks for a `pong`, which proves that the application has handled all earlier messages. */
   | { readonly type: "ping" }
   | { readonly type: "probed" }
+  /** Precedes `started`, unless the start has failed. */
+  | { readonly type: "recall"; readonly recall: Recall }
   /** `error` is null unless the start has failed. */
   | { readonly type: "started"; readonly error: EncodedError | null }
   /** The node has taken its last turn. `error` is null unless it has failed. */

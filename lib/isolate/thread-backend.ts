@@ -9,6 +9,7 @@ import type { Proposal } from "../engine/calls/proposals.js";
 import type { PendingRead } from "../engine/calls/reads.js";
 import type { LocalBackendParts } from "../engine/local-backend.js";
 import type { ResolvedOptions } from "../engine/options.js";
+import type { Recall } from "../events/internals.js";
 import { FairPace } from "../events/pace.js";
 import type { EventStream } from "../events/stream.js";
 import { type FrontOptions, Node } from "../node/node.js";
@@ -86,6 +87,7 @@ class IncomingTurns {
  */
 class ThreadBackend implements Backend {
   readonly log: RemoteLog;
+  recall: Recall = "complete";
 
   private readonly errors = new ErrorCodec(true);
   private readonly post = (message: ToWorker): void => this.channel?.post(message);
@@ -134,6 +136,7 @@ class ThreadBackend implements Backend {
 
   expectStop(): void {
     if (this.thread === null || this.closed.isDone) return;
+    if (!this.started.isDone) this.post({ type: "expectStop" });
     this.watch.follow(() => {
       const message = `the node's thread has not answered for ${MAX_SILENCE_MS} ms and is terminated; its port and directory stay in use until it exits`;
       this.silence = new Error(message);
@@ -219,6 +222,9 @@ class ThreadBackend implements Backend {
         return this.post({ type: "pong" });
       case "probed":
         return this.watch.handleAnswer();
+      case "recall":
+        this.recall = message.recall;
+        return;
       case "started":
         return message.error === null ? this.started.resolve() : this.started.reject(this.errors.decode(message.error));
       case "ended":

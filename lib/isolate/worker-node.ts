@@ -102,7 +102,8 @@ export class WorkerNode {
   }
 
   start(): void {
-    this.#postOutcome("started", this.#backend.start());
+    const started = this.#backend.start().then(() => this.#post({ type: "recall", recall: this.#backend.recall }));
+    this.#postOutcome("started", started);
   }
 
   get #backlogBytes(): number {
@@ -134,6 +135,8 @@ export class WorkerNode {
         return this.#application.handlePong();
       case "probe":
         return this.#post({ type: "probed" });
+      case "expectStop":
+        return this.#backend.expectStop();
       case "stop":
         return this.#stop();
       default:

@@ -31,7 +31,7 @@ import { LocalBackend } from "../engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
 import { committedEntries } from "../events/committed.js";
 import { guarded } from "../events/guard.js";
-import { attachInternals } from "../events/internals.js";
+import { attachInternals, type Restart } from "../events/internals.js";
 import { LeaseWatch } from "../events/leadership.js";
 import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMetrics } from "../events/metrics.js";
 import { type Pace, UNPACED } from "../events/pace.js";
@@ -114,7 +114,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const lease = new LeaseWatch(stream, clock, (term) => backend.leaseDeadline(term));
     const hasSessions = options.stateMachine.notices !== undefined;
     const views = viewsOf(stream);
-    attachInternals(stream.metrics, { clock, lease, failures: stream.failures, hasSessions });
+    const { electionTimeoutMaxMs } = resolved.core;
+    const restart = (): Restart => ({ recall: backend.recall, electionTimeoutMaxMs });
+    attachInternals(stream.metrics, { clock, lease, failures: stream.failures, hasSessions, restart });
     this.stream = stream;
     this.backend = backend;
     this.events = stream.events;
@@ -256,7 +258,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   private async finish(): Promise<void> {
-    this.backend.expectStop?.();
+    this.backend.expectStop();
     await this.starting?.catch(() => undefined); // the promise of `start()` reports this error
     await this.backend.stop();
   }

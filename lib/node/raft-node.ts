@@ -41,8 +41,9 @@ export interface RaftNode<C, R, Q = never, A = never> {
   readonly replicationMetrics: Observable<ReplicationMetrics>;
 
   /**
-   * Restores the state from storage and connects to the cluster. Resolves when the node is running. The cluster may not
-   * have a leader yet. A node can be started only once: create a new node to start again.
+   * Restores the state from storage and connects to the cluster. Resolves when the node is running, and has applied the
+   * entries that it knew to be committed; `stop()` ends that replay. The cluster may not have a leader yet. A
+   * node can be started only once: create a new node to start again.
    * @throws the error of storage, state machine or transport. The node has then failed and can't be started again.
    * @throws {StoppedError} if the node was started or stopped before.
    */

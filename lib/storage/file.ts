@@ -3,9 +3,10 @@ import type { Observable } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../base/errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
-import type { Entry, LogIndex } from "../core/entry.js";
+import type { Entry, LogId, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
+import { CommitFile } from "./file/commit-file.js";
 import { DirectoryLock, doAll, makeDirectory } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
 import type { AroundWrite } from "./file/log-writer.js";
@@ -20,8 +21,8 @@ export interface FileStorageOptions {
    */
   readonly path: string;
   /**
-   * A function that wraps the write of each new log record, except for the first record of a new directory. Tests use
-   * it to count writes and to make them fail. Default: none.
+   * A function that wraps the write of each new log record, except for the first record of a new directory and the
+   * closing record. Tests use it to count writes and to make them fail. Default: none.
    */
   readonly aroundWrite?: AroundWrite;
 }
@@ -35,7 +36,7 @@ const CLOSE_TIMEOUT_MS = 2_000;
 type State =
   | { readonly type: "new" }
   | { readonly type: "opening"; readonly settled: Promise<unknown> }
-  | { readonly type: "open"; readonly store: OpenedStore; readonly lock: DirectoryLock }
+  | { readonly type: "open"; readonly store: OpenedStore; readonly lock: DirectoryLock; readonly commits: CommitFile }
   | { readonly type: "closed" };
 
 /**
@@ -46,6 +47,7 @@ type State =
  * log-0000000001   records: entries of the log, and the hard state     file/log-record.ts describes the format
  * log-0000000002
  * snapshot         the latest snapshot                                 file/snapshots.ts
+ * commit           the commit index                                    file/commit-file.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
  * lock-…           a socket that keeps other processes out             file/directory.ts
  * ```
@@ -77,8 +79,8 @@ type State =
  *
  * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. Damaged
  * entries are never skipped. If a crash interrupts a write, the incomplete record does not count as damage: `open`
- * removes it (file/recovery.ts). One kind of damage is not detected: if whole sectors of the last record turn into
- * zeros, the record looks like an interrupted write.
+ * removes it (file/recovery.ts). If whole sectors of the last record turn into zeros, the record looks like
+ * an interrupted write. So `close` appends a closing record, whose loss does no harm.
  *
  * @example
  * const storage = new FileStorage({ path: './data/a' });
@@ -119,6 +121,10 @@ export class FileStorage implements Storage {
     return this.#state.type === "open"
       ? this.#state.store.writer.submit({ type: "append", write })
       : Promise.reject(this.#notOpen("append"));
+  }
+
+  saveCommit(last: LogId, isFinal: boolean): void {
+    if (this.#state.type === "open") this.#state.commits.save({ last, isFinal });
   }
 
   async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
@@ -209,9 +215,14 @@ export class FileStorage implements Storage {
       await makeDirectory(this.#directory, this.#disk.thread("log"));
       lock = await DirectoryLock.acquire(this.#directory, this.#disk.thread("log"));
       const { store, state } = await recover(this.#directory, identity, this.#aroundWrite, this.#disk);
-      this.#state = { type: "open", store, lock };
+      const commits = new CommitFile(this.#directory, state.incarnation, store.writer, this.#disk);
+      const commit = await commits.open(state).catch(async (error: unknown) => {
+        await store.segments.close().catch(() => undefined); // don't mask the original error
+        throw error;
+      });
+      this.#state = { type: "open", store, lock, commits };
       this.#disk.shortages.open();
-      return state;
+      return commit === null ? state : { ...state, commit };
     } catch (error) {
       this.#state = { type: "closed" };
       await lock?.release().catch(() => undefined); // don't mask the original error
@@ -228,10 +239,11 @@ export class FileStorage implements Storage {
     const state = this.#state;
     this.#state = { type: "closed" };
     if (state.type !== "open") return;
-    const { store, lock } = state;
+    const { store, lock, commits } = state;
     await doAll([
       () => this.#publishing,
       () => this.#compacting,
+      () => commits.close(),
       () => store.writer.finish(this.#notOpen("append")),
       () => this.#snapshotReaders.close(),
       () => store.segments.close(),

@@ -1,6 +1,6 @@
 import { refuseUnknownOptions } from "../base/check.js";
 import { CorruptLogError, StorageError } from "../base/errors.js";
-import type { Clock, RecoveredState, StorageIdentity } from "../base/ports.js";
+import type { Clock, RecoveredState, StorageIdentity, StoredCommit } from "../base/ports.js";
 import { entriesBytes, type Entry, type Incarnation, type LogId, type LogIndex, ORIGIN } from "../core/entry.js";
 import { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
@@ -24,6 +24,8 @@ interface Unsynced {
   readonly operation: MemoryOperation;
   readonly resolve: () => void;
   readonly reject: (error: StorageError) => void;
+  /** A commit index that becomes durable right after the operation. */
+  commit?: StoredCommit;
 }
 
 /**
@@ -149,6 +151,14 @@ export class MemoryDisk {
     });
   }
 
+  /** The value becomes durable with the last operation so far. It takes no sync of its own, so nothing waits for it. */
+  saveCommit(commit: StoredCommit): void {
+    if (this.#poison !== null) return;
+    const last = this.#unsynced.at(-1);
+    if (last === undefined) this.image.commit = commit;
+    else last.commit = commit;
+  }
+
   /** The operations that are not durable yet, oldest first. */
   *unsyncedOperations(): Generator<MemoryOperation> {
     for (const { operation } of this.#unsynced) yield operation;
@@ -176,7 +186,7 @@ export class MemoryDisk {
     }
     const group = this.#unsynced.splice(0, carried);
     for (let i = 0; i < group.length; i++) {
-      const { operation, resolve } = group[i] as Unsynced;
+      const { operation, resolve, commit } = group[i] as Unsynced;
       try {
         if (this.#limitBytes !== null) this.#checkSpace(operation);
         this.image.apply(operation);
@@ -186,6 +196,7 @@ export class MemoryDisk {
           error instanceof StorageError ? error : new StorageError(operation.type, String(error), { cause: error }),
         );
       }
+      if (commit !== undefined) this.image.commit = commit;
       resolve();
     }
     this.#startSync();
@@ -240,6 +251,7 @@ class MemoryImage {
   hardState: HardState = { term: 0, votedFor: null };
   snapshot: MemorySnapshot | null = null;
   compacted: LogId = ORIGIN;
+  commit: StoredCommit | null = null;
   /** The entries after `compacted`. They are the objects that were appended, not copies. */
   readonly entries = new EntryList(1);
   /** The indexes of the entries that `corruptEntry` has damaged. */
@@ -280,6 +292,8 @@ class MemoryImage {
   recover(): RecoveredState {
     const summary = new LogSummary();
     for (const { index } of this.entries) summary.add(this.read(index));
+    const { commit } = this;
+    if (commit !== null) this.commit = { last: commit.last, isFinal: false };
     return {
       incarnation: this.incarnation,
       hardState: this.hardState,
@@ -288,6 +302,7 @@ class MemoryImage {
       lastLog: { index: this.lastLog.index, term: this.lastLog.term },
       terms: summary.terms,
       configurations: summary.configurations,
+      ...(commit === null ? {} : { commit }),
     };
   }
 

@@ -2,7 +2,7 @@ import { refuseWithout } from "../base/check.js";
 import { concatBytes } from "../base/chunks.js";
 import { CorruptLogError, StorageError } from "../base/errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
-import { type Entry, entryBytes, type LogIndex } from "../core/entry.js";
+import { type Entry, entryBytes, type LogId, type LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
 import { MemoryDisk, type MemoryOperation, type MemorySnapshot } from "./memory-disk.js";
@@ -44,6 +44,10 @@ export class MemoryStorage implements Storage {
 
   append(write: DurableWrite): Promise<void> {
     return this.#submit({ type: "append", write });
+  }
+
+  saveCommit(last: LogId, isFinal: boolean): void {
+    if (this.#state === "open" && this.disk.isHeldBy(this)) this.disk.saveCommit({ last, isFinal });
   }
 
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

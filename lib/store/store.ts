@@ -63,8 +63,8 @@ export class ReplicatedStore<S, A, R = never> {
   readonly node: ReplicatedNode<S, A>;
   /**
    * The state after all actions that this node has applied. Emits the current state at once, then the new state after
-   * each batch of actions. Never emits an older state after a newer one. After a restart, the node begins with the
-   * state of its latest snapshot, then applies the later actions again.
+   * each batch of actions. Never emits an older state after a newer one. After a restart, it begins with the state that
+   * the node had before. After a crash, and without a leader, that state may lack the last second.
    */
   readonly state: LiveValue<S>;
   /** The events of the store's node. To get those of its start too, use the option `reporter` or `onCreated`. */

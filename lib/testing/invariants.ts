@@ -30,6 +30,7 @@ import {
   ReportedState,
 } from "./invariants/events.js";
 import {
+  cleanRestartKeepsTheState,
   configurationsFollowOneAnother,
   durableBeforeSent,
   electionSafety,
@@ -147,9 +148,13 @@ export class Invariants {
   /**
    * Call this when the process of a node has crashed or stopped. Checks that the term and the vote on its disk have not
    * gone back.
+   * @param options `isClean`: the node has stopped on request, with a working disk. Its next run must then begin with
+   * all that this run has applied.
    */
-  endRun(id: NodeId): void {
+  endRun(id: NodeId, { isClean = false }: { readonly isClean?: boolean } = {}): void {
     const server = this.#server(id);
+    // A run without a turn has shown nothing, so the previous promise stands.
+    if (server.run?.status !== null) server.shownIndex = isClean ? (server.run?.appliedIndex ?? 0) : 0;
     server.run = null;
     persistedStateNeverGoesBack(server);
   }
@@ -184,6 +189,7 @@ export class Invariants {
     const before = run.status;
     const status = turn.status();
     if (before === null) run.log = new ShadowLog(server.image.compacted, server.image.entries);
+    if (before === null) cleanRestartKeepsTheState(server, run, turn);
     turnsLeaveNothingDue(id, turn);
     leaderAppendOnly(id, before, turn);
     // Check this before `logMatching`, which would report only a symptom of two leaders in one term.
@@ -389,6 +395,8 @@ export class ServerRecord {
   run: RunRecord | null = null;
   /** The highest term in any message that this server has sent. Pre-votes don't count. */
   sentTerm: Term = 0;
+  /** The last entry that the state machine had when the server stopped; 0 unless it stopped cleanly. */
+  shownIndex: LogIndex = 0;
   /** The term and vote that were last seen on the disk. */
   hardState: HardState = { term: 0, votedFor: null };
 

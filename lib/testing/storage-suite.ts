@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { StorageError } from "../base/errors.js";
 import type { Storage } from "../base/ports.js";
 import { entriesBytes, type Entry } from "../core/entry.js";
+import { commitCases } from "./storage-commits.js";
 import {
   assertEntries,
   bytesOf,
@@ -35,6 +36,7 @@ export function storageSuite(newFixture: () => StorageFixture | Promise<StorageF
   return [
     ...logCases(newFixture),
     ...snapshotCases(newFixture),
+    ...commitCases(newFixture),
     ...lifecycleCases(newFixture),
     ...randomCases(newFixture),
   ];

@@ -136,12 +136,18 @@ test("a follower whose application is behind refuses calls until it is well", as
   await expect(follower.node.propose("x")).resolves.toMatchObject({ value: 1 });
 });
 
-describe("a restarted node with a long log", () => {
+/** Crashes a node, and leaves its disk without a commit index. It then applies its log again while it runs. */
+function crashAndForget(id: string): void {
+  cluster.crash(id);
+  cluster.disk(id).image.commit = null;
+}
+
+describe("a restarted node with a long log and no stored commit index", () => {
   test("gets leadership for its priority only once it has applied the log", async () => {
     await open();
     await favourLeader();
     await burst(2_000);
-    cluster.crash(leader.id);
+    crashAndForget(leader.id);
     await cluster.leader();
     costMs = { [leader.id]: 10 };
     const { node } = await cluster.start(leader.id);
@@ -156,7 +162,8 @@ describe("a restarted node with a long log", () => {
     await open();
     await burst(2_000);
     costMs = { [follower.id]: 10 };
-    const { node } = await cluster.restart(follower.id);
+    crashAndForget(follower.id);
+    const { node } = await cluster.start(follower.id);
     await cluster.advance(5_000);
     const refusal = { name: "OverloadedError", message: expect.stringMatching(/about 1\d s behind/) };
     await expect(node.propose("late", { timeoutMs: 5_000 })).rejects.toMatchObject(refusal);
@@ -206,7 +213,7 @@ describe("a cluster in which all nodes are unfit", () => {
     await open();
     await burst(2_000);
     costMs = everywhere(10);
-    for (const id of cluster.ids) cluster.crash(id);
+    for (const id of cluster.ids) crashAndForget(id);
     for (const id of cluster.ids) await cluster.start(id);
     await cluster.advance(1_100);
     const { term } = follower.node.metrics.value;

@@ -75,6 +75,13 @@ export class SnapshotKeeper {
     if (this.isTakeable) this.begin?.();
   }
 
+  /** Records that the entries through `last`, of this size, were applied before the engine began. */
+  noteReplayed(last: LogId, bytes: number): void {
+    this.entries = last.index - this.applied.index;
+    this.bytes = bytes;
+    this.applied = last;
+  }
+
   /** Records that the state machine was restored from a snapshot whose last entry is `last`. */
   noteRestored(last: LogId): void {
     this.applied = { index: last.index, term: last.term };

@@ -4,6 +4,7 @@ import type { DurableWrite } from "../../core/turn.js";
 import type { LogReader } from "./log-reader.js";
 import type { LogRecord, LogState } from "./log-record.js";
 import type { Segments } from "./segments.js";
+import { isOutOfSpace } from "./shortages.js";
 
 /** Once the entries of a record exceed this size, further changes go into the next record. */
 const MAX_GROUP_BYTES = 1024 * 1024;
@@ -107,12 +108,18 @@ export class LogWriter {
   }
 
   /**
-   * Waits until all submitted changes are written or rejected. Later changes are rejected with `closed`. Never rejects.
+   * Waits until all submitted changes are written or rejected, then appends the closing record. Later changes are
+   * rejected with `closed`.
+   * @throws {StorageError} if the closing record can't be written, unless the disk is merely full.
    */
   async finish(closed: StorageError): Promise<void> {
     this.#closed = closed;
     while (this.#run !== null) await this.#run;
-    this.#failure ??= closed;
+    if (this.#failure !== null) return;
+    this.#failure = closed;
+    await this.segments.appendClosingRecord(this.#state).catch((error: unknown) => {
+      if (!isOutOfSpace(error)) throw writeError(error);
+    });
   }
 
   /** Removes the segments (log files) whose entries are all compacted. */

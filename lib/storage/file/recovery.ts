@@ -1,7 +1,7 @@
 import { dirname, join } from "node:path";
 import { type CorruptLogError, StorageError } from "../../base/errors.js";
 import type { RecoveredState, StorageIdentity } from "../../base/ports.js";
-import { type LogId, ORIGIN } from "../../core/entry.js";
+import { type LogId, type LogIndex, ORIGIN } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import { damage, START_EMPTY } from "./damage.js";
 import {
@@ -77,9 +77,9 @@ export async function recover(
   await files.rm(`${identityFile}.tmp`, { force: true });
   const numbers = await listSegments(directory, files);
   if (owner !== null && numbers.length === 0) throw logIsMissing(directory);
-  const { segments, state } =
+  const { segments, state, discarded } =
     numbers.length === 0
-      ? { segments: await Segments.create(directory, disk), state: null }
+      ? { segments: await Segments.create(directory, disk), state: null, discarded: null }
       : await openLog(directory, numbers, disk);
   try {
     if (owner !== null && state === null) throw logIsMissing(directory);
@@ -97,7 +97,8 @@ export async function recover(
       ({ incarnation } = await createIdentity(identityFile, identity, files));
     }
     const { store, state: verified } = await verifyLog(directory, segments, state ?? NEW_STATE, aroundWrite, disk);
-    return { store, state: { ...verified, incarnation, ...(move === null ? {} : { move }) } };
+    const extras = { ...(move === null ? {} : { move }), ...(discarded === null ? {} : { discarded }) };
+    return { store, state: { ...verified, incarnation, ...extras } };
   } catch (error) {
     await segments.close().catch(() => undefined); // don't mask the original error
     throw error;
@@ -187,7 +188,7 @@ async function openLog(
   directory: string,
   numbers: readonly number[],
   disk: Disk,
-): Promise<{ readonly segments: Segments; readonly state: LogState | null }> {
+): Promise<{ readonly segments: Segments; readonly state: LogState | null; readonly discarded: string | null }> {
   const files = disk.thread("log");
   const [oldest = 1] = numbers;
   const log = new LogScan();
@@ -196,7 +197,7 @@ async function openLog(
     const { header, bytes } = await readSegment(directory, number, files);
     await log.add(bytes, header, join(directory, segmentName(number)));
   }
-  const { end, extents, state, latest, lastWrite, ahead } = log;
+  const { end, extents, state, latest, lastWrite, ahead, endsWithEntries } = log;
   if (end === null) throw segmentIsMissing(directory, oldest + numbers.length);
   if (lastWrite !== null) await rewrite(directory, lastWrite, files);
   if (end.tornBytes > 0)
@@ -210,11 +211,17 @@ async function openLog(
   return {
     segments: new Segments(
       directory,
-      { oldest, active, ahead, latest, position: end.position, sequence, extents },
+      { oldest, active, ahead, latest, position: end.position, sequence, extents, endsWithEntries },
       disk,
     ),
     state,
+    discarded: end.tornBytes === 0 ? null : describeTornRecord(directory, end, state?.last.index ?? 0),
   };
+}
+
+function describeTornRecord(directory: string, { segment, position, tornEntries }: LogEnd, lastKept: LogIndex): string {
+  const entries = tornEntries === undefined ? `entries after ${lastKept}` : `entries ${tornEntries.join(" to ")}`;
+  return `an incomplete write of ${entries}, at byte ${position} of ${join(directory, segmentName(segment.number))}. This is normal after a crash; otherwise check the disk`;
 }
 
 async function rewrite(directory: string, { segment: header, offset, bytes }: Write, files: Files): Promise<void> {
@@ -234,6 +241,8 @@ interface LogEnd {
   readonly position: number;
   /** Length of the remains of a torn record at `position`, in bytes; 0 if there are none. */
   readonly tornBytes: number;
+  /** The first and the last index of the torn record; missing if its header is lost, too. */
+  readonly tornEntries?: readonly [LogIndex, LogIndex];
 }
 
 /** Gathers the records of the log. `add` must be called for each segment, in order. */
@@ -243,6 +252,8 @@ class LogScan {
   state: LogState | null = null;
   /** Number of the segment that holds the last record. */
   latest: number | null = null;
+  /** True if the last record has entries. */
+  endsWithEntries = false;
   /** Sequence number of the last record. */
   sequence: number | null = null;
   /** The end of the log; null until `add` has reached the segment in which the log ends. */
@@ -285,6 +296,7 @@ class LogScan {
     const last = records.at(-1);
     if (last !== undefined) {
       this.state = readState(bytes, last);
+      this.endsWithEntries = this.state.last.index > last.previousIndex;
       this.latest = segment.number;
     }
     if (endMark !== null) {
@@ -320,7 +332,8 @@ function findEnd(
   if (isZero(rest)) {
     if (last !== undefined && isTorn(bytes, last)) {
       records.pop();
-      return { segment, position: last.offset, tornBytes: last.length };
+      const tornEntries = [last.previousIndex + 1, readState(bytes, last).last.index] as const;
+      return { segment, position: last.offset, tornBytes: last.length, tornEntries };
     }
     if (last !== undefined) verifyBlocks(bytes, last);
     return { segment, position: offset, tornBytes: 0 };

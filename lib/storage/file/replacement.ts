@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import type { Term } from "../../core/entry.js";
+import { COMMIT_FILE } from "./commit-file.js";
 import { IDENTITY_FILE, makeDirectory, MOVE_FILE, replaceFile, syncDirectory } from "./directory.js";
 import { type Files, POOL } from "./disk.js";
 import { segmentNumber } from "./segment.js";
@@ -66,7 +67,7 @@ export async function finishReplacement(directory: string, files: Files): Promis
 
 async function moveData(from: string, to: string, files: Files): Promise<void> {
   for (const name of await files.readdir(from))
-    if (name === "snapshot" || name === MOVE_FILE || segmentNumber(name) !== null)
+    if (name === "snapshot" || name === MOVE_FILE || name === COMMIT_FILE || segmentNumber(name) !== null)
       await files.rename(join(from, name), join(to, name));
   await syncDirectory(to, files);
   await syncDirectory(from, files);

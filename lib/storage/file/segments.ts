@@ -8,6 +8,7 @@ import {
   encodeEndOfSegment,
   encodeRecord,
   type LogRecord,
+  type LogState,
   placeRecord,
   SECTOR_BYTES,
 } from "./log-record.js";
@@ -41,6 +42,8 @@ interface LogEnd {
   /** Sequence number of the last record. */
   readonly sequence: number;
   readonly extents: Extents;
+  /** True if the last record has entries. */
+  readonly endsWithEntries?: boolean;
 }
 
 /**
@@ -66,6 +69,7 @@ export class Segments {
   #latest: number | null;
   #position: number;
   #sequence: number;
+  #needsClosingRecord: boolean;
   /**
    * The segment after the active segment. The field is null if its creation has not begun. The promise resolves to null
    * if the disk had no space for the segment.
@@ -80,7 +84,7 @@ export class Segments {
 
   constructor(
     private readonly directory: string,
-    { oldest, active, ahead = null, latest, position, sequence, extents }: LogEnd,
+    { oldest, active, ahead = null, latest, position, sequence, extents, endsWithEntries = false }: LogEnd,
     private readonly disk: Disk,
   ) {
     this.#oldest = oldest;
@@ -88,6 +92,7 @@ export class Segments {
     this.#latest = latest;
     this.#position = position;
     this.#sequence = sequence;
+    this.#needsClosingRecord = endsWithEntries;
     this.extents = extents;
     if (ahead !== null) this.#next = Segment.open(directory, ahead, disk.thread("log"));
     this.#next?.catch(() => undefined); // the append that needs the segment gets the error
@@ -124,6 +129,7 @@ export class Segments {
     this.#latest = number;
     this.#position += bytes.length;
     this.#sequence += 1;
+    this.#needsClosingRecord = true;
     this.extents.truncateAfter(record.previousIndex);
     for (const block of blocks)
       this.extents.add(number, {
@@ -137,6 +143,15 @@ export class Segments {
     // Old segments are normally removed after a compaction. But a node that writes only terms and votes fills segments
     // without ever compacting. So also remove unused segments whenever a new segment begins.
     if (isFirstOfSegment) this.removeUnused().catch((error: unknown) => (this.#removalError = error as Error));
+  }
+
+  /**
+   * Appends a record that changes nothing, unless the log ends with one already. Recovery takes zeros in the last record
+   * for an interrupted write, and drops the record. In any other record, it reports them as damage.
+   */
+  async appendClosingRecord(state: LogState): Promise<void> {
+    if (this.#needsClosingRecord && this.#removalError === null)
+      await this.append({ previousIndex: state.last.index, entries: [], state });
   }
 
   /**

@@ -507,3 +507,14 @@ export function operatorsAreAnsweredOnce(
         `or was already answered: ${JSON.stringify(outcome)}`,
     );
 }
+
+/** Checks the first turn of a run: after a clean stop, the state machine has all that it had before. */
+export function cleanRestartKeepsTheState({ id, shownIndex }: ServerRecord, run: RunRecord, turn: ObservedTurn): void {
+  // An outdated state machine can't apply what a newer one has applied.
+  if (turn.events.some(({ type }) => type === "ApplyingStopped")) return;
+  must(
+    run.appliedIndex >= shownIndex,
+    "a clean restart never shows an older state",
+    () => `${id} had applied ${shownIndex} when it stopped, but starts with ${run.appliedIndex}`,
+  );
+}

@@ -11,7 +11,7 @@ import type {
   Transport,
   TransportIdentity,
 } from "../../base/ports.js";
-import type { Entry, LogIndex, NodeId } from "../../core/entry.js";
+import type { Entry, LogId, LogIndex, NodeId } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { DurableWrite } from "../../core/turn.js";
 
@@ -147,12 +147,14 @@ export class ProcessStorage implements Storage {
   /**
    * @param slowly a function that splits a snapshot into small chunks and delays each chunk. `readSnapshot` uses it.
    * @param onClose called before the storage closes.
+   * @param skipsCommit true if a commit index that is not final gets lost, as it may in a real store.
    */
   constructor(
     private readonly storage: Storage,
     private readonly process: Process,
     private readonly slowly: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
     private readonly onClose: () => void,
+    private readonly skipsCommit: () => boolean,
   ) {}
 
   open(identity: StorageIdentity): Promise<RecoveredState> {
@@ -161,6 +163,10 @@ export class ProcessStorage implements Storage {
 
   append(write: DurableWrite): Promise<void> {
     return this.process.promise(this.storage.append(write));
+  }
+
+  saveCommit(last: LogId, isFinal: boolean): void {
+    if (isFinal || !this.skipsCommit()) this.storage.saveCommit?.(last, isFinal);
   }
 
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

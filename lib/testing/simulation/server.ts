@@ -184,6 +184,8 @@ export class SimulatedServer {
   #optionsOf(runId: string, process: Process, application: Clock): NodeOptions<unknown, unknown, unknown, unknown> {
     const { cluster, id, disk, founders } = this;
     this.#transport = cluster.network.transport();
+    const commits = new Dice(cluster.seed, `commits of ${runId}`);
+    const skippedShare = commits.pick([0, 0.9, 1]);
     return {
       ...cluster.plan.node,
       ...this.#timeoutsOf(runId),
@@ -197,6 +199,7 @@ export class SimulatedServer {
         process,
         (chunks) => this.slowChunks(chunks, process),
         () => this.#losePoisonedWrites(),
+        () => commits.chance(skippedShare),
       ),
       transport: new ProcessTransport(this.#transport, process, cluster.maxPayloadBytes, (to, message) =>
         cluster.observeMessage(id, to, message),
@@ -330,7 +333,7 @@ export class SimulatedServer {
         cluster.note(`${run.id} has stopped`);
         run.process.kill();
         this.run = null;
-        cluster.guard(() => cluster.invariants.endRun(id));
+        cluster.guard(() => cluster.invariants.endRun(id, { isClean: this.expectedErrors.size === 0 }));
         cluster.betweenTurns(() => cluster.guard(() => run.everyCallIsAnswered()));
         cluster.serverWentDown(this);
       },

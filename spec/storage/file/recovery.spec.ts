@@ -1,6 +1,7 @@
 import { copyFileSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { CorruptLogError } from "../../../lib/base/errors.js";
+import type { RecoveredState } from "../../../lib/base/ports.js";
 import type { Entry } from "../../../lib/core/entry.js";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { POOL } from "../../../lib/storage/file/disk.js";
@@ -67,6 +68,42 @@ describe("the last record of the log", () => {
     });
   });
 
+  it.each([
+    ["its header", 0, "entries after 2"],
+    ["a later sector", 1, "entries 3 to 3"],
+  ])("is reported once when it is dropped for lack of %s", async (_, sector, entries) => {
+    await withLog(DENSE, async ({ path, file, bytes, last }) => {
+      const at = last.offset + sector * SECTOR_BYTES;
+      writeFileSync(file, Buffer.from(bytes).fill(0, at, at + SECTOR_BYTES));
+      expect((await openAndClose(path)).discarded).toContain(`${entries}, at byte ${last.offset} of ${file}`);
+      expect((await openAndClose(path)).discarded).toBeUndefined();
+    });
+  });
+
+  it("is refused when one of its sectors has turned into zeros after a close", async () => {
+    await withLog(DENSE, async ({ path, file, last }) => {
+      await openAndClose(path);
+      const closed = readFileSync(file);
+      for (let at = last.offset; at < last.offset + last.length; at += SECTOR_BYTES) {
+        writeFileSync(file, Buffer.from(closed).fill(0, at, at + SECTOR_BYTES));
+        await expect(openAndClose(path)).rejects.toThrow(CorruptLogError);
+      }
+    });
+  });
+
+  it("gets one closing record, however often the store is closed, and loses nothing with it", async () => {
+    await withLog(DENSE, async ({ path, file, bytes, last }) => {
+      const state = await openAndClose(path);
+      await openAndClose(path);
+      const closed = readFileSync(file);
+      const end = last.offset + last.length;
+      expect(isZero(closed.subarray(end, end + SECTOR_BYTES))).toBe(false);
+      expect(closed.fill(0, end, end + SECTOR_BYTES).equals(bytes)).toBe(true);
+      writeFileSync(file, closed);
+      expect(await openAndClose(path)).toEqual(state);
+    });
+  });
+
   it("does not hide a missing earlier record: the log is refused", async () => {
     await withLog(DENSE, async ({ path, file, bytes, records }) => {
       for (const record of records.slice(0, -1)) {
@@ -102,10 +139,10 @@ describe("the last write of a killed process, which may not be on the disk yet,"
       const write = jest.spyOn(Segment.prototype, "write");
       const storage = new FileStorage({ path });
       await storage.open(IDENTITY);
-      await storage.close();
       expect(write.mock.calls.map(([written, at]) => [Buffer.from(written), at])).toEqual([
         [bytes.subarray(last.offset, last.offset + last.length), last.offset],
       ]);
+      await storage.close();
     });
   });
 
@@ -141,6 +178,29 @@ describe("the last write of a killed process, which may not be on the disk yet,"
     });
   });
 });
+
+describe("a closing record that can't be written", () => {
+  afterEach(() => jest.restoreAllMocks());
+
+  it.each([
+    ["is left out on a full disk", "ENOSPC", "closed"],
+    ["makes close reject after any other error", "EIO", "StorageError"],
+  ])("%s", async (_, code, outcome) => {
+    await withLog(DENSE, async ({ path }) => {
+      const storage = new FileStorage({ path });
+      await storage.open(IDENTITY);
+      jest.spyOn(Segment.prototype, "write").mockRejectedValueOnce(Object.assign(new Error(code), { code }));
+      const closing = storage.close().then(() => "closed");
+      expect(await closing.catch(({ name }: Error) => name)).toBe(outcome);
+      assertEntries(await readAgain(path, 3), [...commands(1, 2, 1), ...DENSE]);
+    });
+  });
+});
+
+async function openAndClose(path: string): Promise<RecoveredState> {
+  const storage = new FileStorage({ path });
+  return await storage.open(IDENTITY).finally(() => storage.close());
+}
 
 async function readAgain(path: string, last: number): Promise<Entry[]> {
   const storage = new FileStorage({ path });
@@ -189,7 +249,7 @@ interface Log {
   readonly last: RecordHeader;
 }
 
-/** Creates a log of four records: the initial state, entry 1, entry 2, and `entries`. */
+/** Creates a log of four records, as a crash leaves it: the initial state, entry 1, entry 2, and `entries`. */
 async function withLog(entries: readonly Entry[], body: (log: Log) => Promise<void>): Promise<void> {
   const fixture = fileFixture();
   try {
@@ -198,9 +258,10 @@ async function withLog(entries: readonly Entry[], body: (log: Log) => Promise<vo
     await store.write({ hardState: { term: 1, votedFor: "a" }, entries: commands(1, 1, 1) });
     await store.write({ entries: commands(2, 2, 1) });
     await store.write({ entries: [...entries] });
-    await store.storage.close();
     const file = join(fixture.path, "log-0000000001");
     const bytes = readFileSync(file);
+    await store.storage.close();
+    writeFileSync(file, bytes); // removes the closing record
     const { salt } = (await readSegment(fixture.path, 1, POOL)).header;
     const records: RecordHeader[] = [];
     for (
