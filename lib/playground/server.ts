@@ -133,7 +133,8 @@ export class Server {
       seed,
       runId: `${id}-${seed}`,
       ...(founders.includes(id) && { peers: Object.fromEntries(founders.map((each) => [each, `memory:${each}`])) }),
-      storage: new MemoryStorage(this.#disk),
+      // The stories follow the paper, in which a restart forgets the commit index.
+      storage: Object.assign(new MemoryStorage(this.#disk), { saveCommit: () => undefined }),
       transport: network.transport(),
       clock: whileAlive(clock, isAlive),
       stateMachine,

@@ -183,7 +183,7 @@ describe.each([false, true])("a node with files (isolate: %p)", (isolate) => {
     const first = await openRaftNode({ ...alone(), stateMachine: new ListMachine() });
     await first.propose("word");
     await first.stop();
-    let node: RaftNode<string, number, string, string[]> | undefined;
+    let node: Pick<RaftNode<string, number>, "stop"> | undefined;
     let stopping: Promise<void> | undefined;
     const hanging = Object.assign(new ListMachine(), {
       apply(_: readonly Committed<string>[]): Promise<never> {

@@ -149,6 +149,7 @@ test("S80 a member whose disk has lost its newest entries is reported, and gets 
   cluster.crash("b");
   const write = { id: 0, hardState: null, truncateAfter: index - 1, entries: [] };
   cluster.disk("b").image.apply({ type: "append", write });
+  cluster.disk("b").image.commit = null; // with its commit index, b would notice the loss itself
   await cluster.start("b");
   expect((await sentBy("b", 1_000)).length).toBeLessThan(20);
   expect(cluster.eventsOf("a", "MemberLostData")).toMatchObject([saying("its disk ignores fsync")]);

@@ -104,7 +104,9 @@ describe("snapshots under steady load", () => {
     const taken = outcomeOf(leader.node.takeSnapshot());
     await steadyLoad(10);
     const commands = defined(taken.value).last.index - 2; // the first two entries are no commands
-    expect((await cluster.restart(leader.id)).machine.words).toHaveLength(commands);
+    cluster.crash(leader.id);
+    cluster.disk(leader.id).image.commit = null; // so that the node starts with the snapshot alone
+    expect((await cluster.start(leader.id)).machine.words).toHaveLength(commands);
   });
 
   test("S111 a snapshot begins while the node's own disk lags, and is saved when the disk has caught up", async () => {

@@ -127,7 +127,8 @@ describe("a new history", () => {
     expect(await cluster.write("new", ["c"])).toEqual(["first second new"]);
     expect(cluster.node("c").metrics.value.term).toBeGreaterThan(term);
     await cluster.until(() => cluster.events.some((e) => JSON.stringify(e).includes("different clusters")), ["b"]);
-    expect(cluster.node("b").metrics.value.applied.index).toBe(0);
+    expect(await cluster.node("b").read("", { consistency: "stale" })).toContain("lost");
+    expect(await cluster.node("b").read("", { consistency: "stale" })).not.toContain("new");
 
     await cluster.stop(["b"]);
     for (const id of ["a", "b"]) moveAside(id);

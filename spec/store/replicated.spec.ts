@@ -135,7 +135,7 @@ describe("the replicated store", () => {
     await leading.dispatch(7);
     await leading.stop();
     const again = await open(leading.node.id);
-    expect(again.state.value).toBe(0);
+    expect(again.state.value).toBe(7);
     await leader();
     await clock.advance(1_000);
     expect(again.state.value).toBe(7);
