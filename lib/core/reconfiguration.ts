@@ -14,6 +14,7 @@ import {
 import type { Entry, Incarnation, LogIndex, NodeId } from "./entry.js";
 import type { Role } from "./events.js";
 import { isReplaced } from "./identity.js";
+import { invariant } from "./invariant.js";
 import { appendOwnEntries, syncPeers } from "./leader.js";
 import { afterJoint, jointOf, type Plan, planChange } from "./membership.js";
 import { isBeforeMove } from "./move.js";
@@ -93,6 +94,11 @@ function answerChange(
 }
 
 function appendConfiguration(raft: RaftState, leadership: LeaderState, configuration: Configuration): void {
+  // Otherwise two configurations could each have a majority that the other one does not overlap (thesis §4.1).
+  invariant(
+    raft.commitIndex >= Math.max(leadership.noopIndex, raft.membership.effective.index),
+    () => "a configuration would be appended before the previous one and an entry of this term are committed",
+  );
   const index = raft.log.last.index + 1;
   const payload = encodeConfiguration(withIncarnations(raft, leadership, configuration));
   const entry: Entry = { index, term: raft.term, kind: "configuration", payload };
@@ -373,6 +379,23 @@ export function stepDownWhenRemoved(raft: RaftState): void {
   const successor = bestSuccessor(raft, raft.leadership);
   if (successor !== null) raft.send(successor.id, { type: "timeoutNow", term: raft.term });
   becomeFollower(raft, raft.term, "membership");
+}
+
+/**
+ * True if a change of the voters is under way and may be unable to end without this server. A joint configuration needs
+ * two majorities, so it may not survive a stop that both the old and the new voters would survive.
+ *
+ * A leader is needed until the final configuration is committed. A follower is needed until it has stored the last
+ * configuration in which it votes. It must not wait for more: the leader tells a removed server nothing further.
+ */
+export function isNeededForChange(raft: RaftState): boolean {
+  const { effective, committed } = raft.membership;
+  const { configuration } = effective;
+  if (!isJoint(configuration) && !isJoint(committed.configuration)) return false;
+  if (raft.leadership !== null) return true;
+  if (raft.isRemoved || !isVoter(configuration, raft.id, raft.incarnation)) return false;
+  const awaitsFinal = isJoint(configuration) && configuration.voters.includes(raft.id);
+  return awaitsFinal || raft.durability.persistedIndex < effective.index;
 }
 
 /** Puts a configuration in force as soon as its entry is appended (thesis §4.1). */
