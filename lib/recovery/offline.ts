@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, StorageError } from "../base/errors.js";
 import type { RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import { holdsEntry } from "../base/stored-commit.js";
 import {
   type Configuration,
   decodeConfiguration,
@@ -282,7 +283,11 @@ async function withStorage<T>(
 ): Promise<T> {
   const storage = new FileStorage({ path });
   try {
-    return await use(storage, await storage.open(identity));
+    const state = await storage.open(identity);
+    // `open` has taken back the mark of a clean stop. No node runs here, so the mark is still true.
+    if (state.commit?.isFinal === true && holdsEntry(state, state.commit.last))
+      storage.saveCommit(state.commit.last, true);
+    return await use(storage, state);
   } finally {
     await storage.close();
   }

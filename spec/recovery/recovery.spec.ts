@@ -61,7 +61,9 @@ function copyOriginal(): void {
 
 async function stateOf(path: string): Promise<RecoveredState> {
   const storage = new FileStorage({ path });
-  return storage.open(OWNER).finally(() => storage.close());
+  const { commit, ...state } = await storage.open(OWNER).finally(() => storage.close());
+  // Only the first `open` finds a final commit index.
+  return commit === undefined ? state : { ...state, commit: { ...commit, isFinal: false } };
 }
 
 /** Runs `act` once for each of its calls of the file system. This call fails. Yields what a node then finds. */
@@ -131,6 +133,14 @@ describe("recovery", () => {
   ])("refuses a mistake: %s", async (text, act) => {
     await expect(act()).rejects.toThrow(text);
     expect(await stateOf(dataDir)).toEqual(before);
+  });
+
+  it("keeps the mark of a clean stop", async () => {
+    await (await openRaftNode({ ...ALONE, listen: "127.0.0.1:0", stateMachine: new ListMachine(), isolate: false })).stop();
+    await recoverLostMajority(dataDir, { confirm: () => false });
+    await recoverAddresses(dataDir, { a: "h:2" });
+    const storage = new FileStorage({ path: dataDir });
+    expect((await storage.open(OWNER).finally(() => storage.close())).commit?.isFinal).toBe(true);
   });
 
   it("refuses the directory of a running node", async () => {
