@@ -1,7 +1,14 @@
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Committed } from "../../lib/base/ports.js";
-import { MemoryStorage, openRaftNode, openReplicated, type RaftEvent, type RaftNode } from "../../lib/index.js";
+import {
+  MemoryStorage,
+  openRaftNode,
+  openReplicated,
+  type RaftEvent,
+  type RaftNode,
+  waitFor,
+} from "../../lib/index.js";
 import { recoverLostMajority, saveBackup } from "../../lib/recovery/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
@@ -89,7 +96,7 @@ describe("openReplicated after a restart", () => {
     for (const id of ["a", "b"]) open(id);
     await cluster.advance(2_000);
     const store = open("c");
-    await cluster.until(() => store.value !== undefined);
+    await cluster.until(() => store.value !== null);
     expect(store.value?.state.value).toBe(3);
   });
 
@@ -97,7 +104,7 @@ describe("openReplicated after a restart", () => {
     const { cluster, open } = await down(false);
     const store = open("c");
     await cluster.advance(990);
-    expect(store.value).toBeUndefined();
+    expect(store.value).toBeNull();
     await cluster.advance(20);
     expect(store.value?.state.value).toBe(1);
   });
@@ -181,6 +188,7 @@ describe.each([false, true])("a node with files (isolate: %p)", (isolate) => {
 
   test("ends its replay when it is stopped, even if the state machine hangs", async () => {
     const first = await openRaftNode({ ...alone(), stateMachine: new ListMachine() });
+    await waitFor(first, ({ leadership }) => leadership?.established === true, { timeoutMs: 600_000 });
     await first.propose("word");
     await first.stop();
     let node: Pick<RaftNode<string, number>, "stop"> | undefined;

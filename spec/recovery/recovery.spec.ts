@@ -136,7 +136,9 @@ describe("recovery", () => {
   });
 
   it("keeps the mark of a clean stop", async () => {
-    await (await openRaftNode({ ...ALONE, listen: "127.0.0.1:0", stateMachine: new ListMachine(), isolate: false })).stop();
+    await (
+      await openRaftNode({ ...ALONE, listen: "127.0.0.1:0", stateMachine: new ListMachine(), isolate: false })
+    ).stop();
     await recoverLostMajority(dataDir, { confirm: () => false });
     await recoverAddresses(dataDir, { a: "h:2" });
     const storage = new FileStorage({ path: dataDir });
