@@ -11,7 +11,7 @@ describe("the first start and the restarts of a cluster", () => {
     const { machine, events } = cluster.create("a");
     machine.words = ["of an earlier run"];
     await cluster.node("a").start();
-    expect([machine.resets, machine.words]).toEqual([1, ["x", "y"]]);
+    expect([machine.resets, machine.words]).toEqual([1, ["x", "y", "z"]]);
     expect(events[0]).toMatchObject({ type: "NodeStarted", snapshot: { index: 4 } });
     await cluster.leader();
     expect(machine.words).toEqual(["x", "y", "z"]);
