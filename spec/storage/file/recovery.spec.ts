@@ -191,7 +191,7 @@ describe("a closing record that can't be written", () => {
       await storage.open(IDENTITY);
       jest.spyOn(Segment.prototype, "write").mockRejectedValueOnce(Object.assign(new Error(code), { code }));
       const closing = storage.close().then(() => "closed");
-      expect(await closing.catch(({ name }: Error) => name)).toBe(outcome);
+      expect(await closing.catch((error: unknown) => (error as Error).name)).toBe(outcome);
       assertEntries(await readAgain(path, 3), [...commands(1, 2, 1), ...DENSE]);
     });
   });
