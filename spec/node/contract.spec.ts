@@ -498,7 +498,8 @@ describe.each([true, false])("a node with isolate: %s", (isolate) => {
       for (const [name, stream] of Object.entries(streams)) {
         const later = thrower(`an async handler of ${name}`);
         stream.subscribe(thrower(`a handler of ${name}`));
-        stream.subscribe((() => Promise.resolve().then(later)) as () => void);
+        const handler: () => unknown = () => Promise.resolve().then(later);
+        stream.subscribe(handler);
         stream.pipe(map(String)).subscribe(thrower(`a handler of a pipe of ${name}`));
         stream.pipe(map(thrower(`an operator of ${name}`))).subscribe();
       }
