@@ -2,6 +2,7 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { firstValueFrom } from "rxjs";
 import { dueJump } from "../../lib/core/index-jump.js";
+import { FORMAT } from "../../lib/core/versions.js";
 import { openRaftNode, openReplicated, type ReplicatedStore, waitFor, whileLeader } from "../../lib/index.js";
 import { historyStart } from "../../lib/recovery/history-start.js";
 import { recoverLostMajority, restoreBackup, saveBackup } from "../../lib/recovery/index.js";
@@ -117,6 +118,17 @@ describe("a new history", () => {
     const store = await openSum(false, 2);
     expect(store.state.value).toBe(5);
     await store.stop();
+  });
+
+  it("keeps the versions that the cluster had agreed on", async () => {
+    const old = await openSum(false, 2);
+    await old.dispatch(5);
+    await old.stop();
+    await recoverLostMajority(dataDir);
+    const store = await openSum(false, 2);
+    const agreed = store.metrics.value.versions?.agreed;
+    await store.stop();
+    expect(agreed).toEqual({ machine: 2, format: FORMAT });
   });
 
   it("skips no indexes once a build that ignores the marker has held an election", async () => {
