@@ -54,7 +54,9 @@ export class LocalBackend implements Backend {
       const stored = await parts.storage.open(identity);
       this.recall = await replay.run(stored);
       if (this.recall === "interrupted") return; // `stop` follows
-      const state = await replay.jumpIfDue(stored);
+      // A jump takes a snapshot. A program that never takes one may need its whole log, and may lack a real `snapshot()`.
+      const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
+      const state = keepsWholeLog ? stored : await replay.jumpIfDue(stored);
       await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({
         ...parts,

@@ -1,6 +1,6 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { firstValueFrom } from "rxjs";
+import { firstValueFrom, takeWhile, toArray } from "rxjs";
 import { dueJump } from "../../lib/core/index-jump.js";
 import { FORMAT } from "../../lib/core/versions.js";
 import { openRaftNode, openReplicated, type ReplicatedStore, waitFor, whileLeader } from "../../lib/index.js";
@@ -107,6 +107,23 @@ describe("a new history", () => {
     await expect(firstValueFrom(node.committed({ from: 1 }))).rejects.toThrow(`the log begins at ${from}`);
     expect(await firstValueFrom(node.committed({ from }))).toMatchObject({ index, command: "new" });
     await node.stop();
+  });
+
+  it("keeps the whole log of a program that takes no snapshots", async () => {
+    const live = async (word: string): Promise<string[]> => {
+      const node = await openRaftNode({ ...NODE, stateMachine: new ListMachine(), snapshotPolicy: null });
+      await waitFor(node, ({ leadership }) => leadership?.established === true, { timeoutMs: 600_000 });
+      const { index } = await node.propose(word);
+      const log = node.committed().pipe(
+        takeWhile((entry) => entry.index < index, true),
+        toArray(),
+      );
+      return (await firstValueFrom(log).finally(() => node.stop())).map(({ command }) => command);
+    };
+    await live("old");
+    await recoverLostMajority(dataDir);
+    await live("new");
+    expect(await live("later")).toEqual(["old", "new", "later"]);
   });
 
   it("does not start with a state machine that is too old for the log, and loses nothing", async () => {
