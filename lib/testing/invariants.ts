@@ -282,6 +282,11 @@ export class Invariants {
     );
   }
 
+  /** The last index that the server's core knows to be applied; 0 if the server is down. */
+  appliedIndexOf(id: NodeId): LogIndex {
+    return this.#server(id).run?.status?.applied.index ?? 0;
+  }
+
   /** Call this once the faults have ended. Checks that every member has applied the same log up to index `through`. */
   everyMemberHasApplied(through: LogIndex): void {
     for (const id of membersOf(this.log.configurations.newest.configuration)) {

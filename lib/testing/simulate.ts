@@ -201,7 +201,12 @@ async function converge(cluster: SimulatedCluster): Promise<void> {
   const target = await commitOne(cluster, deadline);
   const isEverywhereApplied = (): boolean =>
     !isJoint(cluster.configuration) &&
-    cluster.members.every(({ run }) => run?.state === "running" && run.node.metrics.value.applied.index >= target);
+    cluster.members.every(
+      ({ id, run }) =>
+        run?.state === "running" &&
+        // With a thread, either of the two may be ahead.
+        Math.min(run.node.metrics.value.applied.index, cluster.invariants.appliedIndexOf(id)) >= target,
+    );
   await cluster.runUntil(() => cluster.clock.now() > deadline || isEverywhereApplied());
   if (isJoint(cluster.configuration))
     throw new Error(`liveness: without faults the joint configuration did not end by ${deadline.toFixed(0)} ms`);
