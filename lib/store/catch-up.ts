@@ -1,4 +1,5 @@
-import { RaftError, StoppedError } from "../base/errors.js";
+import { RaftError, StoppedError, TimeoutError } from "../base/errors.js";
+import { systemClock } from "../base/ports.js";
 import { internalsOf } from "../events/internals.js";
 import type { RaftNode } from "../node/raft-node.js";
 
@@ -8,13 +9,25 @@ import type { RaftNode } from "../node/raft-node.js";
  * @throws {StoppedError} if the node was stopped before it had applied its log.
  */
 export async function catchUp(node: Pick<RaftNode<never, unknown, void, unknown>, "metrics" | "read">): Promise<void> {
-  const restart = internalsOf(node.metrics)?.restart();
-  if (restart?.recall === "interrupted") throw new StoppedError("stopped");
-  if (restart?.recall !== "uncertain") return;
+  const internals = internalsOf(node.metrics);
+  if (internals === undefined) return;
+  const { recall, electionTimeoutMaxMs } = internals.restart();
+  if (recall === "interrupted") throw new StoppedError("stopped");
+  if (recall !== "uncertain") return;
+  const timeoutMs = 2 * electionTimeoutMaxMs;
+  // A test may advance its virtual clock only once the store is open. Then real time must end the wait.
+  const { clock } = internals;
+  const startedAt = clock.now();
+  const standstill = new AbortController();
+  const cancel = systemClock.schedule(timeoutMs, () => {
+    if (clock.now() === startedAt) standstill.abort(new TimeoutError("read", timeoutMs));
+  });
   try {
-    await node.read(undefined, { timeoutMs: 2 * restart.electionTimeoutMaxMs });
+    await node.read(undefined, { timeoutMs, signal: standstill.signal });
   } catch (error) {
     // The store then begins with the stored state. The node's events and the next call tell what is wrong.
     if (!(error instanceof RaftError)) throw error;
+  } finally {
+    cancel();
   }
 }

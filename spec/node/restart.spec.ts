@@ -109,6 +109,13 @@ describe("openReplicated after a restart", () => {
     expect(store.value?.state.value).toBe(1);
   });
 
+  test("shows the stored state if nobody advances its clock", async () => {
+    const { open } = await down(false);
+    const store = open("c");
+    while (store.value === null && store.error === null) await new Promise((resolve) => setTimeout(resolve, 50));
+    expect(store.value?.state.value).toBe(1);
+  });
+
   test("does not wait after a clean stop", async () => {
     const { cluster, open } = await down(true);
     const store = open("c");
