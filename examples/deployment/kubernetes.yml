@@ -83,6 +83,8 @@ spec:
             - serve
             - --id=$(POD_NAME)
             - --peers=rxraft-0=rxraft-0.rxraft-peers:7101/8101,rxraft-1=rxraft-1.rxraft-peers:7101/8101,rxraft-2=rxraft-2.rxraft-peers:7101/8101
+            # Only `rxraft init` founds the cluster, so lost volumes can't found a second one.
+            - --founding=manual
             # The pod's own name may not resolve yet, or may still have the old IP address.
             - --listen=0.0.0.0:7101
             - --http=0.0.0.0:8101

@@ -59,7 +59,9 @@ const NAME_SERVER = `
       for (const target of plan.liveness) expect(await probe(plan, target)).toBe(200);
       expect(await probe(plan, plan.readiness)).toBe(503);
     }
-    await Promise.all(plans.map(publishAndAwaitReady));
+    const ready = Promise.all(plans.map(publishAndAwaitReady));
+    if (first.args.includes("--founding=manual")) expect(await run(first, ["init"]).ended).toBe(0);
+    await ready;
   });
 
   it("answer the command under their host names", async () => {
