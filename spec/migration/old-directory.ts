@@ -11,11 +11,12 @@ import { FileStorage } from "../../lib/storage/file.js";
 export const IDENTITY = { clusterId: "rxraft", nodeId: "a" };
 
 const folders: string[] = [];
-afterEach(() => {
+// Not after each test: its nodes may stop in a later hook, and they write while they stop.
+afterAll(() => {
   for (const folder of folders.splice(0)) rmSync(folder, { recursive: true, force: true });
 });
 
-/** A folder that is removed after the test. */
+/** A folder that is removed after the tests. */
 export function scratch(): string {
   const folder = mkdtempSync(join(tmpdir(), "rxraft-"));
   folders.push(folder);

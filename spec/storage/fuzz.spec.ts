@@ -2,7 +2,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import { ByteReader } from "../../lib/base/chunks.js";
-import { CorruptLogError, RaftError } from "../../lib/base/errors.js";
+import { CorruptLogError, OutdatedError, RaftError } from "../../lib/base/errors.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../lib/core/configuration.js";
 import { encodeStore, StoreDecoder } from "../../lib/server/kv-snapshot.js";
 import { SortedMap } from "../../lib/server/sorted-map.js";
@@ -99,7 +99,9 @@ describe("given damaged or random bytes, the following functions return valid da
 
   it("the decoder of blocks", () => fuzz(block, walk, isCorruptLog));
 
-  it("the decoder of blocks, with a correct checksum", () => fuzz(block, sealed(walk), isCorruptLog, 1500));
+  it("the decoder of blocks, with a correct checksum", () =>
+    // Under a correct checksum, an unknown kind of entry means that a newer rxraft has written it.
+    fuzz(block, sealed(walk), (error) => isCorruptLog(error) || error instanceof OutdatedError, 1500));
 
   it("the decoder of the log’s state", () => {
     const valid = Uint8Array.from(
