@@ -14,6 +14,12 @@ const COPY_BYTES = 4 << 20;
 const OLD_HISTORY = 1;
 
 /**
+ * The old release let the state hold a `Buffer`, which takes format 1 today. Every build that migrates reads that format.
+ * It is not `FORMAT`, because nodes that migrate with different builds must write the same bytes.
+ */
+const OLD_VERSIONS = { machine: 0, format: 1 };
+
+/**
  * Copies the hard state, the log and the snapshot into an empty storage, in today's format. Indexes and terms stay. The
  * new bytes depend only on the old ones and on the application, so the logs of the nodes still match.
  * @throws {Error} that says what the application can't read, and what to do.
@@ -39,7 +45,7 @@ export async function copyContents(
 
   const old = await from.readSnapshot();
   if (old === null) return;
-  const meta = { ...old.meta, configuration: withHistory(old.meta.configuration) };
+  const meta = { ...old.meta, configuration: newConfiguration(old.meta.configuration) };
   await to.saveSnapshot(meta, sessions.snapshot(old.chunks, old.meta.bytes), { replaceLog: false });
   await tryRestoring(to, application);
 }
@@ -51,12 +57,12 @@ async function* nothing(): AsyncGenerator<Uint8Array> {
 async function newEntry(entry: Entry, sessions: OldSessions): Promise<Entry> {
   if (entry.kind === "command") return { ...entry, payload: await sessions.command(entry) };
   if (entry.kind !== "configuration") return entry;
-  return { ...entry, payload: encodeConfiguration(withHistory(decodeConfiguration(entry.payload))) };
+  return { ...entry, payload: encodeConfiguration(newConfiguration(decodeConfiguration(entry.payload))) };
 }
 
 /** No node knows the incarnations of the others yet. The first leader adds them. */
-function withHistory(configuration: Configuration): Configuration {
-  return { ...configuration, identity: { history: OLD_HISTORY, incarnations: {} } };
+function newConfiguration(configuration: Configuration): Configuration {
+  return { ...configuration, identity: { history: OLD_HISTORY, incarnations: {} }, versions: OLD_VERSIONS };
 }
 
 /** Only the state machine knows whether it can read the snapshot. It may have put a session table anywhere in it. */

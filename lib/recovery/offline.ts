@@ -17,6 +17,7 @@ import { type Incarnation, isValidId, type NodeId, type Term } from "../core/ent
 import { jumpMarker } from "../core/index-jump.js";
 import { type NewNode, planChange } from "../core/membership.js";
 import { withMove } from "../core/move.js";
+import { versionsOf, withVersions } from "../core/versions.js";
 import { FileStorage } from "../storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../storage/file/directory.js";
 import { prepareReplacement } from "../storage/file/replacement.js";
@@ -235,7 +236,7 @@ function newHistory(old: Configuration, id: NodeId, incarnation: Incarnation): C
   for (const [member, info] of Object.entries(nodes))
     if (member !== id && isVoter(old, member)) nodes[member] = { ...info, autoPromote: true };
   const identity = { history: randomIncarnation(), incarnations: { [id]: incarnation } };
-  return { voters: [id], votersOutgoing: [], learners, nodes, identity };
+  return withVersions({ voters: [id], votersOutgoing: [], learners, nodes, identity }, versionsOf(old));
 }
 
 function howOthersJoin({ learners }: Pick<Configuration, "learners">): string[] {
