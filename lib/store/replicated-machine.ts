@@ -77,11 +77,9 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new Map<LogIndex, unknown>();
   const guard = codec === undefined ? new StateGuard() : null;
-  /** True if the state may contain a `Buffer`, which a snapshot must then restore as a `Buffer`. */
-  let allowsBuffers = false;
 
-  const checked = (state: S, previous: S): S =>
-    guard === null ? checkedState(state) : guard.checked(checkedState(state), previous, allowsBuffers);
+  const checked = (state: S, previous: S, { format = 0 }: Committed<A>): S =>
+    guard === null ? checkedState(state) : guard.checked(checkedState(state), previous, format >= BUFFER_FORMAT);
 
   /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
   const accepted = (state: S, { index, command }: Committed<A>, previous: S): Reduced => {
@@ -107,10 +105,9 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
         else if (guard !== null) state = guard.thawed(state);
         const previous = state;
         index = action.index;
-        allowsBuffers = (action.format ?? 0) >= BUFFER_FORMAT;
         try {
           const next = reducer(previous, action.command);
-          state = action.isUnchecked === true ? next : checked(next, previous);
+          state = action.isUnchecked === true ? next : checked(next, previous, action);
         } catch (error) {
           exceptions.set(index, error);
           return { ok: false, message: messageOf(error) };
@@ -125,10 +122,7 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
       const { state, index } = current.value;
       guard?.freeze(state);
       // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
-      return withIndex(
-        index,
-        codec === undefined ? encodeInSlices(state, allowsBuffers) : [encodeToBytes(codec, state)],
-      );
+      return withIndex(index, codec === undefined ? encodeInSlices(state, true) : [encodeToBytes(codec, state)]);
     },
     async restore(chunks: AsyncIterable<Uint8Array>) {
       const reader = new ByteReader(chunks);
@@ -138,7 +132,6 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
         const rest = reader.rest();
         const state = codec === undefined ? ((await decodeFrozen(rest)) as S) : codec.decode(await allBytes(rest));
         guard?.reset();
-        allowsBuffers = true; // until the next action, the state has only what the snapshot had
         current.next({ state, index });
       } finally {
         await reader.close();

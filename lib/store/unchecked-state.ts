@@ -10,6 +10,8 @@ import { freezeState, isBuffer, kindOf } from "../codec/plain-data.js";
  */
 export class StateGuard {
   private isThawed = false;
+  /** True if the state may have a `Buffer` from a snapshot that is not in `tolerated` yet. */
+  private mayHaveRestoredBuffers = false;
   /** What unchecked actions have put into the state although it is not plain data, such as a `Buffer`. */
   private readonly tolerated = new WeakSet<object>();
 
@@ -31,12 +33,23 @@ export class StateGuard {
 
   /** Like `freezeState`. `previous` must be frozen. */
   checked<S>(state: S, previous: S, allowsBuffers: boolean): S {
-    return freezeState(state, previous, allowsBuffers ? this.withBuffers : this.tolerated);
+    if (allowsBuffers) return freezeState(state, previous, this.withBuffers);
+    return freezeState(state, previous, { has: (value) => this.isTolerated(value, previous) });
   }
 
   /** Notes that a frozen state has replaced the state. */
   reset(): void {
     this.isThawed = false;
+    this.mayHaveRestoredBuffers = true;
+  }
+
+  /** Searches a restored state only when an action is about to be refused, because the state may be large. */
+  private isTolerated(value: object, previous: unknown): boolean {
+    if (this.mayHaveRestoredBuffers && isBuffer(value)) {
+      this.freezeAny(previous, new Set());
+      this.mayHaveRestoredBuffers = false;
+    }
+    return this.tolerated.has(value);
   }
 
   private freezeAny(value: unknown, seen: Set<unknown>): void {

@@ -125,6 +125,38 @@ describe("a directory of format 2", () => {
     expect(await stateOf(store)).toEqual([Buffer.of(0xc0), Buffer.of(0xff)]);
   });
 
+  describe("with a reducer that puts a Buffer into the state", () => {
+    const BYTES = { initial: [], reducer: (list: Buffer[], hex: string) => [...list, Buffer.from(hex, "hex")] };
+    const open = async (path: string) =>
+      kept(await openReplicated<Buffer[], string>({ ...BYTES, node: adapters(path) }));
+    const hexOf = async (store: ReplicatedStore<Buffer[], string>) =>
+      (await stateOf(store)).map((bytes) => bytes.toString("hex"));
+
+    it("takes new actions without a call of upgrade()", async () => {
+      const store = await open(await oldDirectory([plain("c0")]));
+      await store.dispatch("ee", PATIENT);
+      expect(await hexOf(store)).toEqual(["c0", "ee"]);
+    });
+
+    it("restores a Buffer of an old action from a snapshot", async () => {
+      const path = await oldDirectory([plain("c0")]);
+      const store = await open(path);
+      expect(await hexOf(store)).toEqual(["c0"]);
+      await store.node.takeSnapshot();
+      await stopAll();
+      expect(await hexOf(await open(path))).toEqual(["c0"]);
+    });
+
+    it("keeps its format through a recovery", async () => {
+      const path = await oldDirectory([plain("c0")]);
+      await (await open(path)).stop();
+      await recoverLostMajority(path);
+      const store = await open(path);
+      await store.dispatch("ee", PATIENT);
+      expect(await hexOf(store)).toEqual(["c0", "ee"]);
+    });
+  });
+
   it("does not take the bytes of a binary codec for a version", async () => {
     const commandCodec: Codec<number> = {
       encode: (value) => envelope(0, [value]).subarray(1),

@@ -44,6 +44,8 @@ describe("an action that is marked as unchecked", () => {
     await restored.restore(source.snapshot());
     for (const machine of [replayed, restored])
       expect(await accepts(machine, checked("mutate"), checked("move"))).toEqual([false, true]);
+    expect(restored.current.value.state).toStrictEqual(replayed.current.value.state);
+    for (const machine of [replayed, restored]) expect(await accepts(machine, checked("addBuffer"))).toEqual([false]);
   });
 
   it("does not change a snapshot that was begun before it", async () => {
