@@ -18,6 +18,13 @@ import type { DurableWrite } from "../../core/turn.js";
 /** Added to the delay of every timer, so that rounding never makes a timer fire early. */
 const TIMER_LATE_MS = 1e-6;
 
+interface Timer {
+  readonly fire: () => void;
+  /** On the true clock. */
+  dueAt: number;
+  cancel: () => void;
+}
+
 /**
  * A simulated process with its own clock. The process can be paused and killed. The clock may run fast or slow.
  *
@@ -27,6 +34,7 @@ const TIMER_LATE_MS = 1e-6;
 export class Process implements Clock {
   #state: "running" | "paused" | "dead" = "running";
   #backlog: (() => void)[] = [];
+  readonly #timers = new Set<Timer>();
   /** This clock showed `#base` when `trueClock` showed `#since`. `now()` extrapolates from there. */
   #base: number;
   #since: number;
@@ -103,21 +111,37 @@ export class Process implements Clock {
     const fire = (): void => {
       if (!isCancelled) callback();
     };
-    const cancel = this.trueClock.schedule(Math.max(0, delayMs) / this.#rate + TIMER_LATE_MS, () => this.run(fire));
+    const timer: Timer = { fire, dueAt: 0, cancel: () => undefined };
+    this.#plan(timer, Math.max(0, delayMs) / this.#rate);
     return () => {
       isCancelled = true;
-      cancel();
+      this.#timers.delete(timer);
+      timer.cancel();
     };
+  }
+
+  #plan(timer: Timer, trueMs: number): void {
+    this.#timers.add(timer);
+    timer.dueAt = this.trueClock.now() + trueMs;
+    timer.cancel = this.trueClock.schedule(trueMs + TIMER_LATE_MS, () => {
+      this.#timers.delete(timer);
+      this.run(timer.fire);
+    });
   }
 
   yield(callback: () => void): void {
     this.trueClock.yield(() => this.run(callback));
   }
 
-  /** Sets the speed of the clock from now on. */
+  /** Sets the speed of the clock from now on, also for the timers that are running. */
   drift(rate: number): void {
+    if (rate === this.#rate) return;
     this.#base = this.now();
     this.#since = this.trueClock.now();
+    for (const timer of this.#timers) {
+      timer.cancel();
+      this.#plan(timer, (Math.max(0, timer.dueAt - this.#since) * this.#rate) / rate);
+    }
     this.#rate = rate;
   }
 
