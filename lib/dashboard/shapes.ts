@@ -62,6 +62,11 @@ function orNull(check: Check): Check {
   return (value) => value === null || check(value);
 }
 
+/** For a field that the nodes and recordings of older releases lack. */
+function unlessOlder(check: Check): Check {
+  return (value) => value === undefined || check(value);
+}
+
 function byNode(check: Check): Check {
   return (value) => isObject(value) && names(Object.keys(value)) && Object.values(value).every((each) => check(each));
 }
@@ -80,7 +85,8 @@ const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "lea
 const metrics = like(initialMetrics(), {
   role: (value) => ROLES.includes(value),
   fatalError: orNull(text),
-  unfitReason: (value) => value === undefined || orNull(text)(value), // older versions lack this field
+  unfitReason: unlessOlder(orNull(text)),
+  versions: unlessOlder(like(initialMetrics().versions, { heldBackBy: names })),
   votedFor: orNull(isName),
   leaderId: orNull(isName),
   leadership: orNull(like({ established: true, leaseValid: true })),
