@@ -4,9 +4,10 @@ import { ConfigError } from "../base/errors.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../engine/options.js";
 import { HTTP_LABEL } from "../ops/member-report.js";
+import { isHostPattern } from "../ops/access.js";
 import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions, isLoopback } from "../server/http.js";
 import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
-import { type Address, addressText, parseAddress, type Peer } from "./addresses.js";
+import { type Address, addressText, endpointUrl, parseAddress, type Peer } from "./addresses.js";
 import { type Credentials, loadCredentials } from "./serve-credentials.js";
 import type { Log, LogFormat } from "./serve-log.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
@@ -176,10 +177,18 @@ function httpOptionsOf(flags: ServeFlags, listen: string, { httpTls, tokens }: C
       // Reserves half of the file descriptors for the storage and the connections to peers.
       maxConnections: Math.min(maxConnections, Math.floor(maxOpenFiles() / 2)),
     },
-    allowedHosts: [...allowedHosts, flags.http.host, parseAddress(listen).host],
+    allowedHosts: [...allowedHosts, flags.http.host, parseAddress(listen).host, ...ownHosts(flags)],
     ...(httpTls === null ? {} : { tls: () => httpTls.value }),
     ...(tokens === null ? {} : { authorize: (request) => tokens.value(request) }),
   };
+}
+
+/** This node's host names in `--peers`. `rxraft init` calls the node by them before it is a member. */
+function ownHosts({ id, peers }: ServeFlags): string[] {
+  const own = peers?.[id];
+  if (own === undefined) return [];
+  const http = own.http === null ? [] : [new URL(endpointUrl(own.http)).hostname];
+  return [parseAddress(own.address).host, ...http].filter(isHostPattern);
 }
 
 /** The limit of file descriptors on Linux; Infinity on other systems. */
