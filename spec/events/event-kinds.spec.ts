@@ -3,10 +3,10 @@ import { EVENT_SCENARIOS, type EventScenario } from "../support/event-scenarios.
 import { EVENT_TYPES } from "../support/events.js";
 
 /** Needs files and real time, so spec/migration/directories.spec.ts checks it. */
-const ON_FILES = "DataMigrated";
+type OnFiles = "DataMigrated";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
-const REACHED_BY: Readonly<Record<Exclude<EventType, typeof ON_FILES>, EventScenario>> = {
+const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles>, EventScenario>> = {
   NodeStarted: "a cluster starts, is given commands and queries, and stops",
   ClusterBootstrapped: "a cluster is founded late, and a server loses its data",
   FoundingDelayed: "a cluster is founded late, and a server loses its data",

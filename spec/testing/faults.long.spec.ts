@@ -65,7 +65,18 @@ test("the cluster works the same when reporters throw, and when subscribers of e
         samples.push({ messages, inputs, calls, operations, committed });
         cluster.clock.schedule(100, () => sample(cluster));
       };
-      await simulate({ seed, turns: 800, plan: { faults, faultGapMs: [10, 50], mergeRate: 0 }, tamper: sample });
+      // No rollouts, because they restart servers only in a run with faults. No threads, because a listener changes how
+      // events share the frames between them, and each frame draws a random delay. No slow clocks, under which the
+      // founding takes the whole run.
+      const plan = {
+        faults,
+        faultGapMs: [10, 50],
+        mergeRate: 0,
+        hasRollouts: false,
+        threadShare: 0,
+        clockRates: [1],
+      } as const;
+      await simulate({ seed, turns: 800, plan, tamper: sample });
       return samples;
     };
     const disturbed = await every100Ms(["throwing reporter", "fickle subscriber"]);

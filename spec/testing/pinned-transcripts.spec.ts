@@ -10,20 +10,20 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "3e2a9deaa824c543", committed: 129 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "efdc32baa7c0df5b", committed: 119 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "2e0863d8825705ea",
-    committed: 66,
+    digest: "c4402636d4afea03",
+    committed: 87,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "8303071a95d1ccb1",
-    committed: 57,
+    digest: "92f50458e4a9b395",
+    committed: 42,
   },
 ];
 

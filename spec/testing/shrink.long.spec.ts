@@ -58,8 +58,14 @@ describe("the option `skip`", () => {
       let cluster: SimulatedCluster | undefined;
       await simulate({
         seed: 4,
-        turns: 300,
-        plan: { faultGapMs: [0, 50], operationGapMs: [5, 50] },
+        turns: 600,
+        // These faults don't delay the founding, which would shift all later ones: few faults strike before it.
+        plan: {
+          faults: ["fickle subscriber", "throwing reporter", "failing snapshot"],
+          faultGapMs: [0, 50],
+          operationGapMs: [5, 50],
+          threadShare: 0,
+        },
         skip,
         tamper: (tampered) => (cluster = tampered),
       });

@@ -35,7 +35,8 @@ export async function record(seed: number, turns: number, plan = eventfulPlan(se
     };
   };
   try {
-    await simulate({ seed, turns, plan, nodes: 3 + (seed % 3), tamper });
+    // No threads: the specification needs the events of all nodes in the order in which they happened.
+    await simulate({ seed, turns, plan: { ...plan, threadShare: 0 }, nodes: 3 + (seed % 3), tamper });
   } catch (error) {
     if (!(error instanceof SimulationError)) throw error;
     failures.push(error.cause);
@@ -59,7 +60,5 @@ function eventfulPlan(seed: number): Partial<SimulationPlan> {
     callGapMs: [20, 100],
     roamingGapMs: [50, 300],
     maxBurst: 3,
-    // The specification needs the events of all nodes in the order in which they happened.
-    threadShare: 0,
   };
 }
