@@ -80,15 +80,21 @@ export function foundingVersions(raft: RaftState, founders: Configuration): Vers
  * member has asked for, because each step takes away a version to go back to.
  */
 export function raisedVersions(raft: RaftState): Versions | null {
-  if (raft.versions.reports.size === 0) return null;
-  const members = membersOf(raft.configuration);
   const current = versionsOf(raft.configuration);
+  if (!isMoreWanted(raft, current)) return null;
+  const members = membersOf(raft.configuration);
   const possible = lowestOf(members.map((id) => readBy(raft, id)));
   const wishes = members.map((id) => freshReport(raft, id)?.wanted ?? NO_VERSIONS);
   const raise = (kind: keyof Versions): number =>
     Math.max(current[kind], ...wishes.map((wish) => wish[kind]).filter((wish) => wish <= possible[kind]));
   const raised = { machine: raise("machine"), format: raise("format") };
   return covers(current, raised) ? null : raised;
+}
+
+/** A leader asks this in every turn, so it must be cheap. */
+function isMoreWanted({ versions }: RaftState, current: Versions): boolean {
+  for (const { wanted } of versions.reports.values()) if (!covers(current, wanted)) return true;
+  return false;
 }
 
 /** The members that, as far as this leader knows, don't read `needed`. */
