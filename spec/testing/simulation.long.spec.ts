@@ -68,7 +68,7 @@ describe("many fixed seeds", () => {
 
   test("have every kind of membership change while faults occur", async () => {
     let idsInUse = 0;
-    const counts = await simulateSeeds(15, "membership changes", (cluster) => {
+    const counts = await simulateSeeds(20, "membership changes", (cluster) => {
       while (cluster.hasEverBeen(`n${idsInUse + 1}`)) idsInUse += 1;
     });
     expect(Object.keys(counts.operations)).toEqual(
