@@ -13,6 +13,7 @@ import type {
 } from "../base/ports.js";
 import type { NodeId } from "../core/entry.js";
 import { BLOCKED_MS, type RemoteMachine } from "../engine/applier.js";
+import { SeenRequests } from "../engine/calls/forwarding.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
 import type { ToApplication, ToWorker } from "./messages.js";
@@ -118,6 +119,7 @@ export class BackpressureTransport implements Transport {
 
   readonly #inbound = new Subject<Inbound>();
   readonly #subscription = new Subscription();
+  readonly #seen = new SeenRequests();
   #dropped = 0;
 
   constructor(private readonly options: BackpressureTransportOptions) {
@@ -162,9 +164,13 @@ export class BackpressureTransport implements Transport {
 
   #receive(inbound: Inbound): void {
     const { from, message } = inbound;
-    if (message.type === "forwardRequest" && message.operation === "propose" && this.options.isBehind()) {
-      const outcome: ForwardOutcome = { ok: false, code: "overloaded", message: "", leaderId: null };
-      return this.send(from, { type: "forwardReply", id: message.id, outcome });
+    if (message.type === "forwardRequest" && message.operation === "propose") {
+      // Of a request that arrives twice, one copy must not be refused here while the other takes effect.
+      if (!this.#seen.isNew(from, message.id)) return;
+      if (this.options.isBehind()) {
+        const outcome: ForwardOutcome = { ok: false, code: "overloaded", message: "", leaderId: null };
+        return this.send(from, { type: "forwardReply", id: message.id, outcome });
+      }
     }
     if (message.type === "append" && message.entries.length > 0 && this.options.isBehind()) {
       this.#dropped += 1;
