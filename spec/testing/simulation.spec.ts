@@ -85,6 +85,13 @@ test("the operator removes a corrupt voter when only a bare majority is left and
   expect(cluster.configuration.voters.length).toBeLessThan(4);
 });
 
+test.each([
+  ["a backlog refuses a forwarded command that arrives twice", 380249370],
+  ["a founder loses its first entry, and writes a different one", 380249456],
+])("the invariants hold when %s", async (_, seed) => {
+  await expect(simulate({ seed, turns: 1000 })).resolves.toMatchObject({ seed });
+});
+
 describe("the invariants fail", () => {
   test("when a disk acknowledges writes before it has synced them", async () => {
     const failure = await failureOf({

@@ -26,6 +26,7 @@ interface Known {
  */
 export class AgreedLog {
   readonly #known = new Map<number, Known>(); // by index and term
+  readonly #holdersOfFirst = new Set<string>();
   /** `committed[i]` has index `i + 1`. */
   readonly committed: Entry[] = [];
   /** `committedIn[i]` is the term of the leader that committed `committed[i]`. */
@@ -40,7 +41,11 @@ export class AgreedLog {
   noteAppended(property: string, server: string, entry: Entry, previousTerm: Term): void {
     const key = entry.index * 0x400_0000 + entry.term;
     const known = this.#known.get(key);
-    if (known === undefined) {
+    // A founder whose first entry got lost before any other server had it may write a different one.
+    const isFirst = entry.index === 1 && entry.term === 1;
+    if (isFirst) this.#holdersOfFirst.add(server);
+    const mayChange = isFirst && this.#holdersOfFirst.size === 1 && this.commitIndex === 0;
+    if (known === undefined || (mayChange && !isSame(known.entry, entry))) {
       this.#known.set(key, { entry, previousTerm });
       if (entry.index > this.commitIndex) this.configurations.noteAppended(entry);
       return;
