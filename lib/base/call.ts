@@ -16,7 +16,7 @@ export class PendingCall<T> {
   private release: (() => void) | null = null;
 
   constructor(
-    readonly startedAt: number,
+    public startedAt: number,
     readonly timeoutMs: number,
   ) {}
 
@@ -25,10 +25,7 @@ export class PendingCall<T> {
     return this.startedAt + this.timeoutMs;
   }
 
-  /**
-   * The promise is created on first use. A proposal in a worker thread (`lib/isolate`) never uses it, because the
-   * caller's promise lives in the application's thread.
-   */
+  /** The promise is created on first use. A batch of commands never uses it, because it has many callers. */
   get promise(): Promise<T> {
     this.madePromise ??= new Promise((resolve, reject) => {
       this.resolvePromise = resolve;

@@ -1,11 +1,11 @@
 import { closeChunks } from "../base/chunks.js";
 import { OutdatedError, StorageError } from "../base/errors.js";
-import { decodeCommitted } from "../base/formats.js";
-import { type Committed, isPromise, type StateMachine, type Storage } from "../base/ports.js";
+import { isPromise, type StateMachine, type Storage } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { ApplyEffect } from "../core/turn.js";
 import type { AppliedRange } from "./calls/proposals.js";
-import type { NodeContext } from "./context.js";
+import { APPLY_RUNS, type NodeContext } from "./context.js";
+import { commandsOf, type DecodedBatch, lengthOf, type Run, runsOf } from "./runs.js";
 import { MAX_BUSY_MS } from "./turn-loop.js";
 
 /**
@@ -24,11 +24,15 @@ export class Applier {
   /** The entries of the latest slice. */
   private entries: readonly Entry[] = [];
 
-  /** @param onApplied called after the state machine has applied `range`, which took `applyMs`. */
+  /**
+   * @param onApplied called after the state machine has applied `range`, which took `applyMs`.
+   * @param divide finds this node's own commands among the entries. Default: there are none.
+   */
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "fail" | "stateMachine" | "storage">,
     private readonly maxApplyBytes: number,
     private readonly onApplied: (range: AppliedRange, applyMs: number) => void,
+    private readonly divide = (entries: readonly Entry[]): Run[] => runsOf(entries, []),
   ) {}
 
   /**
@@ -105,31 +109,32 @@ export class Applier {
   }
 
   private applyEntries(entries: readonly Entry[]): Promise<void> | undefined {
-    const { clock, commandCodec, stateMachine } = this.node;
+    const { clock, stateMachine } = this.node;
     const startedAt = clock.now();
     this.entries = entries;
-    const batch: Committed<unknown>[] = [];
-    for (const { kind, index, term, payload } of entries)
-      if (kind === "command") batch.push({ index, term, command: decodeCommitted(commandCodec, payload, index) });
+    const runs = this.divide(entries);
+    const count = runs.reduce((sum, run) => sum + lengthOf(run), 0);
     this.isInside = true;
-    const results = batch.length === 0 ? [] : stateMachine.apply(batch);
+    const results = count === 0 ? [] : this.applyRuns(runs);
     this.isInside = false;
     const blockedMs = clock.now() - startedAt;
     const finish = (values: readonly unknown[], applyMs: number): void => {
-      if (batch.length > 0) this.slices.measure(batch.length, (stateMachine as RemoteMachine)[BLOCKED_MS] ?? blockedMs);
-      this.onApplied({ entries, results: alignResults(entries, batch.length, values) }, applyMs);
+      if (count > 0) this.slices.measure(count, APPLY_RUNS in stateMachine ? stateMachine.blockedMs : blockedMs);
+      this.onApplied({ entries, results: alignResults(entries, count, values) }, applyMs);
     };
     if (isPromise(results)) return results.then((values) => finish(values, clock.now() - startedAt));
     finish(results, blockedMs);
     return undefined;
   }
-}
 
-export const BLOCKED_MS = Symbol("blockedMs");
-
-/** A state machine in another thread. `BLOCKED_MS` is how long its latest `apply` blocked that thread. */
-export interface RemoteMachine {
-  readonly [BLOCKED_MS]?: number;
+  private applyRuns(runs: readonly Run[]): readonly unknown[] | Promise<readonly unknown[]> {
+    const { commandCodec, stateMachine } = this.node;
+    if (APPLY_RUNS in stateMachine) return stateMachine[APPLY_RUNS](runs);
+    // Callers and state machine share a thread, so here each batch is a `CommandBatch`.
+    return stateMachine.apply(
+      commandsOf(runs as readonly Run<unknown>[] as readonly Run<DecodedBatch>[], commandCodec),
+    );
+  }
 }
 
 /** One slice should block the state machine's thread for at most this long. */

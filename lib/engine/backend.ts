@@ -5,8 +5,8 @@ import type { AppliedLog } from "../events/committed.js";
 import type { Recall } from "../events/internals.js";
 import type { Turn } from "../events/stream.js";
 import type { AdminRequest } from "./calls/admin-calls.js";
+import type { CommandBatch } from "./calls/command-batch.js";
 import type { FoundRequest } from "./calls/found-calls.js";
-import type { Proposal } from "./calls/proposals.js";
 import type { PendingRead } from "./calls/reads.js";
 import type { UpgradeRequest } from "./calls/upgrades.js";
 
@@ -24,8 +24,7 @@ export interface Backend {
   /** Called once, after `start` has settled or instead of it. Resolves when transport and storage are closed. */
   stop(): Promise<void>;
 
-  /** @param command the decoded payload. */
-  propose(proposal: Proposal, signal: CallSignal | undefined, command: unknown): void;
+  propose(batch: CommandBatch): void;
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void;
   /** Resolves with the result of `changeMembership`, `transferLeadership`, `found`, `upgrade` or `takeSnapshot`. */
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown>;

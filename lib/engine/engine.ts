@@ -134,7 +134,12 @@ export class Engine {
     this.admin = this.calls.admin;
     this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
-    this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
+    this.applier = new Applier(
+      node,
+      resolved.core.maxApplyBytes,
+      (range, applyMs) => this.onApplied(range, applyMs),
+      (entries) => this.calls.runsOf(entries),
+    );
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
     this.sender = new SnapshotSender(node, resolved.core.electionTimeoutMaxMs);
     this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots);
@@ -187,7 +192,7 @@ export class Engine {
   /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
   enqueue(input: Input): void {
     if (this.isOutdated && input.type === "pauseElections" && !input.paused) return; // an outdated node stays paused
-    this.calls.sealBatch();
+    this.calls.sealGroup();
     this.loop.enqueue(input);
   }
 

@@ -8,8 +8,10 @@ import { RaftCore } from "../core/raft.js";
 import type { AppliedLog } from "../events/committed.js";
 import type { Recall } from "../events/internals.js";
 import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
-import type { Proposal } from "./calls/proposals.js";
+import type { CommandBatch } from "./calls/command-batch.js";
+import { Proposal } from "./calls/proposal.js";
 import type { PendingRead } from "./calls/reads.js";
+import type { NodeContext } from "./context.js";
 import { Engine } from "./engine.js";
 import { leave } from "./leave.js";
 import type { NodeOptions, ResolvedOptions } from "./options.js";
@@ -18,8 +20,9 @@ import type { TurnObserver } from "./turn-loop.js";
 
 export interface LocalBackendParts extends Pick<
   NodeOptions<unknown, unknown, unknown, unknown>,
-  "storage" | "transport" | "stateMachine" | "commandCodec"
+  "storage" | "transport" | "commandCodec"
 > {
+  readonly stateMachine: NodeContext["stateMachine"];
   readonly peers?: NodeOptions<unknown, unknown>["peers"];
   readonly turnObserver?: TurnObserver | undefined;
   /** See `withMigration`. */
@@ -94,10 +97,16 @@ export class LocalBackend implements Backend {
     }
   }
 
-  propose(proposal: Proposal, signal: CallSignal | undefined): void {
-    const { calls } = this.running();
-    if (signal !== undefined) calls.abortOn(signal, proposal);
-    calls.propose(proposal);
+  propose(batch: CommandBatch): void {
+    const proposal = new Proposal(batch, batch.takePayloads(), batch.startedAt, batch.timeoutMs);
+    proposal.signal = batch.signal;
+    proposal.traceparent = batch.traceparent;
+    this.submit(proposal);
+  }
+
+  /** Like `propose`, for callers in any thread. */
+  submit(proposal: Proposal): void {
+    this.running().calls.propose(proposal);
   }
 
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void {

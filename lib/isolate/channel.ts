@@ -1,3 +1,4 @@
+import { Deadlines } from "../base/call.js";
 import type { Clock } from "../base/ports.js";
 import { Queue } from "../core/queue.js";
 import { BatchReader, BatchWriter } from "./frames.js";
@@ -22,10 +23,12 @@ const ACKNOWLEDGE_BYTES = 64 << 10;
  */
 const FRAME_BYTES = 64 << 10;
 /**
- * A message from `postLazily` waits at most this long for other messages, so that they share a frame. Sending a frame
- * costs as much as packing a hundred messages.
+ * A lazy message waits this long for other messages, so that they share a frame. Sending a frame costs as much as
+ * packing a hundred messages.
  */
 const LAZY_MS = 2;
+/** While `routine` messages keep coming, their frames are this far apart. The first one after a pause is just lazy. */
+const ROUTINE_MS = 16;
 /**
  * The length of a frame's header. The header is an acknowledgement: each thread reports how many bytes it has received
  * since it sent its previous frame.
@@ -43,16 +46,21 @@ export class Channel<In extends Message, Out extends Message> {
   /** Bytes that this side has received and not acknowledged yet. */
   #unacknowledgedBytes = 0;
   #isScheduled = false;
-  /** Cancels the timer that flushes messages from `postLazily`; null if no such timer is running. */
-  #cancelLazyTimer: (() => void) | null = null;
+  /** When the waiting messages from `postLazily` must leave; Infinity if there are none. */
+  #dueAt = Infinity;
+  /** When the timer for lazy messages last ran. */
+  #wokenAt = -Infinity;
+  /** The timer outlives the messages that it was set for, because a timer for each frame would cost more. */
+  readonly #timer: Deadlines;
   #isClosed = false;
   readonly #writer = new BatchWriter();
 
   constructor(
     private readonly port: FramePort,
-    private readonly clock: Pick<Clock, "schedule" | "yield">,
+    private readonly clock: Clock,
     onMessage: (message: In) => void,
   ) {
+    this.#timer = new Deadlines(clock, (now) => this.#sendIfDue(now));
     this.#begin();
     port.on("message", (frame) => {
       const reader = new BatchReader(frame, HEAD_BYTES);
@@ -78,12 +86,18 @@ export class Channel<In extends Message, Out extends Message> {
     else this.#schedule();
   }
 
-  /** Posts a message that may wait up to 2 ms for other messages. All messages stay in order. */
-  postLazily(message: Out): void {
+  /**
+   * Posts a message that may wait for other messages. All messages stay in order.
+   * @param isRoutine true if nobody is likely to wait for the message; see `ROUTINE_MS`.
+   */
+  postLazily(message: Out, isRoutine: boolean): void {
     if (this.#isClosed) return;
     pack(this.#writer, message);
-    if (this.#writer.bytes >= FRAME_BYTES) this.#send();
-    else if (!this.#isScheduled) this.#cancelLazyTimer ??= this.clock.schedule(LAZY_MS, this.#flush);
+    if (this.#writer.bytes >= FRAME_BYTES) return this.#send();
+    if (this.#isScheduled || (isRoutine && this.#dueAt !== Infinity)) return;
+    const soon = this.clock.now() + LAZY_MS;
+    this.#dueAt = Math.min(this.#dueAt, isRoutine ? Math.max(soon, this.#wokenAt + ROUTINE_MS) : soon);
+    this.#timer.watch(this.#dueAt);
   }
 
   /** Sends the messages from `postLazily` after the current task, instead of waiting for their timer. */
@@ -94,6 +108,7 @@ export class Channel<In extends Message, Out extends Message> {
   /** Closes the channel: later messages are ignored. */
   close(): void {
     this.#isClosed = true;
+    this.#timer.close();
   }
 
   /** Sends the frame after the current task and its microtasks. */
@@ -108,10 +123,16 @@ export class Channel<In extends Message, Out extends Message> {
     if (this.#writer.bytes > HEAD_BYTES || this.#unacknowledgedBytes >= ACKNOWLEDGE_BYTES) this.#send();
   };
 
+  /** Returns when to look again. A timer may fire a fraction of a millisecond early. */
+  #sendIfDue(now: number): number {
+    this.#wokenAt = now;
+    if (this.#dueAt < now + 1) this.#send();
+    return this.#dueAt;
+  }
+
   #send(): void {
     if (this.#isClosed) return;
-    this.#cancelLazyTimer?.();
-    this.#cancelLazyTimer = null;
+    this.#dueAt = Infinity;
     const frame = this.#writer.takeFrame();
     const acknowledged = Math.min(this.#unacknowledgedBytes, 2 ** 32 - 1);
     new DataView(frame).setUint32(0, acknowledged);

@@ -1,6 +1,6 @@
-/** Whole numbers are doubled before they are packed, so their first byte is even. This one marks any other number. */
+/** Small numbers are doubled before they are packed, so their first byte is even. This one marks any other number. */
 const FLOAT = 1;
-const MAX_WHOLE = 2 ** 48;
+const MAX_SMALL = 2 ** 30 - 1;
 
 const FIRST_BYTES = 64 << 10;
 
@@ -34,15 +34,15 @@ export class BatchWriter {
   number(value: number): void {
     this.#reserve(9);
     const buffer = this.#buffer;
-    if (!(Number.isSafeInteger(value) && value >= 0 && value < MAX_WHOLE)) {
-      buffer[this.#at] = FLOAT;
-      this.#view.setFloat64(this.#at + 1, value);
-      this.#at += 9;
+    if ((value & MAX_SMALL) === value) {
+      let small = value << 1;
+      for (; small >= 128; small >>>= 7) buffer[this.#at++] = 128 | (small & 127);
+      buffer[this.#at++] = small;
       return;
     }
-    let rest = value * 2;
-    for (; rest >= 128; rest = Math.floor(rest / 128)) buffer[this.#at++] = 128 + (rest % 128);
-    buffer[this.#at++] = rest;
+    buffer[this.#at] = FLOAT;
+    this.#view.setFloat64(this.#at + 1, value);
+    this.#at += 9;
   }
 
   data(bytes: Uint8Array): void {
@@ -52,6 +52,22 @@ export class BatchWriter {
     this.#at += bytes.length;
   }
 
+  payloads(payloads: readonly Uint8Array[]): void {
+    let bytes = 0;
+    for (const { length } of payloads) bytes += 4 + length;
+    this.number(payloads.length);
+    this.#reserve(bytes);
+    const buffer = this.#buffer;
+    const view = this.#view;
+    let at = this.#at;
+    for (const payload of payloads) {
+      view.setUint32(at, payload.length, true);
+      buffer.set(payload, at + 4);
+      at += 4 + payload.length;
+    }
+    this.#at = at;
+  }
+
   text(text: string): void {
     const length = Buffer.byteLength(text);
     this.number(length);
@@ -59,9 +75,18 @@ export class BatchWriter {
     this.#at += this.#buffer.write(text, this.#at, "utf8");
   }
 
+  /** A node id. It is short and ASCII, so a loop is faster than `text`. */
+  name(name: string): void {
+    this.#reserve(1 + name.length);
+    this.#buffer[this.#at++] = name.length;
+    for (let at = 0; at < name.length; at += 1) this.#buffer[this.#at++] = name.charCodeAt(at);
+  }
+
   /** Returns the current frame and begins the next one. */
   takeFrame(): ArrayBuffer {
-    const frame = this.#buffer.buffer.slice(0, this.#at);
+    const copy = Buffer.allocUnsafeSlow(this.#at);
+    this.#buffer.copy(copy, 0, 0, this.#at);
+    const frame = copy.buffer;
     this.#at = 0;
     if (this.#buffer.length > MAX_KEPT_BYTES) this.#grow(FIRST_BYTES);
     return frame;
@@ -81,19 +106,19 @@ export class BatchWriter {
 
 /** Reads a frame written by a `BatchWriter`. */
 export class BatchReader {
-  readonly #buffer: Buffer;
+  readonly #frame: ArrayBuffer;
   readonly #view: DataView;
   #at = 0;
 
   /** @param start the length of the head, which the reader skips. */
   constructor(frame: ArrayBuffer, start = 0) {
     this.#at = start;
-    this.#buffer = Buffer.from(frame);
+    this.#frame = frame;
     this.#view = new DataView(frame);
   }
 
   get hasMore(): boolean {
-    return this.#at < this.#buffer.length;
+    return this.#at < this.#view.byteLength;
   }
 
   byte(): number {
@@ -103,24 +128,42 @@ export class BatchReader {
   number(): number {
     let byte = this.byte();
     if (byte === FLOAT) return this.#view.getFloat64((this.#at += 8) - 8);
-    let doubled = byte % 128;
-    for (let scale = 128; byte >= 128; scale *= 128) {
+    let doubled = byte & 127;
+    for (let shift = 7; byte >= 128; shift += 7) {
       byte = this.byte();
-      doubled += (byte % 128) * scale;
+      doubled |= (byte & 127) << shift;
     }
-    return doubled / 2;
+    return doubled >>> 1;
   }
 
   /** Reads bytes as a view of the frame. While the view is in use, the memory of the whole frame can't be freed. */
   data(): Uint8Array {
     const length = this.number();
     this.#at += length;
-    return new Uint8Array(this.#buffer.buffer, this.#at - length, length);
+    return new Uint8Array(this.#frame, this.#at - length, length);
+  }
+
+  /** Each payload is a view of the frame. */
+  payloads(): Uint8Array[] {
+    const payloads: Uint8Array[] = [];
+    const view = this.#view;
+    for (let left = this.number(); left > 0; left -= 1) {
+      const length = view.getUint32(this.#at, true);
+      payloads.push(new Uint8Array(this.#frame, this.#at + 4, length));
+      this.#at += 4 + length;
+    }
+    return payloads;
+  }
+
+  name(): string {
+    let name = "";
+    for (let left = this.byte(); left > 0; left -= 1) name += String.fromCharCode(this.byte());
+    return name;
   }
 
   text(): string {
     const length = this.number();
     this.#at += length;
-    return this.#buffer.toString("utf8", this.#at - length, this.#at);
+    return Buffer.from(this.#frame, this.#at - length, length).toString();
   }
 }

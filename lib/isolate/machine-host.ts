@@ -1,19 +1,20 @@
 import { Subscription } from "rxjs";
 import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
-import { decodeCommitted } from "../base/formats.js";
-import { type Clock, type Codec, type Committed, isPromise, type StateMachine } from "../base/ports.js";
+import { type Clock, type Codec, isPromise, type StateMachine } from "../base/ports.js";
+import type { CommandBatch } from "../engine/calls/command-batch.js";
 import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
+import { commandsOf, lengthOf, type Run } from "../engine/runs.js";
 import type { AppliedEvents } from "./applied-events.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
-import type { ApplyRun, ToApplication, ToWorker } from "./messages.js";
+import type { ToApplication, ToWorker } from "./messages.js";
 import type { ThreadCalls } from "./thread-calls.js";
 
 interface MachineHostOptions {
   readonly machine: StateMachine<unknown, unknown, unknown, unknown>;
   readonly clock: Clock;
   readonly commandCodec: Codec<unknown>;
-  /** Holds the commands of the application's proposals. An `apply` message names these commands by their call ids. */
+  /** Holds the application's own batches, which an `apply` message names by their ids. */
   readonly calls: ThreadCalls;
   readonly applied: AppliedEvents;
   readonly post: (message: ToWorker) => void;
@@ -52,21 +53,22 @@ export class MachineHost {
     this.subscription.unsubscribe();
   }
 
-  private apply(runs: readonly ApplyRun[]): void {
+  private apply(named: readonly Run<number>[]): void {
+    const { clock, commandCodec, machine, post } = this.options;
     try {
-      const startedAt = this.options.clock.now();
-      const entries: Committed<unknown>[] = [];
-      for (const run of runs) this.read(run, entries);
-      const results = this.options.machine.apply(entries);
-      const blockedMs = this.options.clock.now() - startedAt;
+      const startedAt = clock.now();
+      const runs = named.map((run) => this.withBatch(run));
+      const entries = commandsOf(runs, commandCodec);
+      const results = machine.apply(entries);
+      const blockedMs = clock.now() - startedAt;
       const finish = (values: readonly unknown[]): void => {
-        this.options.post({ type: "applied", count: values.length, blockedMs });
+        post({ type: "applied", count: values.length, blockedMs });
         const last = entries.at(-1);
         if (last === undefined || values.length !== entries.length) return; // a wrong count makes the node fail
-        if (runs.every((run) => "command" in run)) return; // no caller waits in this thread
-        const applyMs = isPromise(results) ? this.options.clock.now() - startedAt : blockedMs;
+        if (runs.every((run) => "payloads" in run)) return; // no caller waits in this thread
+        const applyMs = isPromise(results) ? clock.now() - startedAt : blockedMs;
         this.options.applied.report({ index: last.index, term: last.term }, applyMs);
-        this.answer(runs, values);
+        this.answer(named, values);
       };
       if (isPromise(results)) results.then(finish).catch((error: unknown) => this.failed(0, error));
       else finish(results);
@@ -75,25 +77,18 @@ export class MachineHost {
     }
   }
 
-  private read(run: ApplyRun, entries: Committed<unknown>[]): void {
-    const { commandCodec, calls } = this.options;
-    const { index, term } = run;
-    if ("command" in run) {
-      entries.push({ index, term, command: decodeCommitted(commandCodec, run.command, index) });
-      return;
-    }
-    for (let i = 0; i < run.count; i += 1)
-      entries.push({ index: index + i, term, command: calls.contentOf(run.id + i) });
+  private withBatch(run: Run<number>): Run<CommandBatch> {
+    if ("payloads" in run) return run;
+    const { index, term, position, count } = run;
+    return { index, term, batch: this.options.calls.batchOf(run.batch), position, count };
   }
 
   /** Resolves each local `propose` call with the result of its command. */
-  private answer(runs: readonly ApplyRun[], results: readonly unknown[]): void {
-    let at = 0;
+  private answer(runs: readonly Run<number>[], results: readonly unknown[]): void {
+    let offset = 0;
     for (const run of runs) {
-      if ("command" in run) at += 1;
-      else
-        for (let i = 0; i < run.count; i += 1, at += 1)
-          this.options.calls.resolve(run.id + i, { index: run.index + i, term: run.term, value: results[at] });
+      if (!("payloads" in run)) this.options.calls.applied(run, results, offset);
+      offset += lengthOf(run);
     }
   }
 

@@ -1,25 +1,21 @@
 import type { ReadOptions } from "../base/call.js";
 import type { MachineNotice } from "../base/ports.js";
-import type { Entry, LogIndex, Term } from "../core/entry.js";
+import type { Entry, LogIndex } from "../core/entry.js";
 import type { BackendRequest, Order } from "../engine/backend.js";
 import type { LocalBackendParts } from "../engine/local-backend.js";
 import type { NodeLimits, ResolvedOptions } from "../engine/options.js";
+import type { Run } from "../engine/runs.js";
 import type { Recall } from "../events/internals.js";
 import type { Turn } from "../events/stream.js";
 import type { StreamMessage } from "./byte-streams.js";
 import type { EncodedError } from "./error-codec.js";
 
-/**
- * One or more consecutive committed commands. A batch for the state machine is sent as a list of such runs. A run has
- * one of two forms:
- * - One encoded command.
- * - `count` consecutive commands that were proposed on this node. The run carries only the ids of their `propose` calls
- *   (`id`, `id + 1`, …), because the application's thread still holds the commands. That thread resolves the calls as
- *   soon as it has applied the commands.
- */
-export type ApplyRun =
-  | { readonly index: LogIndex; readonly term: Term; readonly command: Uint8Array }
-  | { readonly index: LogIndex; readonly term: Term; readonly id: number; readonly count: number };
+/** Commands of the call `id`, from `position` on. A call that is no batch of commands counts as one. */
+export interface CallPart {
+  readonly id: number;
+  readonly position: number;
+  readonly count: number;
+}
 
 /** Messages from the application's thread to the node's thread. */
 export type ToWorker =
@@ -28,8 +24,8 @@ export type ToWorker =
       readonly id: number;
       readonly timeoutMs: number;
       readonly isAbortable: boolean;
-      readonly payload: Uint8Array;
-      readonly traceparent?: string | null | undefined;
+      readonly payloads: readonly Uint8Array[];
+      readonly traceparent: string | null;
     }
   | {
       readonly type: "read";
@@ -70,8 +66,9 @@ export type ToApplication =
    */
   | { readonly type: "readable"; readonly id: number; readonly freshAt: number }
   | { readonly type: "answered"; readonly id: number; readonly value: unknown }
-  | { readonly type: "refused"; readonly ids: readonly number[]; readonly error: EncodedError }
-  | { readonly type: "apply"; readonly runs: readonly ApplyRun[] }
+  | { readonly type: "refused"; readonly parts: readonly CallPart[]; readonly error: EncodedError }
+  /** A run names its batch by the id of the call. That thread resolves the callers as soon as it has applied the run. */
+  | { readonly type: "apply"; readonly runs: readonly Run<number>[] }
   /**
    * Calls a method of the state machine. The answer has the same `request`. The bytes of a snapshot travel through
    * `ByteStreams`, in the stream with the number `request`.

@@ -1,7 +1,8 @@
 import { deserialize, serialize } from "node:v8";
+import type { Run } from "../engine/runs.js";
 import { packEvent, unpackEvent } from "./event-packing.js";
 import type { BatchReader, BatchWriter } from "./frames.js";
-import type { ApplyRun, Message } from "./messages.js";
+import type { Message } from "./messages.js";
 
 const ENTRY_KINDS = ["command", "noop", "configuration"] as const;
 
@@ -21,21 +22,17 @@ const KIND = {
   readable: 6,
   apply: 7,
   entries: 8,
-  /** A W3C `traceparent` string, followed by the proposal that it traces. */
-  traced: 9,
-  abort: 10,
+  abort: 9,
 } as const;
 
 export function pack(writer: BatchWriter, message: Message): void {
   switch (message.type) {
     case "propose":
-      if (typeof message.traceparent === "string") {
-        writer.byte(KIND.traced);
-        writer.text(message.traceparent);
-      }
       begin(writer, KIND.propose, message.id, message.timeoutMs);
       writer.byte(message.isAbortable ? 1 : 0);
-      return writer.data(message.payload);
+      writer.byte(message.traceparent === null ? 0 : 1);
+      if (message.traceparent !== null) writer.text(message.traceparent);
+      return writer.payloads(message.payloads);
     case "read":
       begin(writer, KIND.read, message.id, message.timeoutMs, message.maxStalenessMs);
       writer.byte(message.isAbortable ? 1 : 0);
@@ -81,10 +78,9 @@ export function unpack(reader: BatchReader): Message {
         id: reader.number(),
         timeoutMs: reader.number(),
         isAbortable: reader.byte() === 1,
-        payload: reader.data(),
+        traceparent: reader.byte() === 1 ? reader.text() : null,
+        payloads: reader.payloads(),
       };
-    case KIND.traced:
-      return Object.assign({ traceparent: reader.text() }, unpack(reader));
     case KIND.read:
       return {
         type: "read",
@@ -134,20 +130,21 @@ function listOf<T>(reader: BatchReader, unpackItem: (reader: BatchReader) => T):
   return items;
 }
 
-function packRun(writer: BatchWriter, run: ApplyRun): void {
-  writer.byte("command" in run ? 0 : 1);
+function packRun(writer: BatchWriter, run: Run<number>): void {
+  writer.byte("payloads" in run ? 0 : 1);
   writer.number(run.index);
   writer.number(run.term);
-  if ("command" in run) return writer.data(run.command);
-  writer.number(run.id);
+  if ("payloads" in run) return writer.payloads(run.payloads);
+  writer.number(run.batch);
+  writer.number(run.position);
   writer.number(run.count);
 }
 
-function unpackRun(reader: BatchReader): ApplyRun {
-  const isById = reader.byte() === 1;
+function unpackRun(reader: BatchReader): Run<number> {
+  const isOwn = reader.byte() === 1;
   const index = reader.number();
   const term = reader.number();
-  return isById
-    ? { index, term, id: reader.number(), count: reader.number() }
-    : { index, term, command: reader.data() };
+  return isOwn
+    ? { index, term, batch: reader.number(), position: reader.number(), count: reader.number() }
+    : { index, term, payloads: reader.payloads() };
 }

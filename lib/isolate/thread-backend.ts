@@ -5,9 +5,8 @@ import type { Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import type { Backend, BackendRequest, Order } from "../engine/backend.js";
 import { ANSWER_DELAY_MS } from "../engine/calls/admin-calls.js";
-import type { Proposal } from "../engine/calls/proposals.js";
+import type { CommandBatch } from "../engine/calls/command-batch.js";
 import type { PendingRead } from "../engine/calls/reads.js";
-import type { LocalBackendParts } from "../engine/local-backend.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { Recall } from "../events/internals.js";
 import { FairPace } from "../events/pace.js";
@@ -110,7 +109,8 @@ class ThreadBackend implements Backend {
   private fresh = { at: -Infinity, wallTime: -Infinity };
 
   constructor(
-    private readonly parts: ThreadParts & Pick<LocalBackendParts, "stateMachine" | "commandCodec">,
+    private readonly parts: ThreadParts &
+      Pick<FrontOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec">,
     private readonly stream: EventStream,
     private readonly turns: IncomingTurns,
   ) {
@@ -169,11 +169,12 @@ class ThreadBackend implements Backend {
     if (error !== null) throw error;
   }
 
-  propose(proposal: Proposal, signal: CallSignal | undefined, command: unknown): void {
-    if (this.watch.isSilent) return proposal.reject(new OverloadedError("the node's thread", Infinity));
-    const id = this.calls.add("propose", proposal, signal, command);
-    const { payload, timeoutMs, traceparent } = proposal;
-    this.post({ type: "propose", id, timeoutMs, isAbortable: signal !== undefined, payload, traceparent });
+  propose(batch: CommandBatch): void {
+    if (this.watch.isSilent) return batch.reject(new OverloadedError("the node's thread", Infinity));
+    const { signal, timeoutMs, traceparent } = batch;
+    const id = this.calls.add("propose", batch, signal);
+    const isAbortable = signal !== undefined;
+    this.post({ type: "propose", id, timeoutMs, isAbortable, traceparent, payloads: batch.takePayloads() });
   }
 
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void {
@@ -186,7 +187,7 @@ class ThreadBackend implements Backend {
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown> {
     const timeoutMs = request.type === "snapshot" ? Infinity : request.timeoutMs + ANSWER_DELAY_MS;
     const call = new PendingCall<unknown>(this.parts.clock.now(), timeoutMs);
-    const id = this.calls.add(request.type, call, signal, undefined);
+    const id = this.calls.add(request.type, call, signal);
     try {
       this.post({ type: "ask", id, request, isAbortable: signal !== undefined });
     } catch (cause) {
@@ -227,7 +228,7 @@ class ThreadBackend implements Backend {
       case "answered":
         return this.calls.resolve(message.id, message.value);
       case "refused":
-        return this.calls.refuse(message.ids, message.error);
+        return this.calls.refuse(message.parts, message.error);
       case "entries":
       case "readFailed":
         return this.log.handle(message);
@@ -257,7 +258,7 @@ class ThreadBackend implements Backend {
     if (pending === undefined || pending.call.isDone) return;
     const read = pending.call as PendingCall<unknown>;
     try {
-      const answer = this.host.query(pending.content);
+      const answer = this.host.query(pending.query);
       if (isPromise(answer)) this.calls.answerLater(read, answer);
       else read.resolve(answer);
     } catch (error) {

@@ -10,7 +10,10 @@ import type { CallSignal, Clock } from "../base/ports.js";
 import { SlotMap } from "../base/slot-map.js";
 import type { Configuration } from "../core/configuration.js";
 import type { BackendRequest } from "../engine/backend.js";
+import { CommandBatch } from "../engine/calls/command-batch.js";
+import type { OwnRun } from "../engine/runs.js";
 import type { EncodedError, ErrorCodec } from "./error-codec.js";
+import type { CallPart } from "./messages.js";
 import type { ThreadWatch } from "./thread-watch.js";
 
 /** A call of the application that the node's thread has not answered yet. */
@@ -18,8 +21,8 @@ export interface ThreadCall {
   readonly kind: "propose" | "read" | BackendRequest["type"];
   readonly call: PendingCall<never>;
   readonly signal: CallSignal | undefined;
-  /** The command of a proposal, or the query of a read. */
-  readonly content: unknown;
+  /** The query of a read. */
+  readonly query: unknown;
   /** When this thread ends the call by itself. Infinity until it has noticed that the call is overdue or aborted. */
   giveUpAt: number;
 }
@@ -54,8 +57,8 @@ export class ThreadCalls {
   }
 
   /** Returns the id of the call. */
-  add(kind: ThreadCall["kind"], call: PendingCall<unknown>, signal: CallSignal | undefined, content: unknown): number {
-    const id = this.calls.add({ kind, call: call as PendingCall<never>, signal, content, giveUpAt: Infinity });
+  add(kind: ThreadCall["kind"], call: PendingCall<unknown>, signal: CallSignal | undefined, query?: unknown): number {
+    const id = this.calls.add({ kind, call: call as PendingCall<never>, signal, query, giveUpAt: Infinity });
     this.deadlines.watch(call.deadline);
     if (signal !== undefined)
       call.watch(signal, () => {
@@ -67,10 +70,18 @@ export class ThreadCalls {
     return id;
   }
 
-  contentOf(id: number): unknown {
-    const pending = this.calls.get(id);
-    if (pending === undefined) throw new Error(`there is no call with id ${id}`);
-    return pending.content;
+  batchOf(id: number): CommandBatch {
+    const batch = this.calls.get(id)?.call;
+    if (batch instanceof CommandBatch) return batch;
+    throw new Error(`there is no batch with id ${id}`);
+  }
+
+  /** The batch may be gone, if it has timed out while an asynchronous state machine applied the run. */
+  applied(run: OwnRun<number>, results: readonly unknown[], offset: number): void {
+    const batch = this.calls.get(run.batch)?.call;
+    if (!(batch instanceof CommandBatch)) return;
+    batch.applied(run, results, offset);
+    if (batch.unanswered === 0) this.calls.delete(run.batch);
   }
 
   /** Removes a call, because its answer has come. */
@@ -88,13 +99,17 @@ export class ThreadCalls {
    * Creating an error costs more than a whole call, so calls share error objects. An error may contain the abort reason
    * of the call's signal, so there is one object for each reason.
    */
-  refuse(ids: readonly number[], encoded: EncodedError): void {
+  refuse(parts: readonly CallPart[], encoded: EncodedError): void {
     const byReason = new Map<unknown, unknown>();
-    for (const id of ids) {
-      const pending = this.take(id);
-      const reason: unknown = pending?.signal?.reason;
+    for (const { id, position, count } of parts) {
+      const pending = this.calls.get(id);
+      if (pending === undefined) continue;
+      const { call } = pending;
+      const reason: unknown = pending.signal?.reason;
       if (!byReason.has(reason)) byReason.set(reason, this.errors.decode(encoded, reason));
-      pending?.call.reject(byReason.get(reason));
+      if (call instanceof CommandBatch) call.failed(position, count, byReason.get(reason));
+      else call.reject(byReason.get(reason));
+      if (!(call instanceof CommandBatch && call.unanswered > 0)) this.calls.delete(id);
     }
   }
 

@@ -1,19 +1,18 @@
 import { type Observable, Subject, Subscription } from "rxjs";
 import type {
-  Committed,
   ConnectionChange,
   ForwardOutcome,
   Inbound,
   MachineNotice,
   PeerMessage,
   Rejection,
-  StateMachine,
   Transport,
   TransportIdentity,
 } from "../base/ports.js";
 import type { NodeId } from "../core/entry.js";
-import { BLOCKED_MS, type RemoteMachine } from "../engine/applier.js";
 import { SeenRequests } from "../engine/calls/forwarding.js";
+import { APPLY_RUNS, type RemoteMachine } from "../engine/context.js";
+import type { Run } from "../engine/runs.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
 import type { ToApplication, ToWorker } from "./messages.js";
@@ -23,7 +22,7 @@ interface MachineProxyOptions {
   readonly errors: ErrorCodec;
   readonly streams: ByteStreams;
   /** Sends a batch of commands to the application. */
-  readonly postBatch: (batch: readonly Committed<Uint8Array>[]) => void;
+  readonly postBatch: (runs: readonly Run[]) => void;
 }
 
 interface PendingRequest {
@@ -36,8 +35,8 @@ interface PendingRequest {
  * batch at a time, and passes snapshots in both directions. It has no `query`: once the node allows a read, the
  * application's thread queries the state machine itself. The results of commands stay in the application's thread, too.
  */
-export class MachineProxy implements StateMachine<Uint8Array, undefined>, RemoteMachine {
-  [BLOCKED_MS] = 0;
+export class MachineProxy implements RemoteMachine {
+  blockedMs = 0;
   readonly #noticed = new Subject<MachineNotice>();
   readonly notices = this.#noticed.asObservable();
   readonly #waiting = new Map<number, PendingRequest>();
@@ -49,8 +48,8 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined>, Remote
 
   constructor(private readonly options: MachineProxyOptions) {}
 
-  apply(batch: readonly Committed<Uint8Array>[]): Promise<readonly undefined[]> {
-    this.options.postBatch(batch);
+  [APPLY_RUNS](runs: readonly Run[]): Promise<readonly undefined[]> {
+    this.options.postBatch(runs);
     return new Promise((resolve, reject) => (this.#applying = { resolve, reject }));
   }
 
@@ -73,7 +72,7 @@ export class MachineProxy implements StateMachine<Uint8Array, undefined>, Remote
   handle(message: Extract<ToWorker, { type: "applied" | "machineDone" | "notice" }>): void {
     if (message.type === "notice") return this.#noticed.next(message.notice);
     if (message.type === "applied") {
-      this[BLOCKED_MS] = message.blockedMs;
+      this.blockedMs = message.blockedMs;
       this.#applying?.resolve(new Array<undefined>(message.count)); // the node checks the number of results
       return;
     }

@@ -1,9 +1,10 @@
 import { Interruption } from "../base/call.js";
 import { OverloadedError, RaftError } from "../base/errors.js";
-import { bytesCodec, type CallSignal, type Clock, type Committed } from "../base/ports.js";
-import { BLOCKED_MS } from "../engine/applier.js";
+import { bytesCodec, type CallSignal, type Clock } from "../base/ports.js";
+import { Proposal } from "../engine/calls/proposal.js";
 import { NO_QUERY, PendingRead } from "../engine/calls/reads.js";
 import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
+import type { Run } from "../engine/runs.js";
 import type { TurnObserver } from "../engine/turn-loop.js";
 import type { Turn } from "../events/stream.js";
 import { ApplicationWatch } from "./application-watch.js";
@@ -11,9 +12,10 @@ import { Board } from "./board.js";
 import { ByteStreams } from "./byte-streams.js";
 import { Channel, type FramePort, pacedPort } from "./channel.js";
 import { ABORTED, ErrorCodec } from "./error-codec.js";
+import { isRoutine } from "./event-packing.js";
 import { EventSender } from "./event-sender.js";
-import type { BacklogBounds, ToApplication, ToWorker, WorkerSetup } from "./messages.js";
-import { OwnProposal, OwnProposals } from "./own-proposals.js";
+import type { BacklogBounds, CallPart, ToApplication, ToWorker, WorkerSetup } from "./messages.js";
+import { ThreadCallers } from "./thread-callers.js";
 import { BackpressureTransport, MachineProxy } from "./worker-adapters.js";
 
 /** What the node's thread has of its own. */
@@ -38,12 +40,12 @@ export class WorkerNode {
   readonly #application: ApplicationWatch;
   readonly #machine: MachineProxy;
   readonly #backend: LocalBackend;
-  readonly #own = new OwnProposals((id, error) => {
-    this.#callers -= 1;
-    if (error === null) this.#aborters.delete(id);
-    else this.#refuse(id, error);
-  });
-  /** How many of the application's proposals and reads are unanswered. */
+  readonly #answers = {
+    refuse: (id: number, position: number, count: number, error: unknown) =>
+      this.#refuse({ id, position, count }, error),
+    forget: (id: number) => this.#removeCaller(id),
+  };
+  /** How many of the application's batches and reads are unanswered. */
   #callers = 0;
   /** The batch that waits for the end of the turn; see `#postBatch`. */
   #batch: ToApplication | null = null;
@@ -52,7 +54,7 @@ export class WorkerNode {
   /** The signals that abort the application's unanswered calls, by call id. */
   readonly #aborters = new Map<number, Interruption>();
   /** The refusals that are not posted yet, oldest first. */
-  #refusals: { readonly ids: number[]; readonly error: unknown }[] = [];
+  #refusals: { readonly parts: CallPart[]; readonly error: unknown }[] = [];
 
   constructor(port: FramePort, { resolved, peers, bounds, memory }: WorkerSetup, adapters: WorkerAdapters) {
     const { clock, storage } = adapters;
@@ -62,7 +64,7 @@ export class WorkerNode {
     this.#board = new Board(memory);
     this.#channel = new Channel(pacedPort(port, clock), clock, (message) => this.#handle(message));
     this.#events = new EventSender(this.#board, bounds.holdBytes, ({ events, at, wallTime = 0 }) =>
-      this.#channel.postLazily({ type: "turn", at, wallTime, events }),
+      this.#channel.postLazily({ type: "turn", at, wallTime, events }, !this.#board.isHeard && events.every(isRoutine)),
     );
     this.#application = new ApplicationWatch({
       clock,
@@ -75,7 +77,7 @@ export class WorkerNode {
       post: (message) => this.#post(message),
       errors: this.#errors,
       streams: this.#streams,
-      postBatch: (batch) => this.#postBatch(batch),
+      postBatch: (runs) => this.#postBatch(runs),
     });
     const transport = new BackpressureTransport({
       inner: adapters.transport,
@@ -146,18 +148,16 @@ export class WorkerNode {
     }
   }
 
-  /**
-   * The payload is a view of a frame (a batch of messages from the `Channel`), so it keeps the whole frame in memory.
-   * This wastes little: a frame mostly holds other payloads, which are freed at about the same time. Copying the
-   * payload would take longer than the rest of this method.
-   */
+  /** The payloads are views of their frame. That wastes little: a frame holds mostly payloads of the same age. */
   #propose(message: Extract<ToWorker, { type: "propose" }>): void {
-    const { id, payload, timeoutMs } = message;
-    const proposal = new OwnProposal(id, payload, this.#clock.now(), timeoutMs, this.#own);
-    proposal.traceparent = message.traceparent ?? null;
+    const { id, payloads, timeoutMs } = message;
+    const callers = new ThreadCallers(id, payloads.length, this.#answers);
+    const proposal = new Proposal(callers, payloads, this.#clock.now(), timeoutMs);
+    proposal.traceparent = message.traceparent;
+    proposal.signal = this.#signalOf(message);
     try {
       this.#addCaller();
-      this.#backend.propose(proposal, this.#signalOf(message));
+      this.#backend.submit(proposal);
     } catch (error) {
       proposal.reject(error);
     }
@@ -168,13 +168,12 @@ export class WorkerNode {
     const read = new PendingRead(NO_QUERY, consistency, this.#clock.now(), timeoutMs);
     read.promise.then(
       () => {
-        this.#callers -= 1;
-        this.#aborters.delete(id);
+        this.#removeCaller(id);
         this.#post({ type: "readable", id, freshAt: this.#clock.now() - this.#backend.stalenessMs });
       },
       (error: unknown) => {
-        this.#callers -= 1;
-        this.#refuse(id, error);
+        this.#removeCaller(id);
+        this.#refuse({ id, position: 0, count: 1 }, error);
       },
     );
     try {
@@ -189,11 +188,11 @@ export class WorkerNode {
     const { id, request } = message;
     try {
       const value = await this.#backend.ask(request, this.#signalOf(message));
-      this.#aborters.delete(id);
       this.#post({ type: "answered", id, value });
     } catch (error) {
-      this.#refuse(id, error);
+      this.#refuse({ id, position: 0, count: 1 }, error);
     }
+    this.#aborters.delete(id);
   }
 
   /** @throws {OverloadedError} while the backlog of events is at its bound, because each call would add to it. */
@@ -203,6 +202,11 @@ export class WorkerNode {
     this.#isBatchLazy = false;
     const { holdBytes } = this.#bounds;
     if (this.#events.backlogBytes >= holdBytes) throw new OverloadedError(BACKLOG, holdBytes);
+  }
+
+  #removeCaller(id: number): void {
+    this.#callers -= 1;
+    if (this.#aborters.size > 0) this.#aborters.delete(id);
   }
 
   #signalOf({ id, isAbortable }: { readonly id: number; readonly isAbortable: boolean }): CallSignal | undefined {
@@ -223,23 +227,22 @@ export class WorkerNode {
    * Sends committed commands to the application, after the events of the current turn, if one is running. The metrics
    * there then show the commit before `AppliedEvents` reports that the commands are applied.
    */
-  #postBatch(batch: readonly Committed<Uint8Array>[]): void {
-    this.#batch = { type: "apply", runs: this.#own.runsOf(batch) };
+  #postBatch(runs: readonly Run[]): void {
+    this.#batch = { type: "apply", runs: runs.map(handOver) };
     void Promise.resolve().then(() => this.#releaseBatch());
   }
 
   /**
-   * The message may be delayed by up to 2 ms if the state machine is fast and this node has no pending proposals or
-   * reads. A follower then wakes the application's thread once for several writes. With a single client, this saves a
-   * tenth of the cluster's CPU time.
+   * The message may wait if the state machine is fast and this node has no pending proposals or reads. A follower then
+   * wakes the application's thread once for many writes.
    */
   #releaseBatch(): void {
     const message = this.#batch;
     if (message === null) return;
     this.#batch = null;
-    this.#isBatchLazy = this.#callers === 0 && this.#machine[BLOCKED_MS] < FAST_BATCH_MS;
+    this.#isBatchLazy = this.#callers === 0 && this.#machine.blockedMs < FAST_BATCH_MS;
     this.#events.flush();
-    if (this.#isBatchLazy) this.#channel.postLazily(message);
+    if (this.#isBatchLazy) this.#channel.postLazily(message, !this.#board.isHeard);
     else this.#channel.post(message);
   }
 
@@ -248,17 +251,16 @@ export class WorkerNode {
    * events of the current turn. Consecutive refusals with equal errors share one message. With a message for each call,
    * 100,000 timeouts would block this thread for 4 s.
    */
-  #refuse(id: number, error: unknown): void {
-    this.#aborters.delete(id);
+  #refuse(part: CallPart, error: unknown): void {
     const last = this.#refusals.at(-1);
     if (last === undefined) void Promise.resolve().then(() => this.#postRefusals());
-    if (last !== undefined && areEqualErrors(last.error, error)) last.ids.push(id);
-    else this.#refusals.push({ ids: [id], error });
+    if (last !== undefined && areEqualErrors(last.error, error)) last.parts.push(part);
+    else this.#refusals.push({ parts: [part], error });
   }
 
   #postRefusals(): void {
-    for (const { ids, error } of this.#refusals)
-      this.#post({ type: "refused", ids, error: this.#errors.encode(error) });
+    for (const { parts, error } of this.#refusals)
+      this.#post({ type: "refused", parts, error: this.#errors.encode(error) });
     this.#refusals = [];
   }
 
@@ -289,6 +291,15 @@ export class WorkerNode {
 }
 
 const BACKLOG = "bytes of messages and events that wait for the application";
+
+/** Replaces the batch of a run with its id. */
+function handOver(run: Run): Run<number> {
+  if ("payloads" in run) return run;
+  const { index, term, position, count } = run;
+  const callers = run.batch as ThreadCallers; // `#propose` has made all proposals of this engine
+  callers.handOver(run);
+  return { index, term, batch: callers.id, position, count };
+}
 
 /** True if a caller could tell the two errors apart only by their stack traces. */
 function areEqualErrors(one: unknown, other: unknown): boolean {

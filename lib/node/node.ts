@@ -27,7 +27,8 @@ import type { SnapshotMeta } from "../core/messages.js";
 import { FORMAT } from "../core/versions.js";
 import type { Backend } from "../engine/backend.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/admin-calls.js";
-import { checkCommandSize } from "../engine/calls/proposals.js";
+import type { Caller } from "../engine/calls/command-batch.js";
+import { checkCommandSize } from "../engine/calls/proposal.js";
 import { NO_QUERY, READ_OPTIONS, readTimeoutOf } from "../engine/calls/reads.js";
 import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
@@ -113,7 +114,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     this.id = resolved.core.id;
     this.resolved = resolved;
     this.clock = clock;
-    this.pending = new PendingCalls(resolved.limits, clock);
+    this.pending = new PendingCalls(resolved.limits, clock, (batch) => this.checked().propose(batch));
 
     const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
     const backend = placement.backendFor(stream);
@@ -152,6 +153,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   stop(): Promise<void> {
+    this.pending.flush();
     this.stopping ??= this.finish();
     return this.stopping;
   }
@@ -170,7 +172,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       checkCommandSize(payload, limits);
       // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
       const decoded = commandCodec.decode(payload);
-      this.running(options);
+      this.checked(options);
       const needed = this.unagreedVersions(command);
       if (needed === null) return this.submit(payload, decoded, timeoutMs, options);
       const call = limitsOf("propose", options, timeoutMs, this.clock);
@@ -280,11 +282,10 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   private submit(payload: Uint8Array, decoded: C, timeoutMs: number, options: CallOptions): Promise<Applied<R>> {
-    const backend = this.running(options);
-    const proposal = this.pending.propose(payload, timeoutMs);
-    proposal.traceparent = options.traceparent ?? null;
-    backend.propose(proposal, options.signal, decoded);
-    return proposal.promise as Promise<Applied<R>>; // the state machine returns results of type `R`
+    this.checked(options);
+    return new Promise((resolve, reject) =>
+      this.pending.propose(payload, decoded, { resolve, reject } as Caller, timeoutMs, options),
+    );
   }
 
   /** The versions that a command needs; null if the cluster has agreed on them. */
@@ -318,8 +319,14 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     return this.starting === null ? "not started" : "starting";
   }
 
-  /** @throws {StoppedError} if the node is not running, or the reason of the call's signal if it has aborted. */
+  /** The backend for a call that follows all earlier proposals. Throws like `checked`. */
   private running(options?: CallOptions): Backend {
+    this.pending.flush();
+    return this.checked(options);
+  }
+
+  /** @throws {StoppedError} if the node is not running, or the reason of the call's signal if it has aborted. */
+  private checked(options?: CallOptions): Backend {
     const { state } = this;
     if (state !== "running") throw new StoppedError(state);
     options?.signal?.throwIfAborted();

@@ -1,26 +1,64 @@
-import type { ReadOptions } from "../base/call.js";
+import type { CallOptions, ReadOptions } from "../base/call.js";
 import { OverloadedError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
-import { Proposal } from "../engine/calls/proposals.js";
+import { type Caller, CommandBatch } from "../engine/calls/command-batch.js";
 import { PendingRead } from "../engine/calls/reads.js";
 import type { NodeLimits } from "../engine/options.js";
 
-/** Counts the proposals and reads that the application waits for, and refuses those beyond the limits. */
+/** A batch this large leaves at once, so that the engine can work on it while the application fills the next one. */
+const BATCH_BYTES = 64 << 10;
+const BATCH_COMMANDS = 1024;
+
+/** `SETTLED.then(f)` runs `f` in the next microtask, like `queueMicrotask`, at a third of the cost. */
+const SETTLED = Promise.resolve();
+
+/**
+ * Counts the commands and reads that the application waits for, and refuses those beyond the limits. Commands that are
+ * proposed in one go, with the same options, form a batch.
+ */
 export class PendingCalls {
   proposals = 0;
   bytes = 0;
   reads = 0;
+  private open: CommandBatch | null = null;
 
+  /** @param send hands a batch to the backend. If it throws, the error is the answer to all commands of the batch. */
   constructor(
     private readonly limits: NodeLimits,
     private readonly clock: Clock,
+    private readonly send: (batch: CommandBatch) => void,
   ) {}
 
-  /** @throws {OverloadedError} */
-  propose(payload: Uint8Array, timeoutMs: number): Proposal {
+  /**
+   * @param command the decoded payload.
+   * @throws {OverloadedError}
+   */
+  propose(payload: Uint8Array, command: unknown, caller: Caller, timeoutMs: number, options: CallOptions): void {
+    const { signal, traceparent = null } = options;
     this.count(payload.length);
-    return new CountedProposal(this, payload, this.clock.now(), timeoutMs);
+    let batch = this.open;
+    if (batch?.timeoutMs !== timeoutMs || batch.signal !== signal || batch.traceparent !== traceparent) {
+      if (batch === null) void SETTLED.then(this.flush);
+      this.flush();
+      batch = this.open = new CommandBatch(this, timeoutMs, signal, traceparent);
+    }
+    batch.add(payload, command, caller);
+    if (batch.bytes >= BATCH_BYTES || batch.unanswered >= BATCH_COMMANDS) this.flush();
   }
+
+  /** Sends the open batch, whose time begins to run. Call this before any call that must not overtake it. */
+  readonly flush = (): void => {
+    const batch = this.open;
+    if (batch === null) return;
+    this.open = null;
+    batch.startedAt = this.clock.now();
+    try {
+      batch.signal?.throwIfAborted();
+      this.send(batch);
+    } catch (error) {
+      batch.reject(error);
+    }
+  };
 
   /**
    * Counts a command that waits to become a proposal, until the returned function is called.
@@ -52,25 +90,7 @@ export class PendingCalls {
   }
 }
 
-// Subclasses, because a callback for each call would be one more allocation.
-
-class CountedProposal extends Proposal {
-  constructor(
-    private readonly pending: PendingCalls,
-    payload: Uint8Array,
-    startedAt: number,
-    timeoutMs: number,
-  ) {
-    super(payload, startedAt, timeoutMs);
-  }
-
-  protected override finish(): void {
-    this.pending.proposals -= 1;
-    this.pending.bytes -= this.payload.length;
-    super.finish();
-  }
-}
-
+/** A subclass, because a callback for each read would be one more allocation. */
 class CountedRead extends PendingRead {
   constructor(
     private readonly pending: PendingCalls,

@@ -1,7 +1,6 @@
 import { type Observable, Subject } from "rxjs";
 import { TransportError } from "../base/errors.js";
 import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../base/ports.js";
-import { wirePacker } from "../codec/index.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import { Dialer, Listener, plainSockets, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
@@ -9,7 +8,8 @@ import type { Link } from "./tcp/link.js";
 import { type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
 import type { SendQueue } from "./tcp/send-queue.js";
 import { TlsSockets } from "./tcp/tls.js";
-import { isUrgent, MAX_PAYLOAD_OVERHEAD_BYTES, WireEncoder } from "./wire.js";
+import { WireEncoder } from "./wire-encoder.js";
+import { isUrgent, MAX_PAYLOAD_OVERHEAD_BYTES } from "./wire.js";
 
 export { DEFAULT_TCP_OPTIONS, type TcpTransportOptions } from "./tcp/options.js";
 export type { Pem, TlsOptions, TlsSource } from "./tcp/tls.js";
@@ -52,8 +52,7 @@ type State =
  */
 export class TcpTransport implements Transport {
   readonly #settings: TcpSettings;
-  readonly #packer = wirePacker();
-  readonly #encoder = new WireEncoder(this.#packer, FRAME_HEADER_BYTES);
+  readonly #encoder = new WireEncoder(FRAME_HEADER_BYTES);
   readonly #messages = new Subject<Inbound>();
   readonly #connections = new Subject<ConnectionChange>();
   readonly #rejections = new Subject<Rejection>();
@@ -225,7 +224,6 @@ export class TcpTransport implements Transport {
       identity,
       settings: this.#settings,
       sockets: tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs),
-      packer: this.#packer,
       messages: this.#messages,
       connections: this.#connections,
       rejections: this.#rejections,

@@ -132,7 +132,7 @@ export class AdminCalls {
       });
     this.pending.set(id, { request, call });
     if (core.isLeader || core.leaderId === null) {
-      this.clientCalls.sealBatch();
+      this.clientCalls.sealGroup();
       loop.enqueue({ ...request, id });
     } else {
       this.forward(request, call.timeoutMs).then(

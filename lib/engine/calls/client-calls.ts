@@ -11,11 +11,12 @@ import {
 } from "../../base/errors.js";
 import type { CallSignal, ConnectionChange, ForwardOutcome, ForwardReply, ForwardRequest } from "../../base/ports.js";
 import { isMember } from "../../core/configuration.js";
-import { EMPTY_PAYLOAD, entriesBytes, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
+import { EMPTY_PAYLOAD, entriesBytes, type Entry, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
 import { Queue } from "../../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../../core/turn.js";
 import type { NodeContext } from "../context.js";
 import type { ResolvedOptions } from "../options.js";
+import type { Run } from "../runs.js";
 import { AdminCalls } from "./admin-calls.js";
 import {
   type ForwardedAdminCall,
@@ -25,7 +26,8 @@ import {
   RemoteProposal,
   SeenRequests,
 } from "./forwarding.js";
-import { type AppliedRange, checkCommandSize, Proposal, ProposalTable } from "./proposals.js";
+import { checkCommandSize, Proposal } from "./proposal.js";
+import { type AppliedRange, ProposalTable } from "./proposals.js";
 import { PendingRead, ReadTable } from "./reads.js";
 
 /** `ClientCalls.recent` is trimmed to this total size of entries before each new range is added. */
@@ -120,16 +122,19 @@ export class ClientCalls {
     if (this.isInstalling) return proposal.reject(this.installingError());
     const refusal = proposal.isRemote ? null : (this.diskRefusal() ?? this.backlogRefusal(proposal));
     if (refusal !== null) return proposal.reject(refusal);
+    if (proposal.signal !== undefined) this.abortOn(proposal.signal, proposal);
     this.proposals.add(proposal);
     this.deadlines.watch(proposal.deadline);
   }
 
-  /**
-   * Ends the current batch of proposals. Call this before you enqueue another input, such as `stepDown`. Otherwise
-   * later proposals would join the batch and overtake that input.
-   */
-  sealBatch(): void {
-    this.proposals.sealBatch();
+  /** See `ProposalTable.sealGroup`. */
+  sealGroup(): void {
+    this.proposals.sealGroup();
+  }
+
+  /** See `ProposalTable.runsOf`. */
+  runsOf(entries: readonly Entry[]): Run[] {
+    return this.proposals.runsOf(entries);
   }
 
   /**
@@ -169,7 +174,7 @@ export class ClientCalls {
     this.forwarder.sendWindow(); // timed-out calls may have freed room for more requests
     this.noteRestored();
     this.abandonUnreachable();
-    for (const outcome of output.proposals) this.settleBatch(outcome);
+    for (const outcome of output.proposals) this.settleGroup(outcome);
     for (const read of output.reads.length === 0 ? [] : this.reads.settle(output.reads))
       this.forwarder.forward(read, (index) => this.reads.resume(read, index));
   }
@@ -264,25 +269,33 @@ export class ClientCalls {
   }
 
   /**
-   * Handles the core's decision about a batch. If the core refused proposals because this node is not the leader, this
+   * Handles the core's decision about a group. If the core refused proposals because this node is not the leader, this
    * method forwards them, and emits `ProposalRejected` for any that can't be forwarded. After any other refusal, the
    * core has already emitted that event.
    */
-  private settleBatch(outcome: ProposalOutcome): void {
+  private settleGroup(outcome: ProposalOutcome): void {
     const refused = this.proposals.settle(outcome);
     const [first] = refused;
     if (first === undefined) return;
     const error = this.refusalError(first, outcome.refusal);
     if (error !== null) return refused.forEach((proposal) => proposal.reject(error));
-    for (const proposal of refused)
-      this.forwarder.forward(proposal, (index, term) => this.expect(proposal, index, term));
+    const singles = refused.flatMap((proposal) => this.singlesOf(proposal));
+    for (const single of singles) this.forwarder.forward(single, (index, term) => this.expect(single, index, term));
     const { core, loop } = this.node;
-    const count = refused.filter(({ isDone }) => isDone).length;
+    const count = singles.filter(({ isDone }) => isDone).length;
     if (count > 0)
       loop.report({ type: "ProposalRejected", term: core.term, count, reason: "notLeader", leaderHint: core.leaderId });
   }
 
-  /** Returns the error for a batch that the core refused; null if the batch must be forwarded to the leader. */
+  /** A `forwardRequest` carries one command. */
+  private singlesOf(proposal: Proposal): Proposal[] {
+    if (proposal.count <= 1) return [proposal];
+    const rest = proposal.splitAll();
+    if (proposal.signal !== undefined) for (const single of rest) this.abortOn(proposal.signal, single);
+    return [proposal, ...rest];
+  }
+
+  /** Returns the error for a group that the core refused; null if the group must be forwarded to the leader. */
   private refusalError(first: Proposal, refusal: ProposalOutcome["refusal"]): Error | null {
     if (refusal === "overloaded")
       return new OverloadedError("maxUncommittedBytes", this.options.core.maxUncommittedBytes);
@@ -450,7 +463,7 @@ export class ClientCalls {
     for (const call of calls) {
       if (call.isDone) continue;
       const stage = call instanceof Proposal ? call.stage : call.operation;
-      if (stage === "appended") dropped += 1;
+      if (call instanceof Proposal && stage === "appended") dropped += call.count;
       const key = `${reason} ${stage} ${call.timeoutMs}`;
       let known = this.interruptions.get(key);
       if (known === undefined || known.cause !== cause) {

@@ -25,7 +25,7 @@ import { Queue } from "../../core/queue.js";
 import type { RaftCore } from "../../core/raft.js";
 import { diagnose } from "../../events/diagnosis.js";
 import type { NodeContext } from "../context.js";
-import { Proposal } from "./proposals.js";
+import { type Callers, Proposal } from "./proposal.js";
 import type { PendingRead } from "./reads.js";
 
 /** Called with a successful reply. See `ForwardOutcome`. */
@@ -65,7 +65,7 @@ export class RemoteProposal extends Proposal {
     timeoutMs: number,
     private readonly reply: (outcome: ForwardOutcome) => void,
   ) {
-    super(payload, startedAt, timeoutMs);
+    super(NO_CALLERS, [payload], startedAt, timeoutMs);
   }
 
   override markAppended(index: LogIndex, term: Term): void {
@@ -82,6 +82,9 @@ export class RemoteProposal extends Proposal {
     this.reply(outcome);
   }
 }
+
+/** The caller of a `RemoteProposal` waits on its own node. */
+const NO_CALLERS: Callers = { applied: () => undefined, failed: () => undefined };
 
 /** A membership change or a leadership transfer on its way to the leader. Resolves with the encoded outcome. */
 export class ForwardedAdminCall extends ClientCall<Uint8Array> {
@@ -153,7 +156,7 @@ export class Forwarder {
         ),
       );
     if (call instanceof Proposal) call.stage = "queued";
-    const payload = call.operation === "read" ? EMPTY_PAYLOAD : call.payload;
+    const payload = payloadOf(call);
     const slot = this.pending.add({ leaderId, call, payload, onReply, sentAt: null });
     call.whenDone(() => this.forget(slot, "unanswered"));
     if (call.operation === "read" && core.founding === null) return this.send(slot);
@@ -275,7 +278,7 @@ export class Forwarder {
         // own node had stopped.
         return new ProposalIndeterminateError(message === "timeout" ? message : "leadershipLost");
       case "tooLarge":
-        return new CommandTooLargeError(call instanceof Proposal ? call.payload.length : 0, Number(message));
+        return new CommandTooLargeError(call instanceof Proposal ? payloadOf(call).length : 0, Number(message));
       case "storageFull":
         return new StorageFullError(message);
       case "rejected":
@@ -284,6 +287,12 @@ export class Forwarder {
         return code satisfies never;
     }
   }
+}
+
+/** A forwarded proposal has one command. */
+function payloadOf(call: Proposal | PendingRead | ForwardedAdminCall): Uint8Array {
+  if (call.operation === "read") return EMPTY_PAYLOAD;
+  return call.operation === "admin" ? call.payload : (call.payloads[0] ?? EMPTY_PAYLOAD);
 }
 
 /** The share of `WINDOW_BYTES` that a request takes. */

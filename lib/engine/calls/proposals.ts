@@ -1,52 +1,10 @@
-import { type Applied, ClientCall, type InterruptReason } from "../../base/call.js";
-import { CommandTooLargeError, ProposalIndeterminateError, ProposalRejectedError } from "../../base/errors.js";
-import { EMPTY_PAYLOAD, type Entry, type LogIndex, type Term } from "../../core/entry.js";
+import { ProposalIndeterminateError, ProposalRejectedError } from "../../base/errors.js";
+import type { Entry, LogIndex, Term } from "../../core/entry.js";
 import { Queue } from "../../core/queue.js";
 import type { ProposalOutcome, ProposeInput } from "../../core/turn.js";
-import type { NodeLimits } from "../options.js";
+import { countOfTerm, type Run, runsOf } from "../runs.js";
 import type { TurnLoop } from "../turn-loop.js";
-
-/** One `propose` call. */
-export class Proposal extends ClientCall<Applied<unknown>> {
-  readonly operation = "propose";
-  /**
-   * - `queued`: the command waits for the next turn, or is waiting to be forwarded.
-   * - `submitted`: the current turn has handed the command to the core.
-   * - `forwarded`: this node has sent the command to the leader.
-   * - `appended`: the leader has appended the command to its log, and this node knows its index.
-   */
-  stage: "queued" | "submitted" | "appended" | "forwarded" = "queued";
-  /** The caller's W3C trace context, which a forwarded proposal carries to the leader. */
-  traceparent: string | null = null;
-
-  constructor(
-    public payload: Uint8Array,
-    startedAt: number,
-    timeoutMs: number,
-  ) {
-    super(startedAt, timeoutMs);
-  }
-
-  /** Records that the leader has appended the command at `index` in `term`. */
-  markAppended(_index: LogIndex, _term: Term): void {
-    this.stage = "appended";
-  }
-
-  /**
-   * In any stage other than `queued`, the command may still take effect. The error is then a
-   * ProposalIndeterminateError.
-   */
-  override errorFor(reason: InterruptReason, cause?: unknown, diagnosis?: string): unknown {
-    if (this.stage === "queued") return super.errorFor(reason, cause, diagnosis);
-    return new ProposalIndeterminateError(reason, cause === undefined ? { diagnosis } : { cause });
-  }
-
-  /** A table may hold an aborted proposal for a while. Its command must not take memory beyond `maxPendingBytes`. */
-  protected override finish(): void {
-    super.finish();
-    this.payload = EMPTY_PAYLOAD;
-  }
-}
+import type { Proposal } from "./proposal.js";
 
 /**
  * Consecutive entries that the state machine has applied, and one result for each entry. The result is undefined if the
@@ -57,41 +15,37 @@ export interface AppliedRange {
   readonly results: readonly unknown[];
 }
 
-/** Proposals that were appended together in `term`. Their entries have the indexes `first`, `first + 1`, and so on. */
-interface AppendedBatch {
-  readonly first: LogIndex;
-  readonly term: Term;
+/** The counts are those that the core has seen: a proposal may be aborted in the midst of the turn. */
+interface SubmittedGroup {
   readonly proposals: readonly Proposal[];
+  readonly counts: readonly number[];
 }
 
 /**
- * The pending proposals of this node. Proposals that are made between two turns form a batch, unless `sealBatch` ends
- * the batch earlier. A batch moves through three lists:
+ * The pending proposals of this node. Proposals that are made between two turns form a group, which is one input of the
+ * core, unless `sealGroup` ends the group earlier. A proposal moves through three lists:
  *
  *     queued → (a turn begins) → submitted → (the core accepts) → appended
  *
- * Once the state machine has applied the entries, `applied` gives the callers their results and removes the batch.
+ * Once the state machine has applied the entries, `applied` gives the callers their results.
  *
- * If the core refuses some proposals of a batch, `settle` returns them. A follower forwards such proposals to the
+ * If the core refuses some commands of a group, `settle` returns them. A follower forwards such commands to the
  * leader. When the leader replies with their log positions, `expect` puts them into this table's `appended` list. So
  * every caller gets its result from the state machine of its own node.
  */
 export class ProposalTable {
   /** The number of proposals in the table. */
   count = 0;
-  /** Batches that wait for the next turn, oldest first. */
+  /** Groups that wait for the next turn, oldest first. */
   private readonly queued = new Queue<Proposal[]>();
+  /** The group that new proposals join: the last one in `queued`. If it is null, the next proposal begins a group. */
+  private openGroup: Proposal[] | null = null;
+  private readonly submitted = new Queue<SubmittedGroup>();
   /**
-   * The batch that new proposals are added to: the last one in `queued`. If it is null, the next proposal begins a new
-   * batch.
-   */
-  private openBatch: Proposal[] | null = null;
-  private readonly submitted = new Queue<readonly Proposal[]>();
-  /**
-   * Batches that a leader has appended, ordered by term and then by index. Batches from different terms may have the
+   * Proposals that a leader has appended, ordered by term and then by index. Proposals of different terms may have the
    * same indexes, because a new leader can overwrite uncommitted entries.
    */
-  private appended = new Queue<AppendedBatch>();
+  private appended = new Queue<Proposal>();
 
   constructor(
     private readonly node: {
@@ -102,72 +56,84 @@ export class ProposalTable {
 
   /** True if no proposal is pending. Must be cheap, because `stop()` calls it after every result. */
   isDrained(): boolean {
-    while (this.appended.first?.proposals.every(isDone) === true) this.release(this.appended.shift()?.proposals ?? []);
+    while (this.appended.first?.isDone === true) this.dropFirst();
     return this.count === 0;
   }
 
   /**
-   * Queues a proposal for the next turn. This node's own proposals never share a batch with proposals that other nodes
+   * Queues a proposal for the next turn. This node's own proposals never share a group with proposals that other nodes
    * have forwarded here (`isRemote`).
    */
   add(proposal: Proposal): void {
     this.count += 1;
-    if (this.openBatch?.[0]?.isRemote !== proposal.isRemote) {
-      this.openBatch = [];
-      this.queued.push(this.openBatch);
-      this.node.loop.enqueue(() => this.submitBatch());
+    if (this.openGroup?.[0]?.isRemote !== proposal.isRemote) {
+      this.openGroup = [];
+      this.queued.push(this.openGroup);
+      this.node.loop.enqueue(this.submitGroup);
     }
-    this.openBatch.push(proposal);
+    this.openGroup.push(proposal);
   }
 
   /**
-   * Ends the current batch of proposals. Call this before you enqueue another input, such as `stepDown`. Otherwise
-   * later proposals would join the batch and overtake that input.
+   * Ends the current group of proposals. Call this before you enqueue another input, such as `stepDown`. Otherwise
+   * later proposals would join the group and overtake that input.
    */
-  sealBatch(): void {
-    this.openBatch = null;
+  sealGroup(): void {
+    this.openGroup = null;
   }
 
   /**
-   * Called when a turn begins. Returns the oldest batch as an input for the core, without proposals that have already
+   * Called when a turn begins. Returns the oldest group as an input for the core, without proposals that have already
    * ended, for example by a timeout.
    */
-  private submitBatch(): ProposeInput {
-    let proposals = this.queued.shift() ?? [];
-    if (this.queued.length === 0) this.openBatch = null;
-    if (proposals.some(isDone)) {
-      this.release(proposals.filter(isDone));
-      proposals = proposals.filter((proposal) => !proposal.isDone);
-    }
-    this.submitted.push(proposals);
+  private readonly submitGroup = (): ProposeInput => {
+    const group = this.queued.shift() ?? [];
+    if (this.queued.length === 0) this.openGroup = null;
+    const proposals = group.filter(({ isDone }) => !isDone);
+    this.count -= group.length - proposals.length;
+    this.submitted.push({ proposals, counts: proposals.map(({ count }) => count) });
     for (const proposal of proposals) proposal.stage = "submitted";
-    const payloads = proposals.map(({ payload }) => payload);
-    return { type: "propose", payloads, hasRemoteCaller: proposals[0]?.isRemote === true, canForward: true };
-  }
+    const hasRemoteCaller = proposals[0]?.isRemote === true;
+    return { type: "propose", payloads: payloadsOf(proposals), hasRemoteCaller, canForward: true };
+  };
 
-  /** Processes the core's decision about the oldest submitted batch. Returns the proposals that the core refused. */
+  /** Processes the core's decision about the oldest submitted group. Returns the proposals that the core refused. */
   settle({ accepted, firstIndex, term }: ProposalOutcome): readonly Proposal[] {
-    const batch = this.submitted.shift() ?? [];
-    const proposals = accepted === batch.length ? batch : batch.slice(0, accepted);
-    const refused = batch.slice(accepted);
-    proposals.forEach((proposal, at) => proposal.markAppended(firstIndex + at, term));
-    if (proposals[0]?.isRemote === false) this.appended.push({ first: firstIndex, term, proposals });
-    else this.release(proposals); // forwarded by followers, which wait for the results themselves
-    this.release(refused);
+    const { proposals, counts } = this.submitted.shift() ?? { proposals: [], counts: [] };
+    const refused: Proposal[] = [];
+    let offset = 0;
+    this.count -= proposals.length;
+    proposals.forEach((proposal, at) => {
+      const room = accepted - offset;
+      const index = firstIndex + offset;
+      offset += counts[at] ?? 0;
+      if (proposal.isDone) return;
+      if (room <= 0) return void refused.push(proposal);
+      if (room < proposal.count) refused.push(proposal.split(room));
+      proposal.markAppended(index, term);
+      if (proposal.isRemote) return; // the follower that has forwarded it waits for the result itself
+      this.appended.push(proposal);
+      this.count += 1;
+    });
     return refused;
   }
 
-  /** Adds a proposal that this node has forwarded. The leader has appended it at the index `first` in `term`. */
+  /** Adds a command that this node has forwarded. The leader has appended it at the index `first` in `term`. */
   expect(proposal: Proposal, first: LogIndex, term: Term): void {
     this.count += 1;
     proposal.markAppended(first, term);
     // Insert in sorted order, because a transport may reorder the leader's replies.
-    this.appended.insert({ first, term, proposals: [proposal] }, (a, b) => a.term - b.term || a.first - b.first);
+    this.appended.insert(proposal, (a, b) => a.term - b.term || a.index - b.index);
     this.node.loop.report({ type: "ProposalsAccepted", term: this.node.core.term, count: 1, first });
   }
 
+  /** Divides committed entries into runs, and finds this node's own commands among them. */
+  runsOf(entries: readonly Entry[]): Run[] {
+    return runsOf(entries, this.appended);
+  }
+
   /**
-   * Settles proposals after the state machine has applied `range`. A proposal appended at index i in term t has
+   * Settles proposals after the state machine has applied `range`. A command appended at index i in term t has
    * succeeded if the applied entry i has term t, and has failed otherwise. The failure is known sooner if an applied
    * entry before i has a term above t: terms in a log never decrease, so entry i can no longer have term t.
    *
@@ -182,26 +148,22 @@ export class ProposalTable {
     let committed = 0;
     let superseded = 0;
     let refusal: Error | undefined;
-    for (let batch = this.appended.first; batch !== undefined; batch = this.appended.first) {
-      const { first, term, proposals } = batch;
-      const decided = term < last.term ? proposals.length : Math.min(proposals.length, last.index + 1 - first);
-      for (let at = Math.max(0, from - first); at < decided; at += 1) {
-        const proposal = proposals[at];
-        const index = first + at;
-        if (proposal === undefined || proposal.isDone) continue;
-        if (entries[index - from]?.term === term) {
-          committed += 1;
-          if (proposal.startedAt < oldestStart) oldestStart = proposal.startedAt;
-          proposal.resolve({ index, term, value: results[index - from] });
-        } else {
-          superseded += 1;
-          proposal.reject((refusal ??= new ProposalRejectedError("another leader committed different entries")));
-        }
+    for (let proposal = this.appended.first; proposal !== undefined; proposal = this.appended.first) {
+      const { term } = proposal;
+      if (proposal.index < from && !proposal.isDone)
+        this.abandon(proposal, from - 1, new ProposalIndeterminateError("resultLost"));
+      const offset = proposal.index - from;
+      const count = countOfTerm(entries, offset, offset + proposal.count, term);
+      if (count > 0) {
+        committed += count;
+        oldestStart = Math.min(oldestStart, proposal.startedAt);
+        proposal.resolveFirst(count, results, offset);
       }
-      if (decided < proposals.length) break;
-      if (first < from) this.abandon(proposals, () => new ProposalIndeterminateError("resultLost"));
-      this.release(proposals);
-      this.appended.shift();
+      if (!proposal.isDone && term >= last.term && proposal.index > last.index) break;
+      superseded += proposal.count;
+      if (!proposal.isDone)
+        proposal.reject((refusal ??= new ProposalRejectedError("another leader committed different entries")));
+      this.dropFirst();
     }
     const { core, loop } = this.node;
     const { term } = core;
@@ -210,53 +172,50 @@ export class ProposalTable {
   }
 
   /**
-   * Rejects the proposals that were appended at or before `index`, because this node will never have their results. For
+   * Rejects the commands that were appended at or before `index`, because this node will never have their results. For
    * example, a snapshot has replaced their entries.
    */
   abandonThrough(index: LogIndex, reason: ProposalIndeterminateError["reason"]): void {
     let error: Error | undefined;
-    for (const { first, proposals } of this.appended)
-      if (first <= index)
-        this.abandon(proposals.slice(0, index + 1 - first), () => (error ??= new ProposalIndeterminateError(reason)));
+    for (const proposal of this.appended)
+      if (proposal.index <= index) this.abandon(proposal, index, (error ??= new ProposalIndeterminateError(reason)));
     this.forgetDone();
   }
 
-  /** Removes appended batches whose proposals are all settled, for example by a timeout. */
+  /** Removes appended proposals that are settled, for example by a timeout. */
   forgetDone(): void {
-    const batches = this.appended;
+    const proposals = this.appended;
     this.appended = new Queue();
-    for (const batch of batches) {
-      if (batch.proposals.every(isDone)) this.release(batch.proposals);
-      else this.appended.push(batch);
+    for (const proposal of proposals) {
+      if (proposal.isDone) this.count -= 1;
+      else this.appended.push(proposal);
     }
   }
 
   /** All proposals in the table, including some that are already settled. */
   *values(): Generator<Proposal> {
-    for (const batch of this.queued) yield* batch;
-    for (const batch of this.submitted) yield* batch;
-    for (const { proposals } of this.appended) yield* proposals;
+    for (const group of this.queued) yield* group;
+    for (const { proposals } of this.submitted) yield* proposals;
+    yield* this.appended;
   }
 
-  private abandon(proposals: readonly Proposal[], errorOf: () => Error): void {
-    const pending = proposals.filter((proposal) => !proposal.isDone);
-    if (pending.length === 0) return;
-    const error = errorOf();
-    for (const proposal of pending) proposal.reject(error);
+  private abandon(proposal: Proposal, through: LogIndex, error: Error): void {
+    if (proposal.isDone) return;
+    const count = Math.min(proposal.count, through + 1 - proposal.index);
+    proposal.rejectFirst(count, error);
     const { core, loop } = this.node;
-    loop.report({ type: "ProposalsDropped", term: core.term, count: pending.length, reason: "indeterminate" });
+    loop.report({ type: "ProposalsDropped", term: core.term, count, reason: "indeterminate" });
   }
 
-  private release(proposals: readonly Proposal[]): void {
-    this.count -= proposals.length;
+  private dropFirst(): void {
+    this.appended.shift();
+    this.count -= 1;
   }
 }
 
-/** @throws {CommandTooLargeError} if the encoded command is longer than `maxCommandBytes`. */
-export function checkCommandSize({ length }: Uint8Array, { maxCommandBytes }: NodeLimits): void {
-  if (length > maxCommandBytes) throw new CommandTooLargeError(length, maxCommandBytes);
-}
-
-function isDone(proposal: Proposal): boolean {
-  return proposal.isDone;
+function payloadsOf(proposals: readonly Proposal[]): readonly Uint8Array[] {
+  if (proposals.length === 1) return (proposals[0] as Proposal).payloads;
+  const all: Uint8Array[] = [];
+  for (const { payloads } of proposals) for (const payload of payloads) all.push(payload);
+  return all;
 }

@@ -238,9 +238,10 @@ class DiskWorker {
         bytes.set(found, offset);
         return { bytesRead: found.length };
       },
-      write: async (bytes, offset, length, position) => ({
-        bytesWritten: await this.#write(fd, bytes.subarray(offset, offset + length), position),
-      }),
+      write: async (bytes, offset, length, position) => {
+        const part = length === bytes.length ? bytes : bytes.subarray(offset, offset + length);
+        return { bytesWritten: await this.#write(fd, part, position) };
+      },
       writeFile: async (content) => {
         const bytes = typeof content === "string" ? Buffer.from(content) : content;
         for (let done = 0; done < bytes.length;) {
@@ -282,8 +283,10 @@ class DiskWorker {
     const { write, data } = this.#shared;
     if (this.#pending.length > 0 || bytes.length === 0 || bytes.length > data.length)
       return this.call("writeSync", [fd, bytes, 0, bytes.length, position]);
-    data.set(bytes);
-    write.set([fd, bytes.length, position]);
+    Buffer.prototype.copy.call(bytes, data); // `set` is several times slower if the target is shared
+    write[0] = fd;
+    write[1] = bytes.length;
+    write[2] = position;
     return this.#wake();
   }
 

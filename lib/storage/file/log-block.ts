@@ -18,7 +18,6 @@ export const MAX_BLOCK_BYTES = 64 * 1024;
 export const BLOCK_HEADER_BYTES = 16;
 const ENTRY_HEADER_BYTES = 16;
 const KINDS: readonly EntryKind[] = ["command", "noop", "configuration"];
-const KIND_CODES: Readonly<Record<EntryKind, number>> = { command: 0, noop: 1, configuration: 2 };
 const IS_LITTLE_ENDIAN = new Uint8Array(new Uint16Array([1]).buffer)[0] === 1;
 
 /** Splits entries into blocks. A block holds `entries[from]` to `entries[to - 1]` and is `length` bytes long. */
@@ -43,7 +42,7 @@ export function splitIntoBlocks(
 
 /**
  * Encodes `entries[from]` to `entries[to - 1]` as one block. The block is written into `bytes`, which must be
- * zero-filled, aligned to 4 bytes and exactly as long as the block.
+ * aligned to 4 bytes and exactly as long as the block.
  */
 export function encodeBlock(entries: readonly Entry[], from: number, to: number, bytes: Uint8Array): void {
   const words = new Uint32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2);
@@ -55,9 +54,10 @@ export function encodeBlock(entries: readonly Entry[], from: number, to: number,
     const { payload, term, kind } = entries[i] as Entry;
     const word = offset >>> 2;
     const end = (offset + ENTRY_HEADER_BYTES + wholeWords(payload.length)) >>> 2;
+    words[end - 1] = 0; // the padding
     words[word + 1] = payload.length;
     words[word + 2] = term >>> 0;
-    words[word + 3] = Math.floor(term / 2 ** 32) | (KIND_CODES[kind] << 24);
+    words[word + 3] = Math.floor(term / 2 ** 32) | (kind === "command" ? 0 : KINDS.indexOf(kind) << 24);
     bytes.set(payload, offset + ENTRY_HEADER_BYTES);
     let parity = 0;
     for (let at = word + 1; at < end; at++) parity ^= words[at] as number;

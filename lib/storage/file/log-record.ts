@@ -93,8 +93,12 @@ export interface BlockLocation {
 /**
  * Encodes a record. `placeRecord` must complete the header before the record is written. The offsets of the blocks are
  * relative to the start of the record.
+ * @param allocate returns memory of this length, aligned to 4 bytes, with any content.
  */
-export function encodeRecord({ previousIndex, entries, state }: LogRecord): {
+export function encodeRecord(
+  { previousIndex, entries, state }: LogRecord,
+  allocate = (length: number): Uint8Array => new Uint8Array(length),
+): {
   readonly bytes: Uint8Array;
   readonly blocks: readonly BlockLocation[];
 } {
@@ -105,7 +109,8 @@ export function encodeRecord({ previousIndex, entries, state }: LogRecord): {
     blocks.push({ offset: end, end: end + length, first: previousIndex + 1 + from, last: previousIndex + to });
     end += length;
   }
-  const bytes = new Uint8Array(wholeSectors(end));
+  const bytes = allocate(wholeSectors(end));
+  bytes.fill(0, 0, startOfBlocks(encodedState.length)).fill(0, end);
   bytes.set(encodedState, HEADER_BYTES);
   for (const { offset, end, first, last } of blocks)
     encodeBlock(entries, first - previousIndex - 1, last - previousIndex, bytes.subarray(offset, end));

@@ -28,6 +28,8 @@ const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
  */
 const RESERVE_BYTES = 32 * 1024;
 
+const MAX_KEPT_BYTES = 2 * 1024 * 1024;
+
 /** The state of the log when it is opened, with the place for the next record. */
 interface LogEnd {
   /** Number of the oldest segment. */
@@ -81,6 +83,13 @@ export class Segments {
   #inUse: Promise<unknown> = Promise.resolve();
   /** The error of a failed removal. The next append throws it. */
   #removalError: Error | null = null;
+  /** Appends don't overlap, so all records are encoded into the same memory, unless they are unusually long. */
+  #memory = new Uint8Array(0);
+  readonly #allocate = (length: number): Uint8Array => {
+    if (length > MAX_KEPT_BYTES) return new Uint8Array(length);
+    if (length > this.#memory.length) this.#memory = new Uint8Array(Math.min(2 * length, MAX_KEPT_BYTES));
+    return this.#memory.subarray(0, length);
+  };
 
   constructor(
     private readonly directory: string,
@@ -112,7 +121,7 @@ export class Segments {
    */
   async append(record: LogRecord): Promise<void> {
     if (this.#removalError !== null) throw this.#removalError;
-    const { bytes, blocks } = encodeRecord(record);
+    const { bytes, blocks } = encodeRecord(record, this.#allocate);
     const hasCommands = record.entries.some(({ kind }) => kind === "command");
     const needed = bytes.length + (hasCommands ? RESERVE_BYTES : 0);
     // Keep one sector free for the end mark, the special record that closes a full segment.

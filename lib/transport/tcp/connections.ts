@@ -3,7 +3,6 @@ import net, { createServer, type LookupFunction, type Server, type Socket } from
 import type { Subject } from "rxjs";
 import { TransportError } from "../../base/errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../base/ports.js";
-import type { WirePacker } from "../../codec/index.js";
 import type { NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
 import { awaitGreeting, CLOSED_EARLY, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
@@ -16,7 +15,6 @@ export interface TransportContext {
   readonly identity: TransportIdentity;
   readonly settings: TcpSettings;
   readonly sockets: Sockets;
-  readonly packer: WirePacker;
   readonly messages: Subject<Inbound>;
   readonly connections: Subject<ConnectionChange>;
   readonly rejections: Subject<Rejection>;

@@ -104,6 +104,12 @@ export function emptyFrame(type: number): Uint8Array {
   return frame;
 }
 
+function readUint32(source: Uint8Array, at: number): number {
+  let value = 0;
+  for (const end = at + 4; at < end; at += 1) value = value * 256 + (source[at] as number);
+  return value;
+}
+
 function writeUint32(target: Uint8Array, at: number, value: number): void {
   target[at] = value >>> 24;
   target[at + 1] = value >>> 16;
@@ -115,6 +121,10 @@ function writeUint32(target: Uint8Array, at: number, value: number): void {
 const FIRST_ALLOCATION_BYTES = 64 << 10;
 
 const NOTHING: Uint8Array = new Uint8Array(0);
+
+function uninitialized(length: number): Uint8Array {
+  return new Uint8Array(Buffer.allocUnsafeSlow(length).buffer);
+}
 
 /**
  * Splits a stream of chunks into frames. Allocates memory for the bytes that have arrived, not for the length that a
@@ -229,19 +239,18 @@ export class FrameReader {
         return true;
       }
       this.#sum = checksum(this.#view(checked, this.#at), 0);
-      this.#partial = new Uint8Array(Math.min(this.#length, FIRST_ALLOCATION_BYTES));
+      this.#partial = uninitialized(Math.min(this.#length, FIRST_ALLOCATION_BYTES));
       this.#filled = 0;
     }
     return this.#fill(this.#partial);
   }
 
   #readHeader(): void {
-    const { buffer, byteOffset } = this.#chunk;
-    const header = new DataView(buffer, byteOffset + this.#at, FRAME_HEADER_BYTES);
-    this.#checksum = header.getUint32(0);
-    this.#length = header.getUint32(LENGTH_AT);
-    this.type = header.getUint8(TYPE_AT);
-    if ((this.#length ^ header.getUint32(COMPLEMENT_AT)) !== -1)
+    const chunk = this.#chunk;
+    this.#checksum = readUint32(chunk, this.#at);
+    this.#length = readUint32(chunk, this.#at + LENGTH_AT);
+    this.type = chunk[this.#at + TYPE_AT] as number;
+    if ((this.#length ^ readUint32(chunk, this.#at + COMPLEMENT_AT)) !== -1)
       throw new Error("damaged on the way: the checksum of a frame header does not match");
     if (this.#length > this.#maxFrameBytes)
       throw new Error(`frame of ${this.#length} bytes; at most ${this.#maxFrameBytes}`);
@@ -260,7 +269,7 @@ export class FrameReader {
     const fresh = this.#view(this.#at, Math.min(this.#at + this.#length - this.#filled, this.#chunk.length));
     const filled = this.#filled + fresh.length;
     if (filled > partial.length) {
-      const grown = new Uint8Array(Math.min(this.#length, Math.max(filled, 2 * partial.length)));
+      const grown = uninitialized(Math.min(this.#length, Math.max(filled, 2 * partial.length)));
       grown.set(partial.subarray(0, this.#filled));
       partial = grown;
     }

@@ -2,7 +2,7 @@ import type { Socket } from "node:net";
 import { messageOf } from "../../base/errors.js";
 import type { PeerMessage } from "../../base/ports.js";
 import type { NodeId } from "../../core/entry.js";
-import { decodeMessage } from "../wire.js";
+import { decodeMessage } from "../wire-decoder.js";
 import type { TransportContext } from "./connections.js";
 import { emptyFrame, FRAME_TYPE, FrameReader } from "./frames.js";
 import { MAX_WINDOW_RECEIPTS, RECEIPT_BYTES, type SendQueue } from "./send-queue.js";
@@ -154,8 +154,9 @@ export class Link {
       let message: PeerMessage | null = null;
       try {
         if (!reader.next()) break;
+        // A socket never uses a chunk again. So the log may keep views of it, unless they would waste most of it.
         if (reader.type === FRAME_TYPE.message)
-          message = decodeMessage(this.context.packer, reader.body, reader.isOwned);
+          message = decodeMessage(reader.body, reader.isOwned || 2 * reader.body.length >= chunk.buffer.byteLength);
       } catch (error) {
         return this.#reject(messageOf(error));
       }
