@@ -224,13 +224,17 @@ export class CommandTooLargeError extends RaftError {
   override readonly name = "CommandTooLargeError";
   override readonly code = "RAFT_COMMAND_TOO_LARGE";
 
-  /** @param bytes the length of the encoded command. */
+  /**
+   * @param bytes the length of the encoded command.
+   * @param isExact false if the encoding was given up, so that the command may be longer than `bytes`.
+   */
   constructor(
     readonly bytes: number,
     readonly maxCommandBytes: number,
+    isExact = true,
   ) {
     super(
-      `the command has ${bytes} bytes, and maxCommandBytes allows ${maxCommandBytes}; split it, or raise maxCommandBytes on every node`,
+      `the command has ${isExact ? "" : "at least "}${bytes} bytes, and maxCommandBytes allows ${maxCommandBytes}; split it, or raise maxCommandBytes on every node`,
     );
   }
 }

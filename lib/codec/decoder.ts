@@ -30,6 +30,12 @@ const NO_BYTES = new Uint8Array(0);
 /** The most array elements to preallocate, so that a forged length in a header can't exhaust memory. */
 const MAX_PREALLOCATED = 1024;
 
+/** Up to this length, ASCII is decoded faster without `TextDecoder`. */
+const SHORT_TEXT_BYTES = 12;
+/** Recent keys up to this length are remembered, in a table with `KEY_SLOTS` places. */
+const SHORT_KEY_BYTES = 31;
+const KEY_SLOTS = 256;
+
 /**
  * Each MessagePack item begins with a type byte, its "token". This table has the size of the item's header, token
  * included, for the tokens 0xc0 to 0xdf. The value of a number counts as part of its header.
@@ -55,7 +61,10 @@ export class Decoder {
   #missingBytes = 0;
   #open: OpenContainer | null = null;
   #values = 0;
-  #result: { readonly value: unknown } | null = null;
+  #isComplete = false;
+  #result: unknown = undefined;
+  /** Recent ASCII keys by their hash. V8 sets a property much faster if it has seen that very string as a key before. */
+  #keys: string[] | null = null;
 
   /**
    * @param mode how the result is built:
@@ -68,10 +77,17 @@ export class Decoder {
     private readonly mode: "views" | "copies" | "frozen",
   ) {}
 
-  /** @throws {Error} if the bytes are not exactly one value within the rules. */
+  /**
+   * Decodes a whole input. Afterwards, the decoder is ready for the next one.
+   * @throws {Error} if the bytes are not exactly one value within the rules.
+   */
   decode(bytes: Uint8Array): unknown {
-    this.push(bytes);
-    return this.end();
+    try {
+      this.push(bytes);
+      return this.end();
+    } finally {
+      this.#reset();
+    }
   }
 
   /** Reads all complete items. The caller may reuse the chunk afterwards, unless the mode is `views`. */
@@ -84,7 +100,7 @@ export class Decoder {
     this.#offset += this.#at;
     this.#at = 0;
     while (this.#at < bytes.length) {
-      if (this.#result !== null) throw this.#malformed("trailing bytes");
+      if (this.#isComplete) throw this.#malformed("trailing bytes");
       const token = bytes[this.#at] as number;
       const body = this.#at + (token >= 0xc0 && token < 0xe0 ? (HEADER_BYTES[token - 0xc0] as number) : 1);
       const end = body > bytes.length ? body : body + this.#bodyBytes(token, body);
@@ -99,8 +115,17 @@ export class Decoder {
 
   /** Returns the value. @throws {Error} if it is incomplete. */
   end(): unknown {
-    if (this.#result === null) throw this.#malformed("truncated");
-    return this.#result.value;
+    if (!this.#isComplete) throw this.#malformed("truncated");
+    return this.#result;
+  }
+
+  #reset(): void {
+    this.#bytes = NO_BYTES;
+    this.#lazyView = this.#open = null;
+    this.#at = this.#offset = this.#missingBytes = this.#values = 0;
+    if (this.#waiting.length > 0) this.#waiting = [];
+    this.#isComplete = false;
+    this.#result = undefined;
   }
 
   #bodyBytes(token: number, body: number): number {
@@ -158,7 +183,8 @@ export class Decoder {
       value = this.#closed(container);
       this.#open = open.parent;
     }
-    this.#result = { value };
+    this.#isComplete = true;
+    this.#result = value;
   }
 
   #closed(container: object): object {
@@ -202,14 +228,28 @@ export class Decoder {
   }
 
   #readString(start: number, end: number): string {
+    const open = this.#open;
+    const isKey = open !== null && open.key === null && !Array.isArray(open.container);
+    if (isKey && end - start <= SHORT_KEY_BYTES) return this.#readKey(start, end);
+    return this.#readText(start, end);
+  }
+
+  #readKey(start: number, end: number): string {
     const bytes = this.#bytes;
-    if (end - start <= 12) {
-      // For short ASCII texts, such as most keys, this loop is faster than `TextDecoder`.
-      let text = "";
-      for (let at = start; at < end && (bytes[at] as number) < 0x80; at += 1)
-        text += String.fromCharCode(bytes[at] as number);
-      if (text.length === end - start) return text;
-    }
+    const keys = (this.#keys ??= new Array<string>(KEY_SLOTS).fill(""));
+    let slot = 0;
+    for (let at = start; at < end; at += 1) slot = (31 * slot + (bytes[at] as number)) & (KEY_SLOTS - 1);
+    const known = keys[slot] as string;
+    if (isSameAscii(known, bytes, start, end)) return known;
+    const key = this.#readText(start, end);
+    if (key.length === end - start) keys[slot] = key;
+    return key;
+  }
+
+  #readText(start: number, end: number): string {
+    const bytes = this.#bytes;
+    const short = end - start <= SHORT_TEXT_BYTES ? readAscii(bytes, start, end) : null;
+    if (short !== null) return short;
     try {
       return UTF8.decode(bytes.subarray(start, end));
     } catch {
@@ -242,6 +282,28 @@ export class Decoder {
   #malformed(what: string): Error {
     return new EncodingError(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
   }
+}
+
+function isSameAscii(text: string, bytes: Uint8Array, start: number, end: number): boolean {
+  if (text.length !== end - start) return false;
+  for (let at = start; at < end; at += 1) if (text.charCodeAt(at - start) !== bytes[at]) return false;
+  return true;
+}
+
+/** Returns null unless the bytes are ASCII. Takes four characters at a time, because each `+=` makes a new string. */
+function readAscii(bytes: Uint8Array, start: number, end: number): string | null {
+  for (let at = start; at < end; at += 1) if ((bytes[at] as number) >= 0x80) return null;
+  let text = "";
+  let at = start;
+  for (; at + 4 <= end; at += 4)
+    text += String.fromCharCode(
+      bytes[at] as number,
+      bytes[at + 1] as number,
+      bytes[at + 2] as number,
+      bytes[at + 3] as number,
+    );
+  for (; at < end; at += 1) text += String.fromCharCode(bytes[at] as number);
+  return text;
 }
 
 /** Copies the bytes into a `Buffer` with memory of its own, so that a small one does not keep a shared pool alive. */

@@ -1,4 +1,5 @@
-import type { Codec } from "../base/ports.js";
+import { CommandTooLargeError } from "../base/errors.js";
+import { type Codec, encodeToBytes } from "../base/ports.js";
 import { Decoder, type MsgpackRules } from "./decoder.js";
 import { Encoder } from "./encoder.js";
 import { kindOf, MAX_DEPTH } from "./plain-data.js";
@@ -49,18 +50,50 @@ function hasOnlyFields(value: unknown): boolean {
 }
 
 function codecOf<T>(kindOfValue: typeof kindOf): Codec<T> {
+  const decoder = new Decoder(COMMAND_RULES, "copies");
   let idle: Encoder | null = null;
-  return {
-    encode(value: T): Uint8Array {
-      // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
-      const encoder = idle ?? new Encoder(COMMAND_RULES.maxValues, kindOfValue);
-      idle = null;
-      const bytes = encoder.encode(value);
-      idle = encoder;
-      return bytes;
-    },
-    decode: (bytes: Uint8Array) => new Decoder(COMMAND_RULES, "copies").decode(bytes) as T,
-  };
+  const encode = boundedEncode((value: T, headBytes, maxBytes) => {
+    // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
+    const encoder = idle ?? new Encoder(COMMAND_RULES.maxValues, kindOfValue);
+    idle = null;
+    const bytes = encoder.encode(value, headBytes, maxBytes);
+    idle = encoder;
+    return bytes;
+  });
+  return { encode, decode: (bytes: Uint8Array) => decoder.decode(bytes) as T };
+}
+
+/** Encodes a value after `headBytes` free bytes. May throw a `CommandTooLargeError` once the result exceeds `maxBytes`. */
+type BoundedEncode<T> = (value: T, headBytes: number, maxBytes: number) => Uint8Array;
+
+const BOUNDED = Symbol.for("rxraft.boundedEncode");
+
+/**
+ * Makes the `encode` of a codec that `encodeCommand` can stop early. The ability belongs to the function and not to the
+ * codec, so that `{ ...codec, encode }` does not inherit it.
+ */
+export function boundedEncode<T>(encode: BoundedEncode<T>): Codec<T>["encode"] {
+  return Object.assign((value: T) => encode(value, 0, Infinity), { [BOUNDED]: encode });
+}
+
+/**
+ * Encodes a command with any codec. The codecs of rxraft give up on a command that is too long before it is encoded
+ * whole.
+ * @param headBytes leaves this many bytes at the beginning of the result, for the caller to fill.
+ * @throws {CommandTooLargeError} if the result would be longer than `maxBytes`.
+ */
+export function encodeCommand<T>(codec: Codec<T>, command: T, maxBytes: number, headBytes = 0): Uint8Array {
+  const bounded = (codec as { readonly encode: { readonly [BOUNDED]?: BoundedEncode<T> } }).encode[BOUNDED];
+  const bytes = bounded?.(command, headBytes, maxBytes) ?? withHead(encodeToBytes(codec, command), headBytes);
+  if (bytes.length > maxBytes) throw new CommandTooLargeError(bytes.length, maxBytes);
+  return bytes;
+}
+
+function withHead(body: Uint8Array, headBytes: number): Uint8Array {
+  if (headBytes === 0) return body;
+  const bytes = new Uint8Array(headBytes + body.length);
+  bytes.set(body, headBytes);
+  return bytes;
 }
 
 /**

@@ -11,14 +11,8 @@ import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
 import { ConfigError, StoppedError, StorageError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
-import {
-  type Clock,
-  type Committed,
-  encodeToBytes,
-  type ExportedSnapshot,
-  prepareCommand,
-  systemClock,
-} from "../base/ports.js";
+import { type Clock, type Committed, type ExportedSnapshot, prepareCommand, systemClock } from "../base/ports.js";
+import { encodeCommand } from "../codec/index.js";
 import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
@@ -27,7 +21,6 @@ import type { SnapshotMeta } from "../core/messages.js";
 import { FORMAT } from "../core/versions.js";
 import type { Backend } from "../engine/backend.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/admin-calls.js";
-import { checkCommandSize } from "../engine/calls/proposals.js";
 import { NO_QUERY, READ_OPTIONS, readTimeoutOf } from "../engine/calls/reads.js";
 import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
@@ -166,8 +159,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       const { limits } = this.resolved;
       const { commandCodec, stateMachine } = this.options;
       const timeoutMs = timeoutOf(options, limits.requestTimeoutMs);
-      const payload = encodeToBytes(commandCodec, prepareCommand(stateMachine, command));
-      checkCommandSize(payload, limits);
+      const payload = encodeCommand(commandCodec, prepareCommand(stateMachine, command), limits.maxCommandBytes);
       // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
       const decoded = commandCodec.decode(payload);
       this.running(options);

@@ -1,7 +1,8 @@
 import { runInThisContext } from "node:vm";
 import fc from "fast-check";
 import { Packr } from "msgpackr";
-import { decodeFrozen, encodeInSlices, msgpackCodec, wirePacker } from "../../lib/codec/index.js";
+import { decodeFrozen, encodeCommand, encodeInSlices, msgpackCodec, wirePacker } from "../../lib/codec/index.js";
+import { recordOf } from "../support/codec-record.js";
 
 const codec = msgpackCodec<unknown>();
 const wire = wirePacker();
@@ -59,6 +60,17 @@ describe("msgpackCodec", () => {
       expect(codec.decode(other.pack(value))).toEqual(value);
       expect(other.unpack(codec.encode(value))).toEqual(value);
     }
+  });
+
+  it("gives the bytes, the values and the refusals that release 31703e7e gives", () => {
+    expect(recordOf(msgpackCodec(), 1, 400)).toBe("e223d49ede63df4d");
+  });
+
+  it("goes on after the buffer of a result was transferred", () => {
+    const own = msgpackCodec<string>();
+    const { buffer } = own.encode("first");
+    structuredClone(buffer, { transfer: [buffer as ArrayBuffer] });
+    expect(own.decode(own.encode("second"))).toBe("second");
   });
 
   it("encodes equal values to equal bytes", () => {
@@ -240,6 +252,34 @@ it("a value that is encoded in slices can be decoded from chunks of any size, in
       expect(await decodeFrozen(chunks())).toEqual(value);
     }),
   );
+});
+
+describe("encodeCommand", () => {
+  it.each([
+    ["text", "x".repeat(100_000)],
+    ["text that is not ASCII", "é".repeat(50_000)],
+    ["bytes", new Uint8Array(100_000)],
+    ["numbers", new Array(10_000).fill(0.5)],
+  ])("gives up on too much %s before it has read the whole command", (_name, part) => {
+    const getter = jest.fn(() => part);
+    const command = Array.from({ length: 90 }, () =>
+      Object.defineProperty({}, "part", { get: getter, enumerable: true }),
+    );
+    expect(() => encodeCommand(codec, command, 1_000_000)).toThrow(
+      /has at least \d+ bytes, and maxCommandBytes allows 1000000;/,
+    );
+    expect(getter.mock.calls.length).toBeLessThan(25);
+  });
+
+  it.each([100, 1_000_000])("takes a command of exactly %i bytes, and no longer one", (limit) => {
+    const text = "é" + "x".repeat(limit - (limit === 100 ? 4 : 7));
+    expect(encodeCommand(codec, text, limit)).toHaveLength(limit);
+    expect(() => encodeCommand(codec, text + "x", limit)).toThrow(`allows ${limit};`);
+  });
+
+  it("uses an `encode` that replaces that of the codec", () => {
+    expect(encodeCommand({ ...codec, encode: () => Uint8Array.of(7) }, "x", 100, 2)).toEqual(Uint8Array.of(0, 0, 7));
+  });
 });
 
 describe("wirePacker", () => {
