@@ -135,15 +135,12 @@ export {
   type SessionNode,
 } from "./store/sessions/client-session.js";
 export type { ScheduleCommand, ScheduleProgress } from "./store/sessions/schedule-table.js";
+export { sessionCodec } from "./store/sessions/session-codec.js";
+export type { SessionCommand, SessionId, SessionRefusal, SessionResult } from "./store/sessions/session-command.js";
 export {
   DEFAULT_SESSION_LIMITS,
-  sessionCodec,
-  type SessionCommand,
-  type SessionId,
   type SessionMachine,
   type SessionMachineOptions,
-  type SessionRefusal,
-  type SessionResult,
   withSessions,
 } from "./store/sessions/session-machine.js";
 export type { SessionLimits } from "./store/sessions/session-table.js";

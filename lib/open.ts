@@ -11,12 +11,9 @@ import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/
 import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { catchUp } from "./store/catch-up.js";
 import { type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
-import {
-  sessionCodec,
-  type SessionCommand,
-  type SessionResult,
-  withSessions,
-} from "./store/sessions/session-machine.js";
+import { sessionCodec } from "./store/sessions/session-codec.js";
+import type { SessionCommand, SessionResult } from "./store/sessions/session-command.js";
+import { withSessions } from "./store/sessions/session-machine.js";
 import type { SessionLimits } from "./store/sessions/session-table.js";
 import { type ReplicatedNode, ReplicatedStore } from "./store/store.js";
 import { waitingRead } from "./store/waiting-read.js";
@@ -217,7 +214,7 @@ export async function openReplicated<S, A, R = never>(
   await started(node, announce, catchUp);
   const { maxPendingBytes } = memoryShares(options.node);
   const settings = { clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
-  return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, ...settings });
+  return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, hasSessionCodec: true, ...settings });
 }
 
 function clockOf({ metrics }: Pick<ObservedNode, "metrics">): Clock {

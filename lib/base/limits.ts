@@ -31,7 +31,7 @@ export function limitsOf(
   operation: Limits["operation"],
   options: CallOptions,
   defaultMs: number,
-  clock: Clock,
+  clock: Pick<Clock, "now">,
   knownNames?: readonly string[],
 ): Limits {
   const timeoutMs = timeoutOf(options, defaultMs, knownNames);

@@ -1,6 +1,7 @@
 import type { Observable } from "rxjs";
+import type { Applied } from "../base/call.js";
 import type { Limits } from "../base/limits.js";
-import type { Clock } from "../base/ports.js";
+import type { CallSignal, Clock } from "../base/ports.js";
 import type { ListenerFailures } from "./failures.js";
 import { guarded } from "./guard.js";
 import type { LeaseWatch } from "./leadership.js";
@@ -17,8 +18,37 @@ export interface NodeInternals {
   readonly hasSessions: boolean;
   /** Waits until the cluster has agreed on the version that a command needs. Returns null if it has already. */
   readonly whenAgreed?: (command: unknown, limits: Limits) => Promise<unknown> | null;
+  readonly encoded?: EncodedProposals;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
+}
+
+/** `propose` in two steps, for a caller that encodes the command itself and needs no promise. */
+export interface EncodedProposals {
+  readonly maxCommandBytes: number;
+  /** False while something, such as tracing, has replaced the node's `propose` and must see every proposal. */
+  isAllowed(): boolean;
+  /** See `StateMachine.prepare`. */
+  prepare(command: unknown): unknown;
+  /**
+   * The caller has checked the size of the command, and waited for its version.
+   * @param command what `payload` decodes to. Both belong to the node from now on.
+   * @throws what the node's `propose` rejects with at once. The listener is then not called.
+   */
+  propose(
+    payload: Uint8Array,
+    command: unknown,
+    startedAt: number,
+    timeoutMs: number,
+    signal: CallSignal | undefined,
+    listener: ProposalListener,
+  ): void;
+}
+
+/** Gets one call, which may come in the middle of a turn. It must neither throw nor call the node. */
+export interface ProposalListener {
+  resolve(applied: Applied<unknown>): void;
+  reject(error: unknown): void;
 }
 
 export interface Restart {

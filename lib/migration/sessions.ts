@@ -2,12 +2,9 @@ import { ByteReader, concatBytes } from "../base/chunks.js";
 import { messageOf } from "../base/errors.js";
 import { bytesCodec, type Codec, encodeToBytes, prepareCommand, type StateMachine } from "../base/ports.js";
 import type { Entry } from "../core/entry.js";
-import {
-  DEFAULT_SESSION_LIMITS,
-  isSessionCommand,
-  sessionCodec,
-  UNCHECKED,
-} from "../store/sessions/session-machine.js";
+import { sessionCodec, UNCHECKED } from "../store/sessions/session-codec.js";
+import { isSessionCommand } from "../store/sessions/session-command.js";
+import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-machine.js";
 import type { SessionLimits } from "../store/sessions/session-table.js";
 
 /** The parts of a node that give its stored bytes their meaning. */

@@ -26,7 +26,7 @@ import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
 import { committedEntries } from "../events/committed.js";
 import { guarded } from "../events/guard.js";
-import { attachInternals, type Restart } from "../events/internals.js";
+import { attachInternals, type EncodedProposals, type Restart } from "../events/internals.js";
 import { LeaseWatch } from "../events/leadership.js";
 import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMetrics } from "../events/metrics.js";
 import { type Pace, UNPACED } from "../events/pace.js";
@@ -119,7 +119,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     };
     const { electionTimeoutMaxMs } = resolved.core;
     const restart = (): Restart => ({ recall: backend.recall, electionTimeoutMaxMs });
-    attachInternals(stream.metrics, { clock, lease, failures: stream.failures, hasSessions, whenAgreed, restart });
+    const { failures } = stream;
+    const encoded = this.encodedProposals();
+    attachInternals(stream.metrics, { clock, lease, failures, hasSessions, whenAgreed, encoded, restart });
     this.stream = stream;
     this.backend = backend;
     this.events = stream.events;
@@ -277,6 +279,19 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     proposal.traceparent = options.traceparent ?? null;
     backend.propose(proposal, options.signal, decoded);
     return proposal.promise as Promise<Applied<R>>; // the state machine returns results of type `R`
+  }
+
+  private encodedProposals(): EncodedProposals {
+    return {
+      maxCommandBytes: this.resolved.limits.maxCommandBytes,
+      isAllowed: () => this.propose === Node.prototype.propose,
+      prepare: (command) => prepareCommand(this.options.stateMachine, command as C),
+      propose: (payload, command, startedAt, timeoutMs, signal, listener) => {
+        const backend = this.running();
+        signal?.throwIfAborted();
+        backend.propose(this.pending.proposeFor(listener, payload, startedAt, timeoutMs), signal, command);
+      },
+    };
   }
 
   /** The versions that a command needs; null if the cluster has agreed on them. */

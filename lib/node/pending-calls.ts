@@ -1,9 +1,10 @@
-import type { ReadOptions } from "../base/call.js";
+import type { Applied, ReadOptions } from "../base/call.js";
 import { OverloadedError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import { Proposal } from "../engine/calls/proposals.js";
 import { PendingRead } from "../engine/calls/reads.js";
 import type { NodeLimits } from "../engine/options.js";
+import type { ProposalListener } from "../events/internals.js";
 
 /** Counts the proposals and reads that the application waits for, and refuses those beyond the limits. */
 export class PendingCalls {
@@ -20,6 +21,15 @@ export class PendingCalls {
   propose(payload: Uint8Array, timeoutMs: number): Proposal {
     this.count(payload.length);
     return new CountedProposal(this, payload, this.clock.now(), timeoutMs);
+  }
+
+  /**
+   * Like `propose`, but the outcome goes to `listener` instead of a promise.
+   * @throws {OverloadedError}
+   */
+  proposeFor(listener: ProposalListener, payload: Uint8Array, startedAt: number, timeoutMs: number): Proposal {
+    this.count(payload.length);
+    return new ListenedProposal(this, payload, startedAt, timeoutMs, listener);
   }
 
   /**
@@ -68,6 +78,30 @@ class CountedProposal extends Proposal {
     this.pending.proposals -= 1;
     this.pending.bytes -= this.payload.length;
     super.finish();
+  }
+}
+
+class ListenedProposal extends CountedProposal {
+  constructor(
+    pending: PendingCalls,
+    payload: Uint8Array,
+    startedAt: number,
+    timeoutMs: number,
+    private readonly listener: ProposalListener,
+  ) {
+    super(pending, payload, startedAt, timeoutMs);
+  }
+
+  override resolve(applied: Applied<unknown>): void {
+    if (this.isDone) return;
+    this.finish();
+    this.listener.resolve(applied);
+  }
+
+  override reject(error: unknown): void {
+    if (this.isDone) return;
+    this.finish();
+    this.listener.reject(error);
   }
 }
 

@@ -19,9 +19,18 @@ export class PendingBytes {
    * @throws {OverloadedError} if the command doesn't fit.
    */
   reserve(bytes: number): () => void {
+    this.add(bytes);
+    return () => this.remove(bytes);
+  }
+
+  /** @throws {OverloadedError} if the command doesn't fit. */
+  add(bytes: number): void {
     if (this.bytes > 0 && this.bytes + bytes > this.limit) throw new OverloadedError(this.option, this.limit);
     this.bytes += bytes;
-    return () => void (this.bytes -= bytes);
+  }
+
+  remove(bytes: number): void {
+    this.bytes -= bytes;
   }
 }
 

@@ -66,6 +66,9 @@ export interface LocalOutcomes {
 /** From this format on, the state may contain a `Buffer`. An older action that returns one stays refused. */
 const BUFFER_FORMAT = 1;
 
+/** One frozen object for all actions, so that the session table encodes it only once. */
+const ACCEPTED: Reduced = Object.freeze({ ok: true });
+
 /** A batch begins by dropping the oldest exceptions beyond this number. A retry may still ask for the others. */
 const KEPT_EXCEPTIONS = 1_000;
 
@@ -83,12 +86,12 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
 
   /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
   const accepted = (state: S, { index, command }: Committed<A>, previous: S): Reduced => {
-    if (result === undefined) return { ok: true };
+    if (result === undefined) return ACCEPTED;
     try {
       return { ok: true, result: resultCodec.encode(synchronous(result(state, command, previous), "`result`")) };
     } catch (error) {
       exceptions.set(index, error);
-      return { ok: true };
+      return ACCEPTED;
     }
   };
 

@@ -25,6 +25,13 @@ export interface Retried<T> {
   readonly isUncertain: boolean;
 }
 
+/** An attempt that the caller has made without the `Retrier`, and that has ended. */
+export interface FirstAttempt<T> {
+  /** The value of `Retrier.leader` when the attempt began. */
+  readonly leader: string | null;
+  readonly outcome: Promise<T>;
+}
+
 const FIRST_PAUSE_MS = 20;
 const MAX_PAUSE_MS = 1_000;
 
@@ -35,10 +42,10 @@ const MAX_PAUSE_MS = 1_000;
 export class Retrier {
   /** True once the node has stopped or failed. */
   hasEnded = false;
+  /** The last known leader and its term. */
+  leader: string | null = null;
   /** Callbacks that interrupt the attempts and pauses in progress. */
   private readonly interrupts = new Set<() => void>();
-  /** The last known leader and its term. */
-  private leader: string | null = null;
   /** The error of the latest attempt of any call; undefined if that attempt succeeded. */
   private lastError: unknown;
   /** The calls in progress and the user of `follow` share one subscription to the node. */
@@ -60,17 +67,22 @@ export class Retrier {
    * @throws the node's own error if retrying would not help.
    * @throws {ProposalIndeterminateError} instead of any of these, if an attempt may have taken effect.
    */
-  async retry<T>(call: (options: CallOptions) => Promise<T>, limits: Limits): Promise<Retried<T>> {
+  async retry<T>(
+    call: (options: CallOptions) => Promise<T>,
+    limits: Limits,
+    first?: FirstAttempt<T>,
+  ): Promise<Retried<T>> {
     let uncertain: ProposalIndeterminateError | null = null;
     let lastError: unknown;
     this.connect();
     try {
       for (let retries = 0; ; retries += 1) {
-        this.checkLimits(limits, uncertain !== null, lastError);
-        const { leader } = this;
+        const made = retries === 0 ? first : undefined;
+        if (made === undefined) this.checkLimits(limits, uncertain !== null, lastError);
+        const { leader } = made ?? this;
         try {
-          const result = await this.attempt(call, this.attemptTimeoutMs * 2 ** retries, limits);
-          this.lastError = undefined;
+          const result = await (made?.outcome ?? this.attempt(call, this.attemptTimeoutMs * 2 ** retries, limits));
+          this.noteSuccess();
           return { result, isUncertain: uncertain !== null };
         } catch (error) {
           this.lastError = lastError = error;
@@ -97,6 +109,10 @@ export class Retrier {
       this.onEnded = null;
       this.disconnect();
     };
+  }
+
+  noteSuccess(): void {
+    this.lastError = undefined;
   }
 
   /** Says why calls make no progress. */

@@ -2,7 +2,7 @@ import { BehaviorSubject, defer, filter, ignoreElements, map, Observable } from 
 import type { Applied, CallOptions, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StorageError } from "../base/errors.js";
-import { type Clock, type Codec, encodeToBytes, systemClock } from "../base/ports.js";
+import { type Clock, type Codec, systemClock } from "../base/ports.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
@@ -11,8 +11,9 @@ import { guardedLike, internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./replicated-machine.js";
-import { StoreSession } from "./sessions/client-session.js";
-import type { SessionCommand, SessionMachine, SessionResult } from "./sessions/session-machine.js";
+import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
+import type { SessionMachine } from "./sessions/session-machine.js";
+import { StoreSession } from "./sessions/store-session.js";
 import { waitingRead } from "./waiting-read.js";
 
 /** The node of a replicated store. */
@@ -33,6 +34,8 @@ interface ReplicatedStoreParts<S, A> {
   readonly maxPendingReads?: number | undefined;
   /** True if the node was created with `waitingRead`. */
   readonly doesNodeWait?: boolean;
+  /** True if the node's codec is `sessionCodec(actionCodec)`. The store then hands the node encoded actions. */
+  readonly hasSessionCodec?: boolean;
 }
 
 /** What `dispatch` resolves with: the action's position in the log, and its `value` if the store has a `result`. */
@@ -74,10 +77,8 @@ export class ReplicatedStore<S, A, R = never> {
 
   private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
   private readonly readState: ReplicatedNode<S, A>["read"];
-  private readonly session: StoreSession<A, Reduced>;
-  private readonly reduced: Partial<LocalOutcomes>;
+  private readonly session: StoreSession<A, Reduced, Dispatched<R>>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
-  private readonly actionCodec: Codec<A>;
 
   constructor({
     node,
@@ -90,17 +91,25 @@ export class ReplicatedStore<S, A, R = never> {
     maxPendingProposals = DEFAULT_LIMITS.maxPendingProposals,
     maxPendingReads = DEFAULT_LIMITS.maxPendingReads,
     doesNodeWait = false,
+    hasSessionCodec = false,
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
     this.node = node;
     this.events = node.events;
     this.metrics = node.metrics;
-    this.reduced = reduced;
     this.machine = machine;
-    this.actionCodec = actionCodec;
     const { format = 0 } = reduced;
-    this.session = new StoreSession(node, { clock, requestTimeoutMs, maxPendingBytes, maxPendingProposals, format });
+    this.session = new StoreSession(node, {
+      clock,
+      requestTimeoutMs,
+      maxPendingBytes,
+      maxPendingProposals,
+      format,
+      actionCodec,
+      hasSessionCodec,
+      resultOf: (applied) => dispatched(applied, reduced) as Dispatched<R>,
+    });
     const shown = new BehaviorSubject(reduced.current.value);
     // The node resets the state machine before it restores a snapshot. The reset emits the initial state with index 0.
     // The filter drops this emission, because subscribers must never see an older state.
@@ -131,12 +140,8 @@ export class ReplicatedStore<S, A, R = never> {
    * @throws {TimeoutError | OverloadedError | StoppedError} the action has no effect. The same holds if the call
    * rejects with the signal's abort reason.
    */
-  async dispatch(action: A, options: CallOptions = {}): Promise<Dispatched<R>> {
-    // Copy the action, because the session encodes it later, and again for each retry. The caller may have changed the
-    // original by then.
-    const bytes = encodeToBytes(this.actionCodec, action);
-    const applied = await this.session.dispatch(this.actionCodec.decode(bytes), bytes.length, options);
-    return dispatched(applied, this.reduced) as Dispatched<R>;
+  dispatch(action: A, options: CallOptions = {}): Promise<Dispatched<R>> {
+    return this.session.dispatch(action, options);
   }
 
   /**

@@ -131,7 +131,8 @@ export function traceProposals<C, R>(
   refuseWithout("getTracer", "tracerProvider", provider, "a TracerProvider of OpenTelemetry");
   const tracer = provider.getTracer("rxraft");
   const attributes = { ...options.attributes, "rxraft.node.id": node.id };
-  const propose = node.propose.bind(node);
+  const untraced = node.propose;
+  const propose = untraced.bind(node);
   const traced: typeof propose = async (command, call = {}) => {
     if (call.traceparent === null) return propose(command, call);
     const { leaderId } = node.metrics.value;
@@ -153,7 +154,7 @@ export function traceProposals<C, R>(
   node.propose = Object.assign(traced, { [IS_TRACED]: true });
   const spans = new LeaderSpans(tracer, attributes);
   const subscription = new Subscription(() => {
-    node.propose = propose;
+    node.propose = untraced;
     spans.close();
   });
   subscription.add(node.events.subscribe({ next: (event) => spans.follow(event), error: () => spans.close() }));

@@ -12,7 +12,7 @@ import {
   type KvResult,
 } from "../../lib/server/kv-machine.js";
 import type { KvNode } from "../../lib/server/kv-server.js";
-import { isSessionCommand, type SessionCommand, type SessionResult } from "../../lib/store/sessions/session-machine.js";
+import { isSessionCommand, type SessionCommand, type SessionResult } from "../../lib/store/sessions/session-command.js";
 import type { Answer } from "./clients.js";
 
 /** A write that the parent process requests over IPC. */

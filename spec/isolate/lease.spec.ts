@@ -1,7 +1,7 @@
 import { NEVER } from "rxjs";
 import { msgpackCodec } from "../../lib/codec/index.js";
 import { ofType, onSchedule, whileLeader, withSessions } from "../../lib/index.js";
-import type { SessionCommand, SessionResult } from "../../lib/store/sessions/session-machine.js";
+import type { SessionCommand, SessionResult } from "../../lib/store/sessions/session-command.js";
 import { ListMachine } from "../support/list-machine.js";
 import { holdsLease, type Member, ThreadedCluster } from "../support/threaded-cluster.js";
 

@@ -1,10 +1,9 @@
 import type { Committed, MachineNotice } from "../../lib/base/ports.js";
 import { msgpackCodec } from "../../lib/codec/index.js";
+import type { SessionCommand, SessionResult } from "../../lib/store/sessions/session-command.js";
 import {
-  type SessionCommand,
   type SessionMachine,
   type SessionMachineOptions,
-  type SessionResult,
   withSessions,
 } from "../../lib/store/sessions/session-machine.js";
 import { ListMachine } from "./list-machine.js";

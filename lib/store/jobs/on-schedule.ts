@@ -14,7 +14,7 @@ import {
   type ScheduleCommand,
   type ScheduleProgress,
 } from "../sessions/schedule-table.js";
-import type { SessionResult } from "../sessions/session-machine.js";
+import type { SessionResult } from "../sessions/session-command.js";
 import { classify, completion, isSubscription, iterate } from "./job-result.js";
 import { Slots } from "./slots.js";
 import {

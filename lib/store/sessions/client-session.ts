@@ -10,16 +10,15 @@ import {
 } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
-import { DEFAULT_LIMITS, type NodeLimits } from "../../engine/options.js";
+import { DEFAULT_LIMITS } from "../../engine/options.js";
 import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { estimateBytes, PendingBytes } from "../pending-bytes.js";
-import { indeterminate, type Retried, Retrier } from "../retry.js";
+import { type FirstAttempt, indeterminate, type Retried, Retrier } from "../retry.js";
 import { KeepAlive } from "./keep-alive.js";
 import { SequenceWindow } from "./sequence-window.js";
-import type { SessionCommand, SessionId, SessionResult } from "./session-machine.js";
-import { WaitingLine } from "./waiting-line.js";
+import type { NumberedCommand, SessionCommand, SessionId, SessionResult } from "./session-command.js";
 
 /** The part of a `RaftNode` that a session uses. The node's state machine must be created with `withSessions`. */
 export type SessionNode<C, R> = Pick<RaftNode<SessionCommand<C>, SessionResult<R>>, "propose" | "serverMetrics"> &
@@ -78,7 +77,7 @@ export async function openSession<C, R>(
   return open(node, retrier, { ...settings, maxWaitingOption: "the session's maxWaiting" }, limits);
 }
 
-const SESSION_OPTIONS = {
+export const SESSION_OPTIONS = {
   timeoutMs: anything(undefined), // `limitsOf` checks the options of a call
   signal: anything(undefined),
   traceparent: anything(undefined),
@@ -89,7 +88,7 @@ const SESSION_OPTIONS = {
   maxPendingBytes: positive(DEFAULT_LIMITS.maxPendingBytes),
 };
 
-interface SessionSettings {
+export interface SessionSettings {
   readonly clock: Clock;
   readonly requestTimeoutMs: number;
   readonly maxPendingBytes: number;
@@ -100,7 +99,7 @@ interface SessionSettings {
   readonly format?: number;
 }
 
-async function open<C, R>(
+export async function open<C, R>(
   node: SessionNode<C, R>,
   retrier: Retrier,
   settings: SessionSettings,
@@ -187,39 +186,80 @@ export class ClientSession<C, R> {
     const limits = limitsOf("propose", options, this.parts.requestTimeoutMs, this.parts.clock);
     const release = this.pendingBytes.reserve(estimateBytes(command));
     try {
-      return await this.send(command, limits);
+      const sequence = this.nextSequence(command, limits);
+      return await this.deliver(typeof sequence === "number" ? sequence : await sequence, () => command, limits);
     } finally {
       release();
     }
   }
 
   /**
-   * Like `propose`, for a caller that has set the limits and counted the bytes.
+   * Gives a command its sequence number, at once if possible. The caller must pass it to `deliver` or `noteApplied`.
    * @internal
    */
-  async send(command: C, limits: Limits): Promise<Applied<R>> {
-    const { session, clock, node, retrier } = this.parts;
-    if (this.currentState !== "open") throw new SessionExpiredError(session, this.currentState);
+  nextSequence(command: C, limits: Limits): number | Promise<number> {
+    this.checkOpen();
     // Wait before the command has a sequence number. With one, it would hold up the commands that need no new version.
-    const agreeing = internalsOf(node.metrics)?.whenAgreed?.({ type: "plain", command }, limits) ?? null;
-    if (agreeing !== null) await agreeing;
-    if (this.state !== "open") throw new SessionExpiredError(session, this.state);
-    const sequence = this.window.take() ?? (await this.waitForSequence(limits));
+    const agreeing = internalsOf(this.parts.node.metrics)?.whenAgreed?.({ type: "plain", command }, limits) ?? null;
+    return agreeing === null ? this.takeSequence(limits) : agreeing.then(() => this.takeSequence(limits));
+  }
+
+  /**
+   * Returns what an attempt that begins now proposes.
+   * @internal
+   */
+  numbered(sequence: number, command: C): NumberedCommand<C> {
+    const { session, clock } = this.parts;
+    const { ackedThrough } = this.window;
+    const wallTime = clock.wallTime();
+    return this.mayUseFormat()
+      ? { type: "command", session, sequence, ackedThrough, wallTime, command, format: 1 }
+      : { type: "command", session, sequence, ackedThrough, wallTime, command };
+  }
+
+  /**
+   * Proposes a command until it has a result, then frees its sequence number.
+   * @param first the first attempt, if the caller has made it.
+   * @internal
+   */
+  async deliver(
+    sequence: number,
+    commandOf: () => C,
+    limits: Limits,
+    first?: FirstAttempt<Applied<SessionResult<R>>>,
+  ): Promise<Applied<R>> {
+    const { clock, node, retrier } = this.parts;
     let builtAt = 0;
+    const propose = (attempt: CallOptions): Promise<Applied<SessionResult<R>>> => {
+      builtAt = clock.now();
+      return node.propose(this.numbered(sequence, commandOf()), attempt);
+    };
     try {
-      const retried = await retrier.retry((attempt) => {
-        builtAt = clock.now();
-        const { ackedThrough } = this.window;
-        const wallTime = clock.wallTime();
-        const built = { type: "command", session, sequence, ackedThrough, wallTime, command } as const;
-        return node.propose(this.mayUseFormat() ? { ...built, format: 1 } : built, attempt);
-      }, limits);
-      const applied = this.appliedFrom(retried, limits);
+      const applied = this.appliedFrom(await retrier.retry(propose, limits, first), limits);
       this.keepAlive.noteActive(builtAt);
       return applied;
     } finally {
       this.window.settle(sequence);
     }
+  }
+
+  /**
+   * Frees the sequence number of a command that the caller's own attempt has applied.
+   * @param builtAt when that attempt began, in monotonic ms.
+   * @internal
+   */
+  noteApplied(sequence: number, builtAt: number): void {
+    this.parts.retrier.noteSuccess();
+    this.keepAlive.noteActive(builtAt);
+    this.window.settle(sequence);
+  }
+
+  /**
+   * See `FirstAttempt.leader`.
+   * @internal
+   */
+  get leader(): string | null {
+    return this.parts.retrier.leader;
   }
 
   /**
@@ -268,10 +308,17 @@ export class ClientSession<C, R> {
     }
   }
 
-  private waitForSequence(limits: Limits): Promise<number> {
+  private takeSequence(limits: Limits): number | Promise<number> {
     const { maxWaiting, maxWaitingOption } = this.parts;
+    this.checkOpen();
+    const sequence = this.window.take();
+    if (sequence !== null) return sequence;
     if (this.window.waiting.length >= maxWaiting) throw new OverloadedError(maxWaitingOption, maxWaiting);
     return this.window.waiting.wait(limits);
+  }
+
+  private checkOpen(): void {
+    if (this.currentState !== "open") throw new SessionExpiredError(this.id, this.currentState);
   }
 
   private async sendKeepAlive(limits: Limits): Promise<void> {
@@ -309,97 +356,5 @@ export class ClientSession<C, R> {
     this.keepAlive.stop();
     this.window.waiting.refuseAll(new SessionExpiredError(this.id));
     this.stopFollowing();
-  }
-}
-
-/** The node's options that concern the session of a store. */
-interface StoreSessionSettings extends Pick<
-  NodeLimits,
-  "requestTimeoutMs" | "maxPendingBytes" | "maxPendingProposals"
-> {
-  readonly clock: Clock;
-  readonly format?: number;
-}
-
-/**
- * The session of a replicated store. It opens on first use, and again whenever it has expired. An action that the
- * cluster refuses because of the expiry moves to the new session, unless an earlier attempt may have taken effect: the
- * new session could then apply the action a second time.
- */
-export class StoreSession<C, R> {
-  private current: ClientSession<C, R> | null = null;
-  /** The retrier of the session that is being opened; null if none is. */
-  private opener: Retrier | null = null;
-  /** The calls that wait for a session to open. */
-  private readonly waiting: WaitingLine<ClientSession<C, R>>;
-  private readonly pendingBytes: PendingBytes;
-  private readonly settings: SessionSettings;
-
-  constructor(
-    private readonly node: SessionNode<C, R>,
-    { maxPendingProposals, ...settings }: StoreSessionSettings,
-  ) {
-    const maxWaiting = Math.max(maxPendingProposals, SESSION_OPTIONS.maxWaiting.default);
-    this.settings = { ...settings, maxWaiting, maxWaitingOption: "maxPendingProposals" };
-    this.waiting = new WaitingLine(settings.clock, () => this.opener?.diagnose());
-    this.pendingBytes = new PendingBytes(settings.maxPendingBytes);
-  }
-
-  /**
-   * Replicates an action, which takes effect exactly once.
-   * @param bytes the length of the encoded action.
-   * @throws the errors of `ClientSession.propose`, except SessionExpiredError.
-   */
-  async dispatch(action: C, bytes: number, options: CallOptions): Promise<Applied<R>> {
-    const limits = limitsOf("dispatch", options, this.settings.requestTimeoutMs, this.settings.clock);
-    const release = this.pendingBytes.reserve(bytes);
-    try {
-      for (;;) {
-        const session = this.current?.state === "open" ? this.current : await this.whenOpen(limits);
-        try {
-          return await session.send(action, limits);
-        } catch (error) {
-          if (!(error instanceof SessionExpiredError)) throw error;
-        }
-      }
-    } finally {
-      release();
-    }
-  }
-
-  /** Closes the session. `timeoutMs` includes the wait for a session that is still opening. */
-  async close(timeoutMs: number): Promise<void> {
-    const { clock } = this.settings;
-    const limits = limitsOf("close", {}, timeoutMs, clock);
-    const session = this.opener === null ? this.current : await this.waiting.wait(limits);
-    await session?.close({ timeoutMs: Math.max(1, limits.deadline - clock.now()) });
-  }
-
-  private whenOpen(limits: Limits): Promise<ClientSession<C, R>> {
-    const session = this.waiting.wait(limits);
-    if (this.opener === null) void this.open();
-    return session;
-  }
-
-  /** Opens a session for the waiting calls, or passes them the reason why it can't. Never rejects. */
-  private async open(): Promise<void> {
-    const { node, settings, waiting } = this;
-    const { clock, requestTimeoutMs } = settings;
-    this.opener = new Retrier(node, clock, SESSION_OPTIONS.attemptTimeoutMs.default);
-    while (waiting.length > 0) {
-      try {
-        const session = await open(node, this.opener, settings, limitsOf("openSession", {}, requestTimeoutMs, clock));
-        // Let the waiting calls go on before new calls see the session, so that actions keep their order.
-        while (waiting.length > 0 && session.state === "open") {
-          waiting.admitAll(session);
-          await Promise.resolve();
-        }
-        this.current = session;
-      } catch (error) {
-        // A waiting call gives up at its own deadline, which may be later than that of the opening.
-        if (!(error instanceof TimeoutError)) waiting.refuseAll(error);
-      }
-    }
-    this.opener = null;
   }
 }

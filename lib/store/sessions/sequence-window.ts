@@ -38,8 +38,9 @@ export class SequenceWindow {
 
   /** Called when the command with this sequence number has ended. Gives free numbers to waiting commands. */
   settle(sequence: number): void {
-    this.settled.add(sequence);
-    while (this.settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
+    if (sequence === this.ackedThrough + 1) this.ackedThrough = sequence;
+    else this.settled.add(sequence);
+    while (this.settled.size > 0 && this.settled.delete(this.ackedThrough + 1)) this.ackedThrough += 1;
     while (!this.isFull && this.waiting.length > 0) this.waiting.admit(this.next++);
     if (this.isIdle) this.waitingForIdle.admitAll();
   }

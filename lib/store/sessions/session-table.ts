@@ -3,7 +3,7 @@ import { EncodingError, OutdatedError } from "../../base/errors.js";
 import type { MachineNotice } from "../../base/ports.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import type { ScheduleProgress } from "./schedule-table.js";
-import type { SessionId } from "./session-machine.js";
+import type { SessionId } from "./session-command.js";
 
 /**
  * The limits of client sessions. Nodes may be configured with different limits. To keep the replicas consistent, the
@@ -93,6 +93,8 @@ export class SessionTable {
   private time: number;
   /** Least recently used first: `touch` moves a session to the end. */
   private readonly sessions: Map<SessionId, Session>;
+  /** The last of `sessions`, if `touch` has put it there. A session that is used again and again need not move. */
+  private newest: Session | null = null;
   /** The number of `view` calls so far. */
   private generation = 0;
   /** No session can expire before this time, so until then `advanceTime` does not look for expired sessions. */
@@ -146,6 +148,7 @@ export class SessionTable {
       results: new Map(),
       generation: this.generation,
     });
+    this.newest = null;
     this.notify({ type: "SessionOpened", session: index });
     return index;
   }
@@ -199,8 +202,11 @@ export class SessionTable {
         : { ...found, results: new Map(found.results), generation: this.generation };
     session.lastActiveAt = this.time;
     if (ackedThrough > session.ackedThrough) acknowledge(session, ackedThrough);
-    this.sessions.delete(id);
-    this.sessions.set(id, session);
+    if (session !== this.newest) {
+      this.sessions.delete(id);
+      this.sessions.set(id, session);
+      this.newest = session;
+    }
     return session;
   }
 

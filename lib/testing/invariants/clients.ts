@@ -1,6 +1,6 @@
 import type { Codec, Committed } from "../../base/ports.js";
 import type { LogId, LogIndex, NodeId, Term } from "../../core/entry.js";
-import type { SessionResult } from "../../store/sessions/session-machine.js";
+import type { SessionResult } from "../../store/sessions/session-command.js";
 import { InvariantViolation, must } from "../invariants.js";
 import { assertLinearizable, type CallHandle, History, LinearizabilityError } from "../linearizability.js";
 import type { AnyMachine, TaggedCommand } from "../simulation/machines.js";

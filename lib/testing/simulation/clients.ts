@@ -1,3 +1,4 @@
+import type { Applied } from "../../base/call.js";
 import {
   NotLeaderError,
   OverloadedError,
@@ -9,19 +10,17 @@ import {
   TimeoutError,
 } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
-import {
-  type ClientSession,
-  openSession,
-  type SessionNode,
-  StoreSession,
-} from "../../store/sessions/client-session.js";
-import type { SessionCommand, SessionId, SessionResult } from "../../store/sessions/session-machine.js";
+import { type ClientSession, openSession, type SessionNode } from "../../store/sessions/client-session.js";
+import type { SessionCommand, SessionId, SessionResult } from "../../store/sessions/session-command.js";
+import { StoreSession } from "../../store/sessions/store-session.js";
 import { type CommandCall, textOf } from "../invariants/clients.js";
 import { metricsIncludeProposal } from "../invariants/events.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
-import type { TaggedCommand } from "./machines.js";
+import { type TaggedCommand, taggedCodecOf } from "./machines.js";
 import { Dice } from "./plan.js";
 import { errorName, type ServerRun } from "./run.js";
+
+type Store = StoreSession<TaggedCommand, unknown, Applied<unknown>>;
 
 /** The node that a client asks, and how long the client waits. */
 interface Request {
@@ -46,7 +45,7 @@ export class Clients {
   readonly #roaming: readonly RoamingClient[];
   readonly #sessions = new WeakMap<ServerRun, Session | "opening">();
   /** On half of the nodes, clients use the session of a store instead, which opens itself. */
-  readonly #stores = new WeakMap<ServerRun, StoreSession<TaggedCommand, unknown> | null>();
+  readonly #stores = new WeakMap<ServerRun, Store | null>();
   #isActive = true;
 
   constructor(private readonly cluster: SimulatedCluster) {
@@ -156,18 +155,26 @@ export class Clients {
     if (dice.chance(0.02) || session.state !== "open") this.#closeSession(session, run, timeoutMs);
   }
 
-  #storeOf(run: ServerRun, dice: Dice): StoreSession<TaggedCommand, unknown> | null {
+  #storeOf(run: ServerRun, dice: Dice): Store | null {
     if (!this.#stores.has(run)) {
-      const settings = { clock: run.clock, requestTimeoutMs: 5000, maxPendingBytes: 1 << 20, maxPendingProposals: 50 };
+      const settings = {
+        clock: run.clock,
+        requestTimeoutMs: 5000,
+        maxPendingBytes: STORE_BYTES,
+        maxPendingProposals: 50,
+        actionCodec: taggedCodecOf(this.cluster.machine),
+        hasSessionCodec: true,
+        resultOf: (applied: Applied<unknown>) => applied,
+      };
       const node = run.node as unknown as SessionNode<TaggedCommand, unknown>;
       this.#stores.set(run, dice.chance(0.5) ? new StoreSession(node, settings) : null);
     }
     return this.#stores.get(run) ?? null;
   }
 
-  #dispatch(store: StoreSession<TaggedCommand, unknown>, { run, timeoutMs, dice }: Request): void {
+  #dispatch(store: Store, { run, timeoutMs, dice }: Request): void {
     const call = this.cluster.history.beginCommand(`${run.server.id}/store`, this.cluster.machine.nextCommand(dice));
-    const answer = store.dispatch({ id: call.id, command: call.command }, ACTION_BYTES, { timeoutMs });
+    const answer = store.dispatch({ id: call.id, command: call.command }, { timeoutMs });
     this.#follow(run, "dispatch", call, answer, isRefusalOfSession);
   }
 
@@ -237,8 +244,8 @@ export class Clients {
   }
 }
 
-/** What a dispatched command counts towards the store's `maxPendingBytes`. */
-const ACTION_BYTES = 4 << 10;
+/** The `maxPendingBytes` of a store: a few hundred small commands. */
+const STORE_BYTES = 16 << 10;
 
 /** A session retries rejected proposals by itself, so its client must never get a ProposalRejectedError. */
 function isRefusalOfSession(error: unknown): boolean {

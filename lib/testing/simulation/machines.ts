@@ -11,7 +11,9 @@ import {
 import { msgpackCodec } from "../../codec/index.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { NodeOptions } from "../../engine/options.js";
-import { sessionCodec, type SessionCommand, withSessions } from "../../store/sessions/session-machine.js";
+import { sessionCodec } from "../../store/sessions/session-codec.js";
+import type { SessionCommand } from "../../store/sessions/session-command.js";
+import { withSessions } from "../../store/sessions/session-machine.js";
 import type { Model } from "../linearizability.js";
 import type { Dice } from "./plan.js";
 import { type Process, wait } from "./process.js";
@@ -75,7 +77,7 @@ export function machineOptions(
   const valueCodec = machine.valueCodec ?? msgpackCodec();
   return {
     stateMachine: new ObservedMachine(machine.create(), valueCodec, server, process, application),
-    commandCodec: sessionCodec(taggedCodec(machine.commandCodec ?? msgpackCodec())),
+    commandCodec: sessionCodec(taggedCodecOf(machine)),
   };
 }
 
@@ -203,7 +205,8 @@ class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, 
 const ID_BYTES = 8;
 
 /** Writes the id into the first eight bytes and the command after it. */
-function taggedCodec(inner: Codec<unknown>): Codec<TaggedCommand> {
+export function taggedCodecOf(machine: AnyMachine): Codec<TaggedCommand> {
+  const inner = machine.commandCodec ?? msgpackCodec();
   return {
     encode({ id, command }) {
       const payload = inner.encode(command);

@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { msgpackCodec } from "../../../lib/codec/index.js";
-import { isSessionCommand, sessionCodec, type SessionCommand } from "../../../lib/store/sessions/session-machine.js";
+import { sessionCodec } from "../../../lib/store/sessions/session-codec.js";
+import { isSessionCommand, type SessionCommand } from "../../../lib/store/sessions/session-command.js";
 
 const codec = sessionCodec(msgpackCodec<string>());
 const count = fc.nat({ max: Number.MAX_SAFE_INTEGER });

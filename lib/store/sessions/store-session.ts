@@ -1,0 +1,257 @@
+import type { Applied, CallOptions } from "../../base/call.js";
+import { SessionExpiredError, TimeoutError } from "../../base/errors.js";
+import { type Limits, limitsOf } from "../../base/limits.js";
+import type { Clock, Codec } from "../../base/ports.js";
+import { encodeCommand } from "../../codec/index.js";
+import type { NodeLimits } from "../../engine/options.js";
+import { type EncodedProposals, internalsOf, type ProposalListener } from "../../events/internals.js";
+import { PendingBytes } from "../pending-bytes.js";
+import { Retrier } from "../retry.js";
+import { type ClientSession, open, SESSION_OPTIONS, type SessionNode, type SessionSettings } from "./client-session.js";
+import { checkCommand, COMMAND_HEAD_BYTES, writeHead } from "./session-codec.js";
+import type { SessionCommand, SessionResult } from "./session-command.js";
+import { WaitingLine } from "./waiting-line.js";
+
+interface StoreSessionParts<A, R, T> extends Pick<
+  NodeLimits,
+  "requestTimeoutMs" | "maxPendingBytes" | "maxPendingProposals"
+> {
+  readonly clock: Clock;
+  readonly format?: number;
+  readonly actionCodec: Codec<A>;
+  /** True if the node's codec is `sessionCodec(actionCodec)`, and its `prepare` leaves the actions as they are. */
+  readonly hasSessionCodec: boolean;
+  /** Returns what `dispatch` resolves with, or throws what it rejects with. */
+  readonly resultOf: (applied: Applied<R>) => T;
+}
+
+const ATTEMPT_MS = SESSION_OPTIONS.attemptTimeoutMs.default;
+
+/**
+ * The session of a replicated store. It opens on first use, and again whenever it has expired. An action that the
+ * cluster refuses because of the expiry moves to the new session, unless an earlier attempt may have taken effect: the
+ * new session could then apply the action a second time.
+ *
+ * Nearly every action needs just one attempt. That attempt hands the node the bytes and the copy that `dispatch` has
+ * made, and has no promise, signal or timer of its own. Only if it fails does the action go the general way of a
+ * session's command, through `ClientSession.deliver`.
+ */
+export class StoreSession<A, R, T> {
+  private current: ClientSession<A, R> | null = null;
+  /** The retrier of the session that is being opened; null if none is. */
+  private opener: Retrier | null = null;
+  /** The calls that wait for a session to open. */
+  private readonly waiting: WaitingLine<ClientSession<A, R>>;
+  /** The first attempts that have ended since the last `conclude`. */
+  private ended: DirectAttempt<A, R, T>[] = [];
+  private readonly pendingBytes: PendingBytes;
+  private readonly settings: SessionSettings;
+  /** Null if every attempt must use `node.propose`. */
+  private readonly direct: EncodedProposals | null;
+
+  constructor(
+    private readonly node: SessionNode<A, R>,
+    private readonly parts: StoreSessionParts<A, R, T>,
+  ) {
+    const maxWaiting = Math.max(parts.maxPendingProposals, SESSION_OPTIONS.maxWaiting.default);
+    this.settings = { ...parts, maxWaiting, maxWaitingOption: "maxPendingProposals" };
+    this.waiting = new WaitingLine(parts.clock, () => this.opener?.diagnose());
+    this.pendingBytes = new PendingBytes(parts.maxPendingBytes);
+    this.direct = (parts.hasSessionCodec ? internalsOf(node.metrics)?.encoded : null) ?? null;
+  }
+
+  /**
+   * Replicates an action as it is now. It takes effect exactly once.
+   * @throws the errors of `ClientSession.propose`, except SessionExpiredError.
+   */
+  dispatch(action: A, options: CallOptions): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const { actionCodec, clock, requestTimeoutMs } = this.parts;
+      const payload = encodeCommand(actionCodec, action, this.direct?.maxCommandBytes ?? Infinity, COMMAND_HEAD_BYTES);
+      const copy = this.actionIn(payload);
+      const now = clock.now();
+      const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now });
+      this.pendingBytes.add(payload.length - COMMAND_HEAD_BYTES);
+      this.begin({ payload, copy, limits, isHandedOver: false, resolve, reject }, now);
+    });
+  }
+
+  /** Closes the session. `timeoutMs` includes the wait for a session that is still opening. */
+  async close(timeoutMs: number): Promise<void> {
+    const { clock } = this.settings;
+    const limits = limitsOf("close", {}, timeoutMs, clock);
+    const session = this.opener === null ? this.current : await this.waiting.wait(limits);
+    await session?.close({ timeoutMs: Math.max(1, limits.deadline - clock.now()) });
+  }
+
+  private begin(call: Dispatch<A, T>, now?: number): void {
+    if (this.current?.state === "open") return this.enter(call, this.current, now);
+    this.waiting.wait(call.limits).then(
+      (session) => this.enter(call, session),
+      (error: unknown) => this.fail(call, error),
+    );
+    if (this.opener === null) void this.open();
+  }
+
+  private enter(call: Dispatch<A, T>, session: ClientSession<A, R>, now?: number): void {
+    let sequence: number | Promise<number>;
+    try {
+      sequence = session.nextSequence(call.copy, call.limits);
+    } catch (error) {
+      return this.fail(call, error);
+    }
+    if (typeof sequence === "number") return this.send(call, session, sequence, now);
+    sequence.then(
+      (number) => this.send(call, session, number),
+      (error: unknown) => this.fail(call, error),
+    );
+  }
+
+  /**
+   * Makes the first attempt. A new leader need not interrupt it: the node ends a forwarded proposal when it hears of the
+   * new leader, and an appended one when it applies that leader's first entry.
+   */
+  private send(
+    call: Dispatch<A, T>,
+    session: ClientSession<A, R>,
+    sequence: number,
+    now = this.parts.clock.now(),
+  ): void {
+    const { direct } = this;
+    const { deadline, signal } = call.limits;
+    if (direct?.isAllowed() !== true || call.isHandedOver || deadline <= now)
+      return this.follow(
+        call,
+        session.deliver(sequence, () => this.actionOf(call), call.limits),
+      );
+    const attempt = new DirectAttempt(call, session, sequence, now, this.onEnded);
+    try {
+      const command = direct.prepare(session.numbered(sequence, call.copy)) as SessionCommand<A>;
+      checkCommand(command);
+      writeHead(command, call.payload);
+      call.isHandedOver = true;
+      direct.propose(call.payload, command, now, Math.max(1, Math.min(ATTEMPT_MS, deadline - now)), signal, attempt);
+    } catch (error) {
+      attempt.reject(error);
+    }
+  }
+
+  /** The node calls this in the middle of a turn, so the work waits until the turn's whole batch has ended. */
+  private readonly onEnded = (attempt: DirectAttempt<A, R, T>): void => {
+    if (this.ended.push(attempt) === 1) void Promise.resolve().then(() => this.conclude());
+  };
+
+  private conclude(): void {
+    const { ended } = this;
+    this.ended = [];
+    // First the window, then the callers. So actions that wait for the window stay ahead of the callers' next ones.
+    for (const { session, sequence, startedAt, answer } of ended)
+      if (answer?.value.type === "applied") session.noteApplied(sequence, startedAt);
+    for (const attempt of ended) {
+      const result = attempt.answer?.value;
+      if (result?.type === "applied") this.finish(attempt.call, result);
+      else this.retry(attempt);
+    }
+  }
+
+  private retry({ call, session, sequence, leader, answer, error }: DirectAttempt<A, R, T>): void {
+    const outcome = answer === null ? Promise.reject(error as Error) : Promise.resolve(answer);
+    this.follow(
+      call,
+      session.deliver(sequence, () => this.actionOf(call), call.limits, { leader, outcome }),
+    );
+  }
+
+  private follow(call: Dispatch<A, T>, delivery: Promise<Applied<R>>): void {
+    delivery.then(
+      (applied) => this.finish(call, applied),
+      (error: unknown) => this.fail(call, error),
+    );
+  }
+
+  private finish(call: Dispatch<A, T>, applied: Applied<R>): void {
+    this.pendingBytes.remove(call.payload.length - COMMAND_HEAD_BYTES);
+    try {
+      call.resolve(this.parts.resultOf(applied));
+    } catch (error) {
+      call.reject(error);
+    }
+  }
+
+  private fail(call: Dispatch<A, T>, error: unknown): void {
+    if (error instanceof SessionExpiredError) return this.begin(call);
+    this.pendingBytes.remove(call.payload.length - COMMAND_HEAD_BYTES);
+    call.reject(error);
+  }
+
+  private actionOf({ copy, payload, isHandedOver }: Dispatch<A, T>): A {
+    return isHandedOver ? this.actionIn(payload) : copy;
+  }
+
+  private actionIn(payload: Uint8Array): A {
+    return this.parts.actionCodec.decode(payload.subarray(COMMAND_HEAD_BYTES));
+  }
+
+  /** Opens a session for the waiting calls, or passes them the reason why it can't. Never rejects. */
+  private async open(): Promise<void> {
+    const { node, settings, waiting } = this;
+    const { clock, requestTimeoutMs } = settings;
+    this.opener = new Retrier(node, clock, ATTEMPT_MS);
+    while (waiting.length > 0) {
+      try {
+        const session = await open(node, this.opener, settings, limitsOf("openSession", {}, requestTimeoutMs, clock));
+        // Let the waiting calls go on before new calls see the session, so that actions keep their order.
+        while (waiting.length > 0 && session.state === "open") {
+          waiting.admitAll(session);
+          await Promise.resolve();
+        }
+        this.current = session;
+      } catch (error) {
+        // A waiting call gives up at its own deadline, which may be later than that of the opening.
+        if (!(error instanceof TimeoutError)) waiting.refuseAll(error);
+      }
+    }
+    this.opener = null;
+  }
+}
+
+/** One `dispatch` call. */
+interface Dispatch<A, T> {
+  /** Room for the head of a session command, then the encoded action. */
+  readonly payload: Uint8Array;
+  /** The decoded action. */
+  readonly copy: A;
+  readonly limits: Limits;
+  /** True once the node has got `payload` and `copy`. The log may then keep the one, and the reducer change the other. */
+  isHandedOver: boolean;
+  resolve(value: T): void;
+  reject(error: unknown): void;
+}
+
+/** The first attempt of a dispatch. */
+class DirectAttempt<A, R, T> implements ProposalListener {
+  readonly leader: string | null;
+  /** Null until the node has answered, and if the attempt has failed with `error`. */
+  answer: Applied<SessionResult<R>> | null = null;
+  error: unknown = undefined;
+
+  constructor(
+    readonly call: Dispatch<A, T>,
+    readonly session: ClientSession<A, R>,
+    readonly sequence: number,
+    readonly startedAt: number,
+    private readonly onEnded: (attempt: DirectAttempt<A, R, T>) => void,
+  ) {
+    this.leader = session.leader;
+  }
+
+  resolve(answer: Applied<unknown>): void {
+    this.answer = answer as Applied<SessionResult<R>>; // the node's state machine has sessions
+    this.onEnded(this);
+  }
+
+  reject(error: unknown): void {
+    this.error = error;
+    this.onEnded(this);
+  }
+}
