@@ -1,6 +1,6 @@
-import type { CallOptions, ReadOptions } from "../base/call.js";
+import type { ReadOptions } from "../base/call.js";
 import { OverloadedError } from "../base/errors.js";
-import type { Clock } from "../base/ports.js";
+import type { CallSignal, Clock } from "../base/ports.js";
 import { type Caller, CommandBatch } from "../engine/calls/command-batch.js";
 import { PendingRead } from "../engine/calls/reads.js";
 import type { NodeLimits } from "../engine/options.js";
@@ -33,8 +33,14 @@ export class PendingCalls {
    * @param command the decoded payload.
    * @throws {OverloadedError}
    */
-  propose(payload: Uint8Array, command: unknown, caller: Caller, timeoutMs: number, options: CallOptions): void {
-    const { signal, traceparent = null } = options;
+  propose(
+    payload: Uint8Array,
+    command: unknown,
+    caller: Caller,
+    timeoutMs: number,
+    signal: CallSignal | undefined,
+    traceparent: string | null,
+  ): void {
     this.count(payload.length);
     let batch = this.open;
     if (batch?.timeoutMs !== timeoutMs || batch.signal !== signal || batch.traceparent !== traceparent) {

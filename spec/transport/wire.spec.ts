@@ -1,19 +1,20 @@
 import fc from "fast-check";
 import type { PeerMessage } from "../../lib/base/ports.js";
-import { wirePacker } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import type { Entry } from "../../lib/core/entry.js";
 import { sampleEntries, sampleMessages } from "../../lib/testing/transport-suite.js";
-import { decodeMessage, MAX_PAYLOAD_OVERHEAD_BYTES, WIRE_KIND, WireEncoder } from "../../lib/transport/wire.js";
+import { decodeMessage } from "../../lib/transport/wire-decoder.js";
+import { WireEncoder } from "../../lib/transport/wire-encoder.js";
+import { MAX_PAYLOAD_OVERHEAD_BYTES, WIRE_KIND } from "../../lib/transport/wire.js";
 
-const packer = wirePacker();
-const encoder = new WireEncoder(packer, 0);
+const encoder = new WireEncoder(0);
 
 function encode(message: PeerMessage): Uint8Array {
   encoder.endTurn();
   return new Uint8Array(Buffer.concat(encoder.encode(message)));
 }
 
-const decode = (bytes: Uint8Array): PeerMessage => decodeMessage(packer, bytes, false);
+const decode = (bytes: Uint8Array): PeerMessage => decodeMessage(bytes, false);
 
 const number = fc.oneof(fc.nat(300), fc.nat(), fc.maxSafeNat());
 const logId = fc.record({ index: number, term: number });
@@ -192,7 +193,7 @@ describe("the wire format", () => {
       payload: Uint8Array.of(1, 2),
       timeoutMs: 1,
     });
-    const message = decodeMessage(packer, bytes, true);
+    const message = decodeMessage(bytes, true);
     expect(message.type === "forwardRequest" && message.payload.buffer).toBe(bytes.buffer);
   });
 
@@ -404,6 +405,6 @@ describe("the wire format with damaged or hostile bytes", () => {
   it.each(bad)("refuses %s", (_name, value, reason) => {
     const hasHeader = Array.isArray(value) && value.length > 0;
     const message = hasHeader ? [value[0], 0, 0, ...(value as unknown[]).slice(1)] : value;
-    expect(() => decode(new Uint8Array(packer.pack(message)))).toThrow(reason);
+    expect(() => decode(new Uint8Array(msgpackCodec().encode(message)))).toThrow(reason);
   });
 });

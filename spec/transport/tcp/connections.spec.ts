@@ -1,7 +1,6 @@
 import dns from "node:dns";
 import { type LookupFunction, Socket } from "node:net";
 import { Subject } from "rxjs";
-import { wirePacker } from "../../../lib/codec/index.js";
 import { Dialer, type DialTarget, plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
 
@@ -25,7 +24,6 @@ describe("a Dialer that knows the addresses of a silent host", () => {
       identity: { clusterId: "test", nodeId: "a" },
       settings: tcpSettings({ listen: "127.0.0.1:0" }),
       sockets: { ...plainSockets, connect },
-      packer: wirePacker(),
       messages: new Subject(),
       connections: new Subject(),
       rejections: new Subject(),

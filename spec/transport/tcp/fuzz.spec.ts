@@ -1,7 +1,6 @@
 import assert from "node:assert/strict"; // for the inner loops, because each `expect` takes 0.1 ms
 import fc from "fast-check";
 import type { PeerMessage } from "../../../lib/base/ports.js";
-import { wirePacker } from "../../../lib/codec/index.js";
 import { sampleMessages } from "../../../lib/testing/transport-suite.js";
 import {
   emptyFrame,
@@ -12,7 +11,8 @@ import {
   TYPE_AT,
 } from "../../../lib/transport/tcp/frames.js";
 import { encodeGreeting, type Greeting, readGreeting } from "../../../lib/transport/tcp/greeting.js";
-import { decodeMessage, WireEncoder } from "../../../lib/transport/wire.js";
+import { decodeMessage } from "../../../lib/transport/wire-decoder.js";
+import { WireEncoder } from "../../../lib/transport/wire-encoder.js";
 import { frame, messageFrame, resealed } from "./raw-peer.js";
 
 /*
@@ -21,8 +21,7 @@ import { frame, messageFrame, resealed } from "./raw-peer.js";
  */
 const MAX_FRAME_BYTES = 1 << 20;
 const MAX_GREETING_BYTES = 7 + 4 + 1024;
-const packer = wirePacker();
-const encode = (message: PeerMessage): Buffer => Buffer.concat(new WireEncoder(packer, 0).encode(message));
+const encode = (message: PeerMessage): Buffer => Buffer.concat(new WireEncoder(0).encode(message));
 
 const samples = sampleMessages().map((message) => ({ message, bytes: messageFrame(message) }));
 const pieces = [
@@ -90,7 +89,7 @@ function read(chunks: readonly Uint8Array[]): Outcome {
       while (reader.next()) {
         consumed += FRAME_HEADER_BYTES + reader.body.length;
         found.push(textOf(reader.type, reader.body));
-        frames.push(reader.type === FRAME_TYPE.message ? decodeMessage(packer, reader.body, reader.isOwned) : null);
+        frames.push(reader.type === FRAME_TYPE.message ? decodeMessage(reader.body, reader.isOwned) : null);
         if (consumed > arrived) throw new RangeError("the reader returned more bytes than have arrived");
       }
     } catch (failure) {
@@ -134,7 +133,7 @@ function inflict(damages: readonly (readonly [Damage, number])[], bytes: Uint8Ar
 /** Checks that the message is the same after encoding and decoding it again. */
 function expectCanonical(message: PeerMessage): void {
   const bytes = encode(message);
-  expect(encode(decodeMessage(packer, bytes, false)).equals(bytes)).toBe(true);
+  expect(encode(decodeMessage(bytes, false)).equals(bytes)).toBe(true);
 }
 
 /** The result of `read` for an undamaged stream. */
@@ -150,9 +149,7 @@ const places = fc.array(fc.nat(), { maxLength: 10 });
 describe("frames of every kind of message", () => {
   it("arrive complete, however the stream is split into chunks", () => {
     for (const { message, bytes } of samples)
-      expect(encode(decodeMessage(packer, encode(message), false)).equals(bytes.subarray(FRAME_HEADER_BYTES))).toBe(
-        true,
-      );
+      expect(encode(decodeMessage(encode(message), false)).equals(bytes.subarray(FRAME_HEADER_BYTES))).toBe(true);
     fc.assert(
       fc.property(fc.array(piece, { maxLength: 8 }), places, (stream, cuts) => {
         const { found, failure } = read(cut(join(...stream.map(({ bytes }) => bytes)), cuts));
