@@ -63,7 +63,7 @@ export class WireEncoder {
         out.uint(message.round);
         if (message.type === "appendReply") out.uint(message.matched);
         out.boolean(message.willing);
-        out.uint(message.promiseMs);
+        out.uint(message.promiseMs ?? 0);
         if (isFull) out.boolean(true);
         return;
       }

@@ -12,7 +12,7 @@ const SLAB_BYTES = 16 << 10;
 export const MAX_FIELD_BYTES = 9;
 
 const ENCODER = new TextEncoder();
-const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
 
 export class FieldWriter {
   #bytes = Buffer.alloc(0);
@@ -199,7 +199,7 @@ export class FieldReader {
     return new Error(`${this.type}.${field} is not ${expected}`);
   }
 
-  /** Null if the field is no text. Earlier releases send a text with half of a surrogate pair as UTF-16. */
+  /** Null if the field is no text. Bytes that are no UTF-8 become U+FFFD. Earlier releases send a text with half of a surrogate pair as UTF-16. */
   #text(): string | null {
     const { isAtText } = this;
     const token = this.#token();

@@ -96,7 +96,14 @@ const number = fc.oneof(
 const bytes = fc.uint8Array({ maxLength: 300 });
 const of = <T extends Message["type"]>(type: T): fc.Arbitrary<T> => fc.constant(type);
 const message: fc.Arbitrary<Message> = fc.oneof(
-  fc.record({ type: of("propose"), id: number, timeoutMs: number, isAbortable: fc.boolean(), payload: bytes }),
+  fc.record({
+    type: of("propose"),
+    id: number,
+    timeoutMs: number,
+    isAbortable: fc.boolean(),
+    traceparent: fc.option(fc.string()),
+    payloads: fc.array(bytes),
+  }),
   fc.record({
     type: of("read"),
     id: number,
@@ -119,8 +126,8 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     type: of("apply"),
     runs: fc.array(
       fc.oneof(
-        fc.record({ index: number, term: number, command: bytes }),
-        fc.record({ index: number, term: number, id: number, count: number }),
+        fc.record({ index: number, term: number, payloads: fc.array(bytes) }),
+        fc.record({ index: number, term: number, batch: number, position: number, count: number }),
       ),
     ),
   }),

@@ -1,13 +1,12 @@
-import type { Committed } from "../../lib/base/ports.js";
 import { msgpackCodec } from "../../lib/codec/index.js";
 import { resolveOptions } from "../../lib/engine/options.js";
 import { Board } from "../../lib/isolate/board.js";
 import { Channel, type FramePort } from "../../lib/isolate/channel.js";
 import { BatchReader } from "../../lib/isolate/frames.js";
 import type { Message, ToApplication, ToWorker } from "../../lib/isolate/messages.js";
-import { OwnProposal, OwnProposals } from "../../lib/isolate/own-proposals.js";
 import { unpack } from "../../lib/isolate/packing.js";
 import { realClock } from "../../lib/isolate/real-clock.js";
+import { ThreadCallers } from "../../lib/isolate/thread-callers.js";
 import { WorkerNode } from "../../lib/isolate/worker-node.js";
 import { MemoryStorage } from "../../lib/storage/memory.js";
 import { MemoryNetwork } from "../../lib/transport/memory.js";
@@ -93,59 +92,16 @@ async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setTimeout(resolve, 5));
 }
 
-describe("the application's own proposals", () => {
-  let ended: [number, unknown][];
-  let own: OwnProposals;
-  beforeEach(() => {
-    ended = [];
-    own = new OwnProposals((id, error) => ended.push([id, error]));
-  });
-  function appended(id: number, index: number, term = 1): OwnProposal {
-    const proposal = new OwnProposal(id, Uint8Array.of(id), 0, 1000, own);
-    proposal.markAppended(index, term);
-    return proposal;
-  }
-  const at = (index: number, term = 1): Committed<Uint8Array> => ({ index, term, command: Uint8Array.of(index) });
-
-  it("are sent as ids, and all other commands as bytes", () => {
-    appended(1, 10);
-    appended(2, 11);
-    appended(3, 12, 2);
-    appended(4, 14, 2);
-    appended(7, 15, 2);
-    expect(own.runsOf([at(10), at(11), at(12, 2), at(13, 2), at(14, 2), at(15, 2)])).toEqual([
-      { index: 10, term: 1, id: 1, count: 2 },
-      { index: 12, term: 2, id: 3, count: 1 },
-      at(13, 2),
-      { index: 14, term: 2, id: 4, count: 1 },
-      { index: 15, term: 2, id: 7, count: 1 },
-    ]);
-  });
-
-  it("are not confused with the command of another term at the same index", () => {
-    appended(1, 10, 1);
-    appended(2, 11, 1);
-    appended(3, 10, 2);
-    expect(own.runsOf([at(10, 1), at(11, 3)])).toEqual([{ index: 10, term: 1, id: 1, count: 1 }, at(11, 3)]);
-  });
-
-  it("are sent as bytes after they have ended, and end only once", () => {
-    const proposal = appended(1, 10);
-    const error = new Error("timed out");
-    proposal.reject(error);
-    expect(own.runsOf([at(10)])).toEqual([at(10)]);
-    proposal.resolve();
-    expect(ended).toEqual([[1, error]]);
-  });
-
-  it("end with an error if the application has applied them without their ids", () => {
-    const early = appended(1, 10);
-    own.runsOf([at(10), at(11)]);
-    early.resolve();
-    appended(2, 11).resolve();
-    expect(ended).toMatchObject([
-      [1, null],
-      [2, { reason: "resultLost" }],
-    ]);
+describe("the callers in the application's thread", () => {
+  it("learn that their result is lost if the application has applied their command without knowing whose it was", () => {
+    const node = { refuse: jest.fn(), forget: jest.fn() };
+    const callers = new ThreadCallers(7, 2, node);
+    const [first, second] = [0, 1].map((position) => ({ position, count: 1, index: 10 + position, term: 1 }));
+    callers.handOver(first!);
+    callers.applied(first!);
+    expect(node.forget).not.toHaveBeenCalled();
+    callers.applied(second!);
+    expect(node.refuse.mock.calls).toMatchObject([[7, 1, 1, { reason: "resultLost" }]]);
+    expect(node.forget.mock.calls).toEqual([[7]]);
   });
 });

@@ -213,8 +213,8 @@ describe("the wire format", () => {
     expect(encoder.encode(head)[1]).not.toBe(first[1]);
   });
 
-  it("does not copy payloads when it encodes a message", () => {
-    const data = new Uint8Array(300);
+  it("does not copy long payloads when it encodes a message", () => {
+    const data = new Uint8Array(3000);
     expect(
       encoder.encode({ type: "forwardRequest", id: 1, operation: "propose", payload: data, timeoutMs: 1 }).at(-1),
     ).toBe(data);
@@ -323,7 +323,7 @@ describe("the wire format with damaged or hostile bytes", () => {
     ["a value that is not an array", 5, "message is not an array"],
     ["an empty array", [], "unknown kind"],
     ["an unknown kind", [99, 1], "unknown kind"],
-    ["a kind that is a text", ["heartbeat", 1, 1, 1], "unknown kind"],
+    ["a kind that is a text", ["heartbeat", 1, 1, 1], "kind is not a whole number"],
     ["a negative term", [K.heartbeat, -1, 1, 1], "heartbeat.term is not a whole number"],
     ["a fraction", [K.heartbeat, 1.5, 1, 1], "heartbeat.term is not a whole number"],
     ["NaN", [K.heartbeat, NaN, 1, 1], "heartbeat.term is not a whole number"],
@@ -338,14 +338,18 @@ describe("the wire format with damaged or hostile bytes", () => {
     [
       "entries past the last index",
       [K.append, 1, 1, Number.MAX_SAFE_INTEGER, 0, 0, [2 ** 53, 1, 0, bin]],
-      "not consecutive",
+      "index is not a whole number",
     ],
     ["an entry of a negative term", [K.append, 1, 1, 0, 0, 0, [1, -1, 0, bin]], "term is not a whole number"],
-    ["an entry of an unknown kind", [K.append, 1, 1, 0, 0, 0, [1, 1, 3, bin]], "unknown kind"],
-    ["an entry whose kind names a property", [K.append, 1, 1, 0, 0, 0, [1, 1, "length", bin]], "unknown kind"],
+    ["an entry of an unknown kind", [K.append, 1, 1, 0, 0, 0, [1, 1, 3, bin]], "kind is not below 3"],
+    [
+      "an entry whose kind names a property",
+      [K.append, 1, 1, 0, 0, 0, [1, 1, "length", bin]],
+      "kind is not a whole number",
+    ],
     ["an entry whose payload is a text", [K.append, 1, 1, 0, 0, 0, [1, 1, 0, "x"]], "payload is not bytes"],
     ["an array in place of a number", [K.heartbeat, [1], 1, 1], "heartbeat.term is not a whole number"],
-    ["arrays within entries", [K.append, 1, 1, 0, 0, 0, [[1, 1, 0, bin]]], "nested deeper than 2"],
+    ["arrays within entries", [K.append, 1, 1, 0, 0, 0, [[1, 1, 0, bin]]], "append.entries has 1 elements"],
     [
       "a checksum beyond 32 bits",
       [
@@ -391,7 +395,7 @@ describe("the wire format with damaged or hostile bytes", () => {
       [K.installSnapshot, 1, 1, 1, 1, 1, 1, new Uint8Array((1 << 20) + 1), 1, 0, 0, true, bin],
       "longer than 1048576 bytes",
     ],
-    ["a text that is no traceparent", [K.forwardRequest, 1, 0, 1, "0".repeat(55), bin], "payload is not bytes"],
+    ["a text that is no traceparent", [K.forwardRequest, 1, 0, 1, "0".repeat(55), bin], "traceparent is not a W3C"],
     ["an unknown operation", [K.forwardRequest, 1, 3, 1, bin], "operation is not below 3"],
     ["an invalid leader id", [K.forwardReply, 1, false, 0, "", "../x"], "leaderId is not a node id or null"],
     [
@@ -400,7 +404,7 @@ describe("the wire format with damaged or hostile bytes", () => {
       "message is not a text of at most 1024",
     ],
     ["an unknown error code", [K.forwardReply, 1, false, 8, "", null], "code is not below 8"],
-    ["a map", { __proto__x: 1 }, "map"],
+    ["a map", { __proto__x: 1 }, "message is not an array"],
   ];
   it.each(bad)("refuses %s", (_name, value, reason) => {
     const hasHeader = Array.isArray(value) && value.length > 0;

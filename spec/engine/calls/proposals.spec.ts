@@ -1,7 +1,9 @@
 import type { Entry } from "../../../lib/core/entry.js";
 import type { RaftEventBody } from "../../../lib/core/events.js";
 import type { Input, ProposalOutcome } from "../../../lib/core/turn.js";
-import { Proposal, ProposalTable } from "../../../lib/engine/calls/proposals.js";
+import { CommandBatch } from "../../../lib/engine/calls/command-batch.js";
+import { Proposal } from "../../../lib/engine/calls/proposal.js";
+import { ProposalTable } from "../../../lib/engine/calls/proposals.js";
 import { outcomeOf, type Outcome } from "../../support/memory-cluster.js";
 
 const PAYLOAD = new Uint8Array();
@@ -9,6 +11,17 @@ const PAYLOAD = new Uint8Array();
 /** Consecutive entries from index `first` on, with the given terms. */
 const entries = (first: number, ...terms: number[]): Entry[] =>
   terms.map((term, i) => ({ index: first + i, term, kind: "command", payload: PAYLOAD }));
+
+type Proposed = Proposal & { readonly outcomes: Outcome<unknown>[] };
+
+/** A proposal of `count` commands, with the outcome that each caller sees. */
+function proposalOf(count = 1): Proposed {
+  const batch = new CommandBatch({ proposals: count, bytes: 0 }, 100, undefined, null);
+  const outcomes = Array.from({ length: count }, () =>
+    outcomeOf(new Promise((resolve, reject) => batch.add(PAYLOAD, null, { resolve, reject }))),
+  );
+  return Object.assign(new Proposal(batch, batch.takePayloads(), 0, 100), { outcomes });
+}
 
 describe("ProposalTable", () => {
   let table: ProposalTable;
@@ -25,9 +38,9 @@ describe("ProposalTable", () => {
     table = new ProposalTable({ core: { term: 9 }, loop });
   });
 
-  const add = (count: number): Proposal[] =>
+  const add = (count: number, commands = 1): Proposed[] =>
     Array.from({ length: count }, () => {
-      const proposal = new Proposal(PAYLOAD, 0, 100);
+      const proposal = proposalOf(commands);
       table.add(proposal);
       return proposal;
     });
@@ -37,12 +50,12 @@ describe("ProposalTable", () => {
       const input = typeof queued === "function" ? queued() : queued;
       return input.type === "propose" ? input.payloads.length : 0;
     });
-  /** Adds proposals that the core appends from `firstIndex` on. */
+  /** Adds a proposal whose commands the core appends from `firstIndex` on. */
   const appended = (count: number, firstIndex: number, term: number): Outcome<unknown>[] => {
-    const proposals = add(count);
+    const proposals = add(1, count);
     beginTurn();
     expect(table.settle({ accepted: count, firstIndex, term, refusal: null })).toEqual([]);
-    return proposals.map(({ promise }) => outcomeOf(promise));
+    return proposals.flatMap(({ outcomes }) => outcomes);
   };
   const apply = (range: Entry[]): void =>
     table.applied({ entries: range, results: range.map(({ index }) => `r${index}`) }, 5);
@@ -54,21 +67,22 @@ describe("ProposalTable", () => {
     );
   };
 
-  test("proposals that arrive before a turn share one input, and a sealed batch takes no more proposals", () => {
+  test("proposals that arrive before a turn share one input, and a sealed group takes no more proposals", () => {
     add(2);
-    table.sealBatch();
+    table.sealGroup();
     add(3);
     expect(beginTurn()).toEqual([2, 3]);
     add(1);
     expect(beginTurn()).toEqual([1]);
   });
 
-  test("a proposal that ended while it was queued is not passed to the core", () => {
+  test("a proposal that ended while it was queued is not passed to the core", async () => {
     const [first] = add(2);
     first?.reject(first.errorFor("aborted", "enough"));
     expect(beginTurn()).toEqual([1]);
     expect(table.count).toBe(1);
-    return expect(first?.promise).rejects.toBe("enough");
+    await settled([]);
+    expect(first?.outcomes[0]?.error).toBe("enough");
   });
 
   test("when a range of entries is applied, each proposal in the range gets the result at its index", async () => {
@@ -118,10 +132,58 @@ describe("ProposalTable", () => {
     expect(table.count).toBe(1);
   });
 
+  test("if the log has room for only some commands of a proposal, only the others are refused", async () => {
+    const outcomes = add(2, 3).flatMap((proposal) => proposal.outcomes);
+    beginTurn();
+    const refused = table.settle({ accepted: 4, firstIndex: 5, term: 2, refusal: "overloaded" });
+    for (const proposal of refused) proposal.reject(new RangeError());
+    apply(entries(5, 2, 2, 2, 2, 2, 2));
+    const values = [5, 6, 7, 8].map((index) => ({ index, term: 2, value: `r${index}` }));
+    expect(await settled(outcomes)).toEqual([...values, "RangeError", "RangeError"]);
+    expect(table.count).toBe(0);
+  });
+
+  test("a proposal that is aborted in the midst of a turn does not shift the results of the next one", async () => {
+    const [first, second] = add(2, 2);
+    beginTurn();
+    first?.reject(new RangeError());
+    table.settle({ accepted: 4, firstIndex: 5, term: 2, refusal: null });
+    apply(entries(5, 2, 2, 2, 2));
+    expect(await settled(second?.outcomes ?? [])).toMatchObject([{ value: "r7" }, { value: "r8" }]);
+  });
+
+  test("the commands of a proposal that is split for forwarding each get their own result", async () => {
+    const proposal = proposalOf(3);
+    const singles = [proposal, ...proposal.splitAll()];
+    [9, 5, 7].forEach((index, at) => table.expect(singles[at]!, index, 2));
+    apply(entries(5, 2, 2, 2, 2, 2));
+    expect(await settled(proposal.outcomes)).toMatchObject([{ value: "r9" }, { value: "r5" }, { value: "r7" }]);
+  });
+
+  test("runs name this node's own commands by their batch, and carry the bytes of all others", () => {
+    appended(3, 5, 2);
+    appended(2, 7, 4); // a later leadership has replaced entry 7
+    const noop: Entry = { index: 10, term: 4, kind: "noop", payload: PAYLOAD };
+    expect(table.runsOf([...entries(6, 2, 4, 4, 4), noop, ...entries(11, 4, 4, 5)])).toMatchObject([
+      { index: 6, term: 2, position: 1, count: 1 },
+      { index: 7, term: 4, position: 0, count: 2 },
+      { index: 9, term: 4, payloads: [PAYLOAD] },
+      { index: 11, term: 4, payloads: [PAYLOAD, PAYLOAD] },
+      { index: 13, term: 5, payloads: [PAYLOAD] },
+    ]);
+  });
+
+  test("a run never takes another term's command, or that of a proposal which has ended, for one of its own", () => {
+    appended(1, 5, 2);
+    appended(1, 6, 3);
+    [...table.values()][1]?.reject(new Error("timed out"));
+    expect(table.runsOf(entries(5, 3, 3))).toEqual([{ index: 5, term: 3, payloads: [PAYLOAD, PAYLOAD] }]);
+  });
+
   test("queued and appended proposals both count", () => {
     appended(6, 5, 2);
     add(4);
-    expect(table.count).toBe(10);
+    expect(table.count).toBe(5);
   });
 
   test("a proposal is rejected once an earlier entry of a higher term is applied", async () => {
@@ -133,31 +195,33 @@ describe("ProposalTable", () => {
   });
 
   test("forwarded proposals get their results even if the leader's replies arrive in another order", async () => {
-    const outcomes = [7, 5].map((index) => {
-      const proposal = new Proposal(PAYLOAD, 0, 100);
+    const outcomes = [7, 5].flatMap((index) => {
+      const proposal = proposalOf();
       table.expect(proposal, index, 2);
-      return outcomeOf(proposal.promise);
+      return proposal.outcomes;
     });
     apply(entries(5, 2));
     apply(entries(6, 2, 2));
     expect(await settled(outcomes)).toMatchObject([{ value: "r7" }, { value: "r5" }]);
   });
 
-  test("a batch no longer counts once all its proposals have ended, even if its entries are never applied", () => {
+  test("proposals no longer count once they have ended, even if their entries are never applied", async () => {
     const proposals = add(10);
     beginTurn();
     table.settle({ accepted: 10, firstIndex: 5, term: 2, refusal: null });
     for (const proposal of proposals) proposal.reject(proposal.errorFor("timeout"));
     table.forgetDone();
     expect(table.count).toBe(0);
-    return expect(Promise.all(proposals.map(({ promise }) => promise))).rejects.toThrow("may or may not take effect");
+    expect(await settled(proposals.flatMap(({ outcomes }) => outcomes))).toEqual(
+      Array(10).fill("ProposalIndeterminateError"),
+    );
   });
 
   test("a proposal that ended early is not reported again when its entry is applied", async () => {
     const proposals = add(2);
     beginTurn();
     table.settle({ accepted: 2, firstIndex: 5, term: 2, refusal: null });
-    const outcomes = proposals.map(({ promise }) => outcomeOf(promise));
+    const outcomes = proposals.flatMap(({ outcomes }) => outcomes);
     proposals[0]?.reject(proposals[0].errorFor("aborted"));
     apply(entries(5, 2, 2));
     expect(await settled(outcomes)).toEqual(["ProposalIndeterminateError", { index: 6, term: 2, value: "r6" }]);
@@ -176,7 +240,7 @@ describe("ProposalTable", () => {
       beginTurn();
       table.settle({ accepted: 1, firstIndex: 5, term: 2, refusal: null });
       proposals.push(...add(1));
-      const outcomes = proposals.map(({ promise }) => outcomeOf(promise));
+      const outcomes = proposals.flatMap(({ outcomes }) => outcomes);
       for (const proposal of table.values()) proposal.reject(proposal.errorFor(reason, cause));
       expect(await settled(outcomes)).toEqual(["ProposalIndeterminateError", name]);
       expect(outcomes[0]?.error).toMatchObject({ reason, cause });
