@@ -283,7 +283,7 @@ class DiskWorker {
     const { write, data } = this.#shared;
     if (this.#pending.length > 0 || bytes.length === 0 || bytes.length > data.length)
       return this.call("writeSync", [fd, bytes, 0, bytes.length, position]);
-    Buffer.prototype.copy.call(bytes, data); // `set` is several times slower if the target is shared
+    data.set(bytes);
     write[0] = fd;
     write[1] = bytes.length;
     write[2] = position;
