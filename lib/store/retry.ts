@@ -1,4 +1,4 @@
-import type { Subscription } from "rxjs";
+import { type Observable, shareReplay, type Subscription } from "rxjs";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
 import {
   NotLeaderError,
@@ -187,7 +187,7 @@ export class Retrier {
 
   private connect(): void {
     this.users += 1;
-    this.subscription ??= this.node.serverMetrics.subscribe({
+    this.subscription ??= sharedAmongRetriers(this.node.serverMetrics).subscribe({
       next: (metrics) => this.noteLeader(metrics),
       error: () => this.end(),
       complete: () => this.end(),
@@ -218,6 +218,17 @@ export class Retrier {
   private interruptAll(): void {
     for (const interrupt of [...this.interrupts]) interrupt();
   }
+}
+
+/** For the `serverMetrics` of each node: the stream that its retriers share. */
+const SHARED_METRICS = new WeakMap<Observable<ServerMetrics>, Observable<ServerMetrics>>();
+
+/** Each subscription to a node's metrics costs time in every turn, and a node may have thousands of idle sessions. */
+function sharedAmongRetriers(serverMetrics: Observable<ServerMetrics>): Observable<ServerMetrics> {
+  const shared =
+    SHARED_METRICS.get(serverMetrics) ?? serverMetrics.pipe(shareReplay({ bufferSize: 1, refCount: true }));
+  SHARED_METRICS.set(serverMetrics, shared);
+  return shared;
 }
 
 /** The error of a call whose attempt was `uncertain`, and that `final` has ended before the outcome was known. */

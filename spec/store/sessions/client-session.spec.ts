@@ -10,6 +10,7 @@ import {
   TimeoutError,
 } from "../../../lib/base/errors.js";
 import type { CallSignal } from "../../../lib/base/ports.js";
+import { observersOf } from "../../../lib/base/subjects.js";
 import { initialMetrics, type ObservableValue, type RaftMetrics } from "../../../lib/events/metrics.js";
 import { openSession, type SessionNode } from "../../../lib/store/sessions/client-session.js";
 import { ManualClock } from "../../support/manual-clock.js";
@@ -267,6 +268,13 @@ describe("a client session", () => {
     expect(session.state).toBe("expired");
     expect(outcomes.map(({ state }) => state)).toEqual(["pending", "pending", "rejected"]);
     await expect(session.propose("d")).rejects.toMatchObject({ name: "SessionExpiredError", reason: "expired" });
+  });
+
+  test("shares one subscription with the other sessions of its node, so that idle ones don't slow it down", async () => {
+    const sessions = [await open(), await open(), await open()];
+    expect(observersOf(node.serverMetrics)).toHaveLength(1);
+    for (const session of sessions) await session.close();
+    expect(node.serverMetrics.observed).toBe(false);
   });
 
   test("ends its subscription to the node when it expires", async () => {
