@@ -44,6 +44,39 @@ export class PendingRead extends ClientCall<unknown> {
 }
 
 /**
+ * One request to the leader for the read index of several reads. The index is valid for all of them, because they all
+ * began before the request was made. No read may join later: it could miss a write that ended after the leader's answer.
+ * Each read keeps its own time limit and signal, and the request ends with the last of them.
+ */
+export class ReadIndexRequest extends PendingRead {
+  private waiting: number;
+
+  /** @param reads at least one. All are pending, and either all or none are remote. */
+  constructor(readonly reads: readonly PendingRead[]) {
+    const last = reads.reduce((latest, read) => (read.deadline > latest.deadline ? read : latest));
+    super(NO_QUERY, "linearizable", last.startedAt, last.timeoutMs);
+    this.isRemote = last.isRemote;
+    this.waiting = reads.length;
+  }
+
+  /** Called when one of the reads has ended. */
+  leave(): void {
+    this.waiting -= 1;
+    if (this.waiting === 0) this.resolve(undefined);
+  }
+
+  override reject(error: unknown): void {
+    for (const read of this.reads) read.reject(error);
+  }
+}
+
+/** A read that the core has refused, and its id in the table. */
+interface RefusedRead {
+  readonly id: number;
+  readonly read: PendingRead;
+}
+
+/**
  * The pending reads of this node. A linearizable or lease read asks the core for its read index (thesis §6.4), waits
  * until the state machine has applied the log through that index, then queries the state machine.
  */
@@ -73,31 +106,32 @@ export class ReadTable {
   }
 
   /**
-   * Processes the core's decisions about reads. Returns the reads that the core refused because this node does not
-   * lead.
+   * Processes the core's decisions about reads. Returns requests for the reads that the core refused because this node
+   * does not lead: one for this node's own reads, and one for those of other nodes.
    */
-  settle(outcomes: readonly ReadOutcome[]): readonly PendingRead[] {
-    const refused: PendingRead[] = [];
+  settle(outcomes: readonly ReadOutcome[]): readonly ReadIndexRequest[] {
+    const own: RefusedRead[] = [];
+    const remote: RefusedRead[] = [];
     for (const { id, index, refusal } of outcomes) {
       const read = this.pending.get(id);
       if (read === undefined) continue; // the read has timed out or was aborted
       if (refusal !== null) {
-        this.pending.delete(id);
-        refused.push(read);
+        (read.isRemote ? remote : own).push({ id, read });
       } else if (read.isRemote) {
         read.resolve(index); // the node that forwarded this read queries its own state machine
       } else {
         this.confirmed.push({ index, read });
       }
     }
+    const requests = [own, remote].filter(({ length }) => length > 0).map((refused) => this.requestFor(refused));
     this.serveConfirmed();
-    return refused;
+    return requests;
   }
 
-  /** Continues a read that was forwarded to the leader, after the leader has sent the read index. */
-  resume(read: PendingRead, index: LogIndex): void {
-    this.track(read);
-    this.confirmed.push({ index, read });
+  /** Continues the reads of a request, after the leader has sent the read index. */
+  resume(request: ReadIndexRequest, index: LogIndex): void {
+    request.resolve(undefined);
+    for (const read of request.reads) if (!read.isDone) this.confirmed.push({ index, read });
     if (index <= this.node.core.appliedIndex) this.serveConfirmed();
   }
 
@@ -131,6 +165,16 @@ export class ReadTable {
     const id = this.pending.add(read);
     read.whenDone(() => this.pending.delete(id));
     return id;
+  }
+
+  private requestFor(refused: readonly RefusedRead[]): ReadIndexRequest {
+    const request = new ReadIndexRequest(refused.map(({ read }) => read));
+    for (const { id, read } of refused)
+      read.whenDone(() => {
+        this.pending.delete(id);
+        request.leave();
+      });
+    return request;
   }
 
   private serve(reads: readonly PendingRead[]): void {

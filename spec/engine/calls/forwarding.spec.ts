@@ -344,6 +344,55 @@ describe("forwarding", () => {
     await expect(cluster.node("a").read("")).rejects.toMatchObject({ name: "NotLeaderError", leaderId: null });
   });
 
+  test("the reads of one turn share one request, and a later read does not join it", async () => {
+    await open();
+    const held = holdBack("forwardReply", leader.id);
+    const early = Promise.all(Array.from({ length: 100 }, () => follower.node.read("")));
+    await cluster.settle();
+    expect(held).toHaveLength(1);
+    await leader.node.propose("x");
+    const late = outcomeOf(follower.node.read(""));
+    await cluster.settle();
+    cluster.network.intercept(null);
+    leader.options.transport.send(follower.id, defined(held[0]));
+    expect(await early).toHaveLength(100);
+    await cluster.settle();
+    expect(late.state).toBe("pending");
+    leader.options.transport.send(follower.id, defined(held[1]));
+    await cluster.settle();
+    expect(late.value).toEqual(["x"]);
+  });
+
+  test("reads that share a request keep their own time limits and signals", async () => {
+    await open();
+    const held = holdBack("forwardReply", leader.id);
+    const controller = new AbortController();
+    const [short, aborted, long] = [{ timeoutMs: 100 }, { signal: controller.signal }, { timeoutMs: 300 }].map(
+      (options) => outcomeOf(follower.node.read("", options)),
+    );
+    await cluster.settle();
+    controller.abort(new Error("enough"));
+    await cluster.clock.advance(200);
+    expect(short?.error).toMatchObject({ name: "TimeoutError", timeoutMs: 100 });
+    expect(aborted?.error).toEqual(new Error("enough"));
+    cluster.network.intercept(null);
+    leader.options.transport.send(follower.id, defined(held[0]));
+    await cluster.settle();
+    expect(long?.value).toEqual([]);
+  });
+
+  test("a request whose reads were all aborted does not delay the stop of its node", async () => {
+    await open();
+    holdBack("forwardRequest", follower.id);
+    const controller = new AbortController();
+    for (let i = 0; i < 2; i += 1) outcomeOf(follower.node.read("", { signal: controller.signal }));
+    await cluster.settle();
+    controller.abort();
+    const stopped = outcomeOf(follower.node.stop());
+    await cluster.settle();
+    expect(stopped.state).toBe("resolved");
+  });
+
   test("an aborted forwarded call no longer counts as pending", async () => {
     await open({ maxPendingProposals: 1 });
     holdBack("forwardRequest", follower.id);
