@@ -38,7 +38,6 @@ export interface EncodedProposals {
   propose(
     payload: Uint8Array,
     command: unknown,
-    startedAt: number,
     timeoutMs: number,
     signal: CallSignal | undefined,
     listener: ProposalListener,

@@ -294,7 +294,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       maxCommandBytes: this.resolved.limits.maxCommandBytes,
       isAllowed: () => this.propose === Node.prototype.propose,
       prepare: (command) => prepareCommand(this.options.stateMachine, command as C),
-      propose: (payload, command, _startedAt, timeoutMs, signal, listener) => {
+      propose: (payload, command, timeoutMs, signal, listener) => {
         this.checked();
         signal?.throwIfAborted();
         this.pending.propose(payload, command, listener, timeoutMs, signal, null);

@@ -1,6 +1,7 @@
 import { inspect } from "node:util";
 import {
   type Codec,
+  type CommandTooLargeError,
   MemoryNetwork,
   MemoryStorage,
   msgpackCodec,
@@ -8,6 +9,7 @@ import {
   sessionCodec,
 } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
+import { defined } from "../support/defined.js";
 import { ManualClock } from "../support/manual-clock.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 
@@ -51,6 +53,71 @@ describe("dispatch", () => {
     }
     await Promise.all(dispatched);
     expect(store.state.value).toEqual([...dispatched.keys()]);
+  });
+
+  test("keeps the order of actions while some wait for the session's window", async () => {
+    const reducer = (list: readonly number[], each: number) => [...list, each];
+    const sessions = { maxResultsPerSession: 8 };
+    await using cluster = await openTestStores({ ids: ["a"], reducer, initial: [], sessions });
+    const store = cluster.member("a");
+    let next = 0;
+    const caller = async (): Promise<void> => {
+      while (next < 200) await store.dispatch(next++);
+    };
+    await Promise.all(Array.from({ length: 11 }, caller));
+    expect(store.state.value).toEqual([...new Array<unknown>(200).keys()]);
+  });
+
+  test("encodes and decodes an action once, even if it waits, and logs what sessionCodec would write", async () => {
+    const inner = msgpackCodec<number>();
+    const commandCodec = {
+      encode: jest.fn((each: number) => inner.encode(each)),
+      decode: jest.fn((bytes: Uint8Array) => inner.decode(bytes)),
+    };
+    const clock = new ManualClock();
+    const node = { ...nodeOn(clock), commandCodec };
+    const sessions = { maxResultsPerSession: 4 };
+    const store = await openReplicated({ node, reducer: count, initial: 0, version: 3, sessions });
+    const all = Promise.all(Array.from({ length: 10 }, (_, each) => store.dispatch(each, { timeoutMs: Infinity })));
+    await clock.advance(3_000);
+    const index = (await all)[9]?.index ?? 0;
+    expect([commandCodec.encode.mock.calls.length, commandCodec.decode.mock.calls.length]).toEqual([10, 10]);
+    const [entry] = await node.storage.read(index, index, Infinity);
+    const logged = sessionCodec(inner).decode(defined(entry).payload);
+    expect(logged).toMatchObject({ type: "command", sequence: 10, version: 3, command: 9 });
+    expect(sessionCodec(inner).encode(logged)).toEqual(entry?.payload);
+  });
+
+  test("retries the action as it was at the call, and applies it once", async () => {
+    const reducer = (list: readonly string[], { word }: { word: string }) => [...list, word];
+    await using cluster = await openTestStores({ reducer, initial: [] });
+    const old = await cluster.leader();
+    await old.dispatch({ word: "first" });
+    cluster.partition(old.node.id);
+    const action = { word: "second" };
+    const outcome = outcomeOf(old.dispatch(action, { timeoutMs: 60_000 }));
+    action.word = "changed";
+    await cluster.advance(5_000);
+    cluster.heal();
+    await cluster.advance(5_000);
+    expect(outcome.state).toBe("resolved");
+    for (const { state } of cluster.members) expect(state.value).toEqual(["first", "second"]);
+  });
+
+  test("refuses an action that is far too large before it is encoded whole, like the node's `propose`", async () => {
+    await using cluster = await openTestStores({
+      ids: ["a"],
+      reducer: count,
+      initial: 0,
+      node: { maxCommandBytes: 1 << 20 },
+    });
+    const store = cluster.member("a");
+    const command = new Array<string>(1_000).fill("x".repeat(100_000));
+    for (const call of [() => store.dispatch(command), () => store.node.propose({ type: "plain", command })]) {
+      const error = (await call().catch((reason: unknown) => reason)) as CommandTooLargeError;
+      expect(error).toMatchObject({ name: "CommandTooLargeError", maxCommandBytes: 1 << 20 });
+      expect(error.bytes).toBeLessThan(3 << 20);
+    }
   });
 
   test("ends at its own deadline, whether that is before or after the node's requestTimeoutMs", async () => {

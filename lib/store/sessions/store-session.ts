@@ -130,7 +130,9 @@ export class StoreSession<A, R, T> {
       checkCommand(command);
       writeHead(command, call.payload);
       call.isHandedOver = true;
-      direct.propose(call.payload, command, now, Math.max(1, Math.min(ATTEMPT_MS, deadline - now)), signal, attempt);
+      // A whole number, because only commands with equal time limits share a batch.
+      const timeoutMs = Math.max(1, Math.min(ATTEMPT_MS, Math.round(deadline - now)));
+      direct.propose(call.payload, command, timeoutMs, signal, attempt);
     } catch (error) {
       attempt.reject(error);
     }

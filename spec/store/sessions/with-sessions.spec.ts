@@ -353,3 +353,39 @@ test("the original command is kept if the application's prepare returns nothing"
   });
   expect(machine.prepare(word(1, 1, "a"))).toEqual(word(1, 1, "a"));
 });
+
+describe("a retry gets the result as it was, if the state machine changes and returns it again", () => {
+  const plainResult = { count: 0 };
+  const child = { count: 0 };
+  let count = 0;
+  const withGetter = Object.freeze({
+    get count() {
+      return count;
+    },
+  });
+  const withChild = Object.freeze({ child });
+
+  test.each([
+    ["an object", () => ((plainResult.count += 1), plainResult), (n: number) => ({ count: n })],
+    ["a frozen object with a child", () => ((child.count += 1), withChild), (n: number) => ({ child: { count: n } })],
+    ["a frozen object with a getter", () => ((count += 1), withGetter), (n: number) => ({ count: n })],
+  ])("%s", async (_name, next, expected) => {
+    const inner = {
+      apply: () => [next()],
+      snapshot: () => streamOf([]),
+      restore: async () => undefined,
+      reset: () => undefined,
+    };
+    const machine = withSessions<string, unknown>(inner, { resultCodec: msgpackCodec() });
+    const results = [];
+    for (const [at, command] of [open(0), word(1, 1, "a"), word(1, 2, "b"), word(1, 1, "a"), word(1, 2, "b")].entries())
+      results.push(...(await machine.apply([{ index: at + 1, term: 1, command }])));
+    expect(results.slice(3)).toMatchObject([{ value: expected(1) }, { value: expected(2) }]);
+  });
+});
+
+test("a session that is used again after another has opened is not the first to be evicted", async () => {
+  const machine = new WordMachine({ maxSessions: 2 });
+  await machine.apply(open(0), word(1, 1, "a"), open(0), word(1, 2, "b"), open(0));
+  expect(machine.notices.filter(({ type }) => type === "SessionExpired")).toMatchObject([{ session: 3 }]);
+});
