@@ -1,77 +1,96 @@
+import { dirname } from "node:path";
 import { Child } from "../support/child.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
-import { closedLoop, median } from "./load.js";
-import { tableOf } from "./table.js";
+import { closedLoop, type Load, median } from "./load.js";
+import { Report } from "./report.js";
+import { type Contestant, Results } from "./turns.js";
 
-test("closedLoop makes one call at a time for each caller, and counts the answers after the warm-up", async () => {
-  let underWay = 0;
-  let most = 0;
-  const { perSecond, p99Ms } = await closedLoop(5, 0.02, async () => {
-    most = Math.max(most, (underWay += 1));
-    await new Promise(setImmediate);
-    underWay -= 1;
+describe("closedLoop", () => {
+  it("makes one call at a time for each caller", async () => {
+    let [time, underWay, most] = [0, 0, 0];
+    const call = async (): Promise<void> => {
+      most = Math.max(most, (underWay += 1));
+      await new Promise(setImmediate);
+      underWay -= 1;
+      time += 1;
+    };
+    await closedLoop({ callers: 5, warmSeconds: 0, seconds: 0.05 }, call, { now: () => time });
+    expect([underWay, most]).toEqual([0, 5]);
   });
-  expect([underWay, most]).toEqual([0, 5]);
-  expect(perSecond).toBeGreaterThan(0);
-  expect(p99Ms).toBeGreaterThan(0);
+
+  it("counts only the answers after the warm-up", async () => {
+    let time = 0;
+    const call = async (): Promise<number> => (time += time < 1000 ? 100 : 10);
+    const load = await closedLoop({ callers: 1, warmSeconds: 1, seconds: 2 }, call, { now: () => time });
+    expect(load).toEqual({ perSecond: 100, p50Ms: 10, p99Ms: 10, slowestMs: 10, failures: 0, failure: null });
+  });
+
+  it("reports a call that fails, and doesn't count it as an answer", async () => {
+    let time = 0;
+    const call = async (): Promise<void> => {
+      if ((time += 250) === 500) throw new Error("no leader");
+    };
+    const load = await closedLoop({ callers: 1, warmSeconds: 0, seconds: 1 }, call, { now: () => time });
+    expect(load).toMatchObject({ perSecond: 3, failures: 1, failure: "no leader" });
+  });
 });
 
 test("the median of an even number of values is the mean of the middle two", () => {
   expect([median([3, 1, 2]), median([4, 1, 3, 2])]).toEqual([2, 2.5]);
 });
 
-test("the table has medians, and ratios of builds that were measured in the same round", () => {
-  const run = (value: number) => [{ name: "64 callers", value, unit: "/s" as const }];
-  const result = {
-    title: "in memory",
-    runs: [
-      [run(1000), run(3000), run(2000)],
-      [run(500), run(1000), run(4000)],
-    ],
-  };
-  expect(tableOf([result], ["this build", "../old/dist"])).toBe(
-    [
-      "in memory      this build   ../old/dist   this / ../old/dist",
-      "  64 callers     2,000 /s      1,000 /s               2.00 ×",
-    ].join("\n"),
-  );
-  expect(tableOf([{ title: "in memory", runs: [[run(12.345)]] }], ["this build"])).toBe(
-    "in memory\n  64 callers   12.3 /s",
-  );
+describe("the report", () => {
+  let report: Report;
+  beforeEach(() => (report = new Report(() => undefined)));
+  const rows = (): string[] => report.markdown().split("\n").slice(4);
+
+  it("has medians, and ratios of contestants that were measured in the same round", () => {
+    const entry = (name: string, ...rates: number[]): [Contestant, Load[][]] => [
+      { name, load: () => Promise.reject(new Error("not called")) },
+      [rates.map((perSecond) => ({ perSecond, p50Ms: 1, p99Ms: 12.345, failures: 0, failure: null }))],
+    ];
+    report.rates(
+      "64 callers",
+      new Results(new Map([entry("ours", 1000, 3000, 2000), entry("theirs", 400, 1000, 4000)])),
+    );
+    expect(rows()).toEqual(["| 64 callers | ours | 2,000 | 12.3 |  |", "|  | theirs | 1,000 | 12.3 | 2.5 |"]);
+  });
+
+  it("counts a budget as met within 15 %, and gives no verdict without a peer", () => {
+    report.budget("rate", [1.72, 1.68], { atLeast: [2, 2] });
+    report.budget("memory", [114, 50], { atMost: [100, 100] });
+    report.budget("tail", [1.4], { atMost: [1.2] });
+    report.budget("no peer", [], { atLeast: [1] });
+    expect(rows()).toEqual([
+      "| rate | 1.72 / 1.68 | 2 / 2 | met / **missed** |",
+      "| memory | 114 / 50 | at most 100 / 100 | met |",
+      "| tail | 1.4 | at most 1.2 | **missed** |",
+      "| no peer | – | 1 | not measured |",
+    ]);
+  });
 });
 
 describe("npm run bench", () => {
   const MAIN = "spec/bench/main.ts";
   let built: Transpiled;
-  beforeAll(() => (built = transpile([MAIN, "spec/bench/in-process.ts", "spec/bench/member.ts", "lib/index.ts"])));
+  beforeAll(() => (built = transpile([MAIN, "lib/index.ts"])));
   afterAll(() => built.dispose());
 
-  it("measures each part and prints the values as JSON", async () => {
-    const { code, lines, stderr } = await Child.node(
-      built.file(MAIN),
-      "memory",
-      "durable",
-      "subscriber",
-      "--rounds",
-      "1",
-      "--seconds",
-      "0.02",
-      "--json",
-    ).ended;
-    expect({ code, stderr }).toEqual({ code: 0, stderr: "" });
-    const { results } = JSON.parse(lines.join("\n")) as {
-      readonly results: readonly { readonly runs: readonly (readonly { readonly value: number }[][])[] }[];
-    };
-    const values = results.map(({ runs }) => runs.flat(2).map(({ value }) => value));
-    expect(values.map(({ length }) => length)).toEqual([8, 8, 1]);
-    for (const value of values.flat()) expect(value).toBeGreaterThan(0);
+  it("measures the chosen parts without the peers, and prints their rows", async () => {
+    const build = dirname(built.file("lib/index.ts"));
+    const flags = ["--no-peers", "--build", build, "--rounds", "1", "--seconds", "0.02", "--warm-up", "0.02"];
+    const { code, lines } = await Child.node(built.file(MAIN), "subscriber", "dispatch", ...flags).ended;
+    expect(code).toBe(0);
+    expect(lines.filter((line) => /^\| .*\d callers/.test(line))).toEqual([
+      expect.stringMatching(/^\| `dispatch` over hashicorp.* not measured \|$/),
+      expect.stringMatching(/^\| a subscriber .* \| [\d.,]+ \| 0\.9 \|/),
+      expect.stringMatching(/\| `dispatch` \| [\d.,]+ \/ [\d.,]+ \/ [\d.,]+ \|/),
+      expect.stringMatching(/over its warm rate, 64 callers \| [\d.,]+ \|$/),
+    ]);
   });
 
   it.each([
-    [
-      ["latency"],
-      'there is no part "latency"; the parts are memory, durable, unisolated, service, subscriber, step, waiting, state, busy',
-    ],
+    [["latency"], 'there is no part "latency"; the parts are dispatch, propose, '],
     [
       ["--against", "nowhere"],
       "--against: nowhere has no index.js; run `npm run build` in that clone and name its dist directory",
@@ -79,6 +98,6 @@ describe("npm run bench", () => {
     [["--seconds", "0"], '--seconds: "0" is not a number above 0 and up to 3600'],
   ])("says which argument is wrong in %j", async (args, sentence) => {
     const { code, stderr } = await Child.node(built.file(MAIN), ...args).ended;
-    expect([code, stderr.split("\n")[0]]).toEqual([2, sentence]);
+    expect([code, stderr.slice(0, sentence.length)]).toEqual([2, sentence]);
   });
 });

@@ -1,74 +1,96 @@
-import { type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
-import type { StateMachine } from "../../lib/index.js";
+import { setTimeout as sleep } from "node:timers/promises";
+import { messageOf } from "../../lib/cli/terminal.js";
 
-/** The size of a command or a value in every measurement. */
-const PAYLOAD_BYTES = 256;
-export const PAYLOAD = new Uint8Array(PAYLOAD_BYTES).fill("v".charCodeAt(0));
+/** The size of a value, and the number of keys, unless a load says otherwise. The peers use the same numbers. */
+export const PAYLOAD_BYTES = 256;
+export const KEYS = 10_000;
+
+/** What a load consists of. Each program reads the fields that apply to it. */
+export interface Workload {
+  readonly callers: number;
+  readonly keys?: number;
+  readonly valueBytes?: number;
+  readonly isRead?: boolean;
+  readonly isOnFollower?: boolean;
+  /** Whether each node has a subscriber of its events. */
+  readonly isObserved?: boolean;
+}
+
+export interface LoadOrder extends Workload {
+  /** How long the callers run before their answers count. */
+  readonly warmSeconds: number;
+  readonly seconds: number;
+}
 
 /** The result of a load. */
 export interface Load {
   readonly perSecond: number;
+  readonly p50Ms: number;
   readonly p99Ms: number;
+  /** The peers don't report it. */
+  readonly slowestMs?: number;
+  readonly failures: number;
+  /** The message of the last failure. */
+  readonly failure: string | null;
+}
+
+interface LoopOptions {
+  /** Times one call in so many. In memory, reading the clock is a large share of a call. */
+  readonly sampleEvery?: number;
+  /** Ends the load before its time. */
+  readonly signal?: AbortSignal;
+  readonly now?: () => number;
 }
 
 /**
- * Runs a number of callers for some seconds. Each caller waits for its answer before it makes the next call. A warm-up
- * of half that time comes first and does not count. Rejects if a call fails.
+ * Runs callers that each wait for an answer before the next call. The time that counts begins and ends at an answer,
+ * because answers come in batches, and a fixed window would cut one.
  */
-export async function closedLoop(callers: number, seconds: number, call: () => Promise<unknown>): Promise<Load> {
-  await callFor(callers, seconds / 2, call);
-  const startedAt = performance.now();
-  const latencies = await callFor(callers, seconds, call);
-  const elapsedMs = performance.now() - startedAt;
-  const sorted = Float64Array.from(latencies).sort();
-  return { perSecond: (sorted.length * 1000) / elapsedMs, p99Ms: sorted[Math.floor(sorted.length * 0.99)] ?? NaN };
-}
-
-/** Returns how long each call took, in milliseconds. */
-async function callFor(callers: number, seconds: number, call: () => Promise<unknown>): Promise<readonly number[]> {
+export async function closedLoop(
+  { callers, warmSeconds, seconds }: LoadOrder,
+  call: (caller: number) => Promise<unknown>,
+  { sampleEvery = 1, signal, now = () => performance.now() }: LoopOptions = {},
+): Promise<Load> {
   const latencies: number[] = [];
-  const endsAt = performance.now() + seconds * 1000;
-  const run = async (): Promise<void> => {
-    for (let sentAt = performance.now(); sentAt < endsAt;) {
-      await call();
-      const answeredAt = performance.now();
-      latencies.push(answeredAt - sentAt);
-      sentAt = answeredAt;
+  let answers = 0;
+  let failures = 0;
+  let failure: string | null = null;
+  const warmAt = now() + 1000 * warmSeconds;
+  let began = warmSeconds === 0 ? { at: warmAt, answers } : null;
+  let perSecond = null as number | null;
+
+  const run = async (caller: number): Promise<void> => {
+    for (let count = caller; perSecond === null; count += 1) {
+      const sentAt = count % sampleEvery === 0 ? now() : null;
+      try {
+        await call(caller);
+        answers += 1;
+      } catch (error) {
+        failures += 1;
+        failure = messageOf(error);
+        await sleep(1); // a call that fails at once must not starve the node
+      }
+      if (sentAt !== null) note(sentAt, now());
     }
   };
-  await Promise.all(Array.from({ length: callers }, run));
-  return latencies;
-}
-
-/** One measured number. */
-export interface Figure {
-  readonly name: string;
-  readonly value: number;
-  readonly unit: "/s" | "ms" | "µs" | "MiB" | "×";
-}
-
-export function loadFigures(name: string, { perSecond, p99Ms }: Load): Figure[] {
-  return [
-    { name, value: perSecond, unit: "/s" },
-    { name: `${name}, p99`, value: p99Ms, unit: "ms" },
-  ];
-}
-
-/** `1 caller`, `64 callers`. */
-export function countOf(count: number, what: string): string {
-  return `${count} ${what}${count === 1 ? "" : "s"}`;
-}
-
-/** A state machine without a state, so that only consensus is measured. */
-export function idleMachine(): StateMachine<Uint8Array, undefined> {
-  return {
-    apply: (batch) => new Array<undefined>(batch.length).fill(undefined),
-    async *snapshot(): AsyncGenerator<Uint8Array> {
-      // There is no state to write.
-    },
-    restore: () => Promise.resolve(),
-    reset: () => undefined,
+  const note = (sentAt: number, at: number): void => {
+    if (began === null) {
+      if (at >= warmAt) began = { at, answers };
+      return;
+    }
+    latencies.push(at - sentAt);
+    if (at >= began.at + 1000 * seconds || signal?.aborted === true)
+      perSecond ??= (1000 * (answers - began.answers)) / (at - began.at);
   };
+  await Promise.all(Array.from({ length: callers }, (_, caller) => run(caller)));
+
+  const sorted = Float64Array.from(latencies).sort();
+  const at = (share: number): number => sorted[Math.min(Math.floor(sorted.length * share), sorted.length - 1)] ?? NaN;
+  return { perSecond: perSecond ?? NaN, p50Ms: at(0.5), p99Ms: at(0.99), slowestMs: at(1), failures, failure };
+}
+
+export function keyNames(count: number): readonly string[] {
+  return Array.from({ length: count }, (_, i) => `key-${String(i).padStart(8, "0")}`);
 }
 
 export function median(values: readonly number[]): number {
@@ -79,27 +101,16 @@ export function median(values: readonly number[]): number {
     : ((sorted[middle - 1] ?? NaN) + (sorted[middle] ?? NaN)) / 2;
 }
 
-/** The longest time between two turns of the event loop, without garbage collection, until the promise is settled. */
-export async function longestStepDuring(work: Promise<unknown>): Promise<number> {
-  const collections: PerformanceEntry[] = [];
-  const observer = new PerformanceObserver((list) => collections.push(...list.getEntries()));
-  observer.observe({ entryTypes: ["gc"] });
-  const steps: { readonly from: number; readonly to: number }[] = [];
-  let isDone = false;
-  const done = work.finally(() => (isDone = true));
-  for (let from = performance.now(); !isDone;) {
-    await new Promise(setImmediate);
-    const to = performance.now();
-    if (to - from > 1) steps.push({ from, to });
-    from = to;
-  }
-  await done;
-  await new Promise((resolve) => setTimeout(resolve, 10)); // the observer receives a garbage collection one turn later
-  observer.disconnect();
-  const collecting = ({ from, to }: (typeof steps)[number]): number =>
-    collections.reduce(
-      (sum, { startTime, duration }) => (startTime >= from && startTime < to ? sum + duration : sum),
-      0,
-    );
-  return Math.max(0, ...steps.map((step) => step.to - step.from - collecting(step)));
+/** How long `work` takes, ms. */
+export async function timeOf(work: () => unknown): Promise<number> {
+  const startedAt = performance.now();
+  await work();
+  return performance.now() - startedAt;
+}
+
+/** Measures several times, one after the other, and returns the median. */
+export async function medianOf(times: number, measure: () => Promise<number>): Promise<number> {
+  const values: number[] = [];
+  while (values.length < times) values.push(await measure());
+  return median(values);
 }

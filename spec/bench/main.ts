@@ -1,44 +1,59 @@
-import { existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
-import { join, resolve } from "node:path";
-import { pathToFileURL } from "node:url";
+import { existsSync } from "node:fs";
+import { availableParallelism, cpus } from "node:os";
+import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { createTerminal, EXIT } from "../../lib/cli/terminal.js";
-import { integerFlag, runTool } from "../support/tool.js";
-import { MEASUREMENTS, type Part } from "./measurements.js";
-import { type Result, tableOf } from "./table.js";
+import { createTerminal, EXIT, messageOf } from "../../lib/cli/terminal.js";
+import { integerFlag, interruptSignal, runTool } from "../support/tool.js";
+import { delays, stalls } from "./parts/delays.js";
+import { largeCommands, library, manyKeys } from "./parts/library.js";
+import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
+import { largeState, restart } from "./parts/recovery.js";
+import { service } from "./parts/service.js";
+import { Report } from "./report.js";
+import { type Setting, Stage } from "./stage.js";
 
-interface BenchFlags {
-  readonly parts: readonly Part[];
-  readonly rounds: number;
-  readonly seconds: number;
-  /** Directories with other builds of the library. */
-  readonly against: readonly string[];
-  readonly stateMegabytes: readonly number[];
-  readonly json: boolean;
-}
-
-const PARTS = Object.keys(MEASUREMENTS) as Part[];
-const WIDTH = Math.max(...PARTS.map((part) => part.length));
+/** The parts, in the order in which they run. Parts with the same function run together. */
+const PARTS = [
+  { name: "dispatch", measure: library, title: "a store in three processes, beside hashicorp/raft" },
+  { name: "propose", measure: library, title: "a state machine in three processes, beside hashicorp/raft" },
+  { name: "secret", measure: library, title: "dispatch with the option secret" },
+  { name: "unisolated", measure: library, title: "dispatch with isolate: false" },
+  { name: "memory", measure: memory, title: "three nodes in memory, beside openraft, etcd/raft and hashicorp/raft" },
+  { name: "service", measure: service, title: "the key-value service, beside etcd" },
+  { name: "large", measure: largeCommands, title: "commands of 64 KiB, beside an earlier release" },
+  { name: "keys", measure: manyKeys, title: "a million keys" },
+  { name: "subscriber", measure: subscriber, title: "the cost of events" },
+  { name: "delays", measure: delays, title: "slow disks and slow links" },
+  { name: "stalls", measure: stalls, title: "a blocked application and stalled disks" },
+  { name: "restart", measure: restart, title: "a restart with a million entries" },
+  { name: "state", measure: largeState, title: "snapshots of a large state, beside a writer" },
+  { name: "step", measure: longestStep, title: "the longest synchronous step" },
+  { name: "waiting", measure: waiting, title: "the cost of a proposal while others wait" },
+];
+const NAMES = PARTS.map(({ name }) => name);
 
 const USAGE = `npm run bench -- [part …] [options]
 
-Measures this library. Nodes and callers share this machine: compare builds, not machines.
+Measures this library beside its peers, and prints the tables of docs/benchmarks.md. The first run builds the peers in
+.build/peers, with Go, Rust and apt. It names a peer that it can't build, and leaves it out.
 
 Parts (default: all):
-${PARTS.map((part) => `  ${part.padEnd(WIDTH)}   ${MEASUREMENTS[part].title}`).join("\n")}
+${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
 
-  --rounds <count>      how often each part runs; the table shows medians (default 3)
-  --seconds <count>     how long each load lasts (default 2)
+  --rounds <count>      how many turns each system gets; the tables show medians (default 5)
+  --seconds <count>     how long a turn lasts (default 1)
+  --warm-up <seconds>   how long a new cluster runs before its first turn (default 12)
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
-  --against <build>     also measure the build in this directory, such as ../other-clone/dist; the builds alternate.
-                        May be given more than once. "--against .build/lib" compares this build with itself, which
+  --no-peers            measure only rxraft
+  --build <directory>   the build to measure (default: dist)
+  --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
+                        dispatch, propose, memory, service and large. May be given more than once. "--against dist"
                         shows how much the ratios vary by chance.
-  --json                print every measured value as JSON
   --help                this text
 `;
 
 /** Reads the command line. Returns null if it asks for help. @throws {Error} that says which flag is wrong. */
-function parseFlags(args: readonly string[]): BenchFlags | null {
+function parseFlags(args: readonly string[]): Setting | null {
   const text = { type: "string" } as const;
   const { values, positionals } = parseArgs({
     args: [...args],
@@ -46,81 +61,72 @@ function parseFlags(args: readonly string[]): BenchFlags | null {
     options: {
       rounds: text,
       seconds: text,
+      "warm-up": text,
       "state-mb": text,
+      "no-peers": { type: "boolean" },
+      build: text,
       against: { type: "string", multiple: true },
-      json: { type: "boolean" },
       help: { type: "boolean", short: "h" },
     },
   });
   if (values.help === true) return null;
-  const against = values.against ?? [];
-  for (const build of against)
-    if (!existsSync(join(build, "index.js")))
-      throw new Error(
-        `--against: ${build} has no index.js; run \`npm run build\` in that clone and name its dist directory`,
-      );
+  for (const name of positionals)
+    if (!NAMES.includes(name)) throw new Error(`there is no part "${name}"; the parts are ${NAMES.join(", ")}`);
   return {
-    parts: positionals.length === 0 ? PARTS : positionals.map(partOf),
-    rounds: integerFlag("rounds", values.rounds, 1, 1000, 3),
-    seconds: values.seconds === undefined ? 2 : secondsOf(values.seconds),
+    parts: positionals.length === 0 ? NAMES : positionals,
+    rounds: integerFlag("rounds", values.rounds, 1, 1000, 5),
+    seconds: secondsFlag("seconds", values.seconds ?? "1"),
+    warmUpSeconds: secondsFlag("warm-up", values["warm-up"] ?? "12"),
     stateMegabytes:
       values["state-mb"] === undefined ? [1, 10, 100] : [integerFlag("state-mb", values["state-mb"], 1, 10_000, 1)],
-    against,
-    json: values.json === true,
+    hasPeers: values["no-peers"] !== true,
+    against: (values.against ?? []).map((build) => buildFlag("against", build)),
+    build: buildFlag("build", values.build ?? "dist"),
   };
 }
 
-function secondsOf(text: string): number {
+function secondsFlag(name: string, text: string): number {
   const seconds = Number(text);
-  if (!(seconds > 0 && seconds <= 3600)) throw new Error(`--seconds: "${text}" is not a number above 0 and up to 3600`);
+  if (!(seconds > 0 && seconds <= 3600)) throw new Error(`--${name}: "${text}" is not a number above 0 and up to 3600`);
   return seconds;
 }
 
-function partOf(name: string): Part {
-  const part = PARTS.find((each) => each === name);
-  if (part === undefined) throw new Error(`there is no part "${name}"; the parts are ${PARTS.join(", ")}`);
-  return part;
+function buildFlag(name: string, build: string): string {
+  if (existsSync(join(build, "index.js"))) return build;
+  throw new Error(
+    `--${name}: ${build} has no index.js; run \`npm run build\` in that clone and name its dist directory`,
+  );
 }
 
-async function main({ parts, rounds, seconds, stateMegabytes, against, json }: BenchFlags): Promise<number> {
-  const notes = createTerminal(process.stderr, process.env);
-  const builds = [
-    new URL("../../lib/", import.meta.url).href,
-    ...against.map((build) => `${pathToFileURL(resolve(build)).href}/`),
-  ];
-  const all: Result[] = [];
-  for (const part of parts) {
-    const { title, measure } = MEASUREMENTS[part];
-    const result: Result = { title, runs: builds.map(() => []) };
-    for (let round = 0; round < rounds; round += 1) {
-      // The builds alternate, so that a machine that slows down affects all of them.
-      for (const [i, build] of builds.entries()) {
-        notes.progress(
-          `${title}: round ${round + 1} of ${rounds}${builds.length === 1 ? "" : `, build ${i + 1} of ${builds.length}`}`,
-        );
-        const directory = emptyDirectory();
-        try {
-          result.runs[i]?.push(await measure({ build, seconds, stateMegabytes, directory }));
-        } finally {
-          rmSync(directory, { recursive: true, force: true });
-        }
-      }
+/** A part that fails doesn't end the run, and an interrupted run prints what it has. */
+async function main(setting: Setting): Promise<number> {
+  const terminal = createTerminal(process.stderr, process.env);
+  const report = new Report((text) => terminal.line(text));
+  const interrupt = interruptSignal();
+  const interrupted = new Promise((resolve) => interrupt.addEventListener("abort", resolve));
+  let code: number = EXIT.ok;
+  const parts = PARTS.filter(({ name }) => setting.parts.includes(name));
+  for (const { name, measure } of parts.filter((part, at) => part.measure !== parts[at - 1]?.measure)) {
+    const stage = new Stage(setting, report, (text) => terminal.progress(`${name}: ${text}`));
+    terminal.line(`${name}, at ${Math.round(process.uptime())} s`);
+    try {
+      await Promise.race([measure(stage), interrupted]);
+    } catch (error) {
+      report.note(`The part "${name}" failed: ${messageOf(error)}`);
+      code = EXIT.failed;
     }
-    notes.progress("");
-    all.push(result);
+    await stage.close();
+    if (interrupt.aborted) break;
   }
-  if (json) process.stdout.write(`${JSON.stringify({ builds: ["this build", ...against], results: all }, null, 2)}\n`);
-  else process.stdout.write(`${tableOf(all, ["this build", ...against])}\n`);
-  return EXIT.ok;
+  terminal.progress("");
+  process.stdout.write(`${machineOf(setting)}\n\n${report.markdown()}\n`);
+  return interrupt.aborted ? EXIT.interrupted : code;
 }
 
-/**
- * Makes a directory below the working directory. The system's temporary directory may be in memory, where a sync costs
- * nothing.
- */
-function emptyDirectory(): string {
-  mkdirSync(".rxraft", { recursive: true });
-  return mkdtempSync(".rxraft/bench-");
+function machineOf({ rounds, seconds }: Setting): string {
+  const machine = `${availableParallelism()} cores (${cpus()[0]?.model ?? "unknown"}), Node.js ${process.versions.node}`;
+  const minutes = (process.uptime() / 60).toFixed(1);
+  return `All nodes and callers share ${machine}. Rounds: ${rounds} of ${seconds} s. The run took ${minutes} minutes.`;
 }
 
 process.exitCode = await runTool(parseFlags, USAGE, main);

@@ -1,0 +1,91 @@
+import { randomBytes } from "node:crypto";
+import { type Cluster, residentMiB, startHashicorp, startRxraft } from "../cluster.js";
+import { KEYS, timeOf } from "../load.js";
+import type { NodeOptions } from "../programs/applications.js";
+import type { Stage } from "../stage.js";
+import { BASELINE } from "../tools.js";
+import { COMPILED, inTurns, run, warmUp } from "../turns.js";
+
+const CALLERS = [{ callers: 1 }, { callers: 64 }, { callers: 1024 }];
+const MILLION = 1_000_000;
+
+/** The parts `dispatch`, `propose`, `secret` and `unisolated`. They share their turns, so each cluster starts once. */
+export async function library(stage: Stage): Promise<void> {
+  const { report, setting } = stage;
+  const wants = (...parts: string[]): boolean => parts.some((part) => setting.parts.includes(part));
+  const clusters: Cluster[] = [];
+  const enter = async (started: Promise<Cluster> | Cluster, share?: number): Promise<Cluster> => {
+    const cluster = await warmUp(stage, await started, share);
+    clusters.push(cluster);
+    return cluster;
+  };
+  const variant = (name: string, options: Partial<NodeOptions>): Promise<Cluster[]> =>
+    stage.optional(name, () =>
+      enter(startRxraft(stage, `\`dispatch\` with ${name}`, "dispatch", { options: () => options })),
+    );
+
+  const dispatch = wants("dispatch", "secret", "unisolated")
+    ? await startRxraft(stage, "`dispatch`", "dispatch")
+    : null;
+  const cold = dispatch && (await run(stage, dispatch, { callers: 64 }, 2 * setting.seconds, 0));
+  if (dispatch) await enter(dispatch);
+  const propose = wants("propose") ? await enter(startRxraft(stage, "`propose`", "propose")) : null;
+  const [secret] = wants("secret") ? await variant("`secret`", { secret: randomBytes(24).toString("hex") }) : [];
+  if (wants("unisolated")) await variant("`isolate: false`", { isolate: false });
+  const [peer] = wants("dispatch", "propose")
+    ? await stage.peer("hashicorp/raft with raft-wal", (name) => enter(startHashicorp(stage, name), COMPILED))
+    : [];
+  for (const call of (["dispatch", "propose"] as const).filter((each) => wants(each)))
+    await stage.otherBuilds((name, build) => enter(startRxraft(stage, `\`${call}\` of ${name}`, call, { build })));
+
+  const results = await inTurns(stage, clusters, CALLERS);
+  report.rates("three processes, 1 / 64 / 1,024 callers", results);
+  if (dispatch && cold) {
+    const ratios = results.ratios(dispatch, peer);
+    if (wants("dispatch"))
+      report.budget("`dispatch` over hashicorp/raft, 1 / 64 / 1,024 callers", ratios, { atLeast: [0.9, 1.8, 1.3] });
+    const share = cold.perSecond / (results.medians(dispatch)[1] ?? NaN);
+    report.figure(`\`dispatch\` in a cluster's first ${2 * setting.seconds} s over its warm rate, 64 callers`, [share]);
+  }
+  if (propose) {
+    const [rates, tails] = [results.ratios(propose, peer), results.ratios(propose, peer, "p99Ms")];
+    report.budget("`propose` over hashicorp/raft, 1 / 64 / 1,024 callers", rates, { atLeast: [1, 2, 1.5] });
+    report.budget("p99 of `propose` over hashicorp/raft's, 1,024 callers", tails.slice(2), { atMost: [1.2] });
+    report.budget("memory of three nodes after that load, MiB", [residentMiB(propose.members)], { atMost: [450] });
+  }
+  if (secret)
+    report.figure(
+      "rate with `secret` over without, 1 / 64 / 1,024 callers",
+      results.ratios(secret, dispatch ?? undefined),
+    );
+  if (peer)
+    report.figure("for comparison: memory of three loaded nodes of hashicorp/raft", [residentMiB(peer.members)], "MiB");
+}
+
+export async function largeCommands(stage: Stage): Promise<void> {
+  const workload = { callers: 16, valueBytes: 64 * 1024, keys: 100 };
+  const start = async (name: string, build: string): Promise<Cluster> => {
+    const cluster = await startRxraft(stage, name, "propose", { build });
+    await run(stage, cluster, workload, stage.setting.warmUpSeconds / 4, 0);
+    return cluster;
+  };
+  const own = await start("`propose`", stage.setting.build);
+  const baseline = await stage.peer(`release \`${BASELINE}\``, (name) => start(name, stage.tool(BASELINE)));
+  const results = await inTurns(stage, [own, ...baseline, ...(await stage.otherBuilds(start))], [workload]);
+  stage.report.rates("64 KiB commands, 16 callers", results);
+  const ratios = results.ratios(own, baseline[0]);
+  stage.report.budget(`64 KiB commands over release \`${BASELINE}\`, 16 callers`, ratios, { atLeast: [3] });
+}
+
+/** Snapshots of a large state are rare and long, so turns would miss them. This part writes each key once instead. */
+export async function manyKeys(stage: Stage): Promise<void> {
+  const { leader } = await (await startRxraft(stage, "`propose`", "propose")).roles();
+  const rate = async (count: number, keys: number): Promise<number> =>
+    (1000 * count) / (await timeOf(() => leader.ask("fill", { count, keys, callers: 1024 })));
+  await rate(MILLION / 4, KEYS); // warms up
+  const few = await rate(MILLION / 2, KEYS);
+  await rate(MILLION, MILLION); // creates the keys
+  const many = await rate(MILLION, MILLION);
+  stage.report.budget("`propose` with a million keys over 10,000, 1,024 callers", [many / few], { atLeast: [0.9] });
+  stage.report.figure("`propose` with 10,000 / a million keys, 1,024 callers", [few, many], "per second");
+}

@@ -1,0 +1,93 @@
+import type { Contestant, Results } from "./turns.js";
+
+/** Two runs differ by about this much, so a budget counts as met within it. */
+const TOLERANCE = 0.15;
+
+const TABLES = {
+  budgets: { title: "Budgets", header: ["workload", "measured", "budget", "verdict"] },
+  rates: { title: "Rates", header: ["workload", "system", "calls per second", "p99, ms", "first row / this row"] },
+  delays: {
+    title: "Slow disks and links",
+    header: [
+      "`dispatch` with",
+      "measured sync / round trip, ms",
+      "lone write on the leader / a follower, ms",
+      "over the least possible",
+      "1,024 callers, per second",
+    ],
+  },
+  alone: { title: "rxraft alone", header: ["what", "measured"] },
+} as const;
+
+type Table = keyof typeof TABLES;
+type Budget = { readonly atLeast: readonly number[] } | { readonly atMost: readonly number[] };
+
+/** Collects the rows of a run, and writes them as the Markdown of docs/benchmarks.md. */
+export class Report {
+  readonly #rows: Record<Table, string[][]> = { budgets: [], rates: [], delays: [], alone: [] };
+  readonly #notes: string[] = [];
+
+  /** @param show gets each row and note at once, in full. */
+  constructor(private readonly show: (text: string) => void) {}
+
+  /** @param measured one value for each limit; none if a peer is missing. */
+  budget(workload: string, measured: readonly number[], budget: Budget): void {
+    const isUpper = "atMost" in budget;
+    const limits = isUpper ? budget.atMost : budget.atLeast;
+    const verdicts = measured.map((value, at) => {
+      const share = value / (limits[at] ?? NaN);
+      return (isUpper ? share <= 1 + TOLERANCE : share >= 1 - TOLERANCE) ? "met" : "**missed**";
+    });
+    const verdict = (new Set(verdicts).size > 1 ? verdicts.join(" / ") : verdicts[0]) ?? "not measured";
+    this.row("budgets", workload, numbers(measured), `${isUpper ? "at most " : ""}${numbers(limits)}`, verdict);
+  }
+
+  /** Adds a row for each contestant. */
+  rates(workload: string, results: Results): void {
+    const [first] = results.contestants as [Contestant];
+    for (const each of results.contestants)
+      this.row(
+        "rates",
+        each === first ? workload : "",
+        each.name,
+        numbers(results.medians(each)),
+        numbers(results.medians(each, "p99Ms")),
+        each === first ? "" : numbers(results.ratios(first, each)),
+      );
+  }
+
+  figure(what: string, values: readonly number[], unit = ""): void {
+    this.row("alone", what, `${numbers(values)} ${unit}`.trim());
+  }
+
+  row(table: Table, ...cells: string[]): void {
+    this.#rows[table].push(cells);
+    this.show(lineOf(cells));
+  }
+
+  /** The Markdown has only the first line. */
+  note(text: string): void {
+    this.#notes.push(`- ${text.split("\n")[0] ?? ""}`);
+    this.show(text);
+  }
+
+  markdown(): string {
+    const tables = (Object.keys(TABLES) as Table[]).flatMap((table) => {
+      const [{ title, header }, rows] = [TABLES[table], this.#rows[table]];
+      const lines = [lineOf(header), `|${"---|".repeat(header.length)}`, ...rows.map(lineOf)];
+      return rows.length === 0 ? [] : [`## ${title}`, lines.join("\n")];
+    });
+    return [...(this.#notes.length === 0 ? [] : [this.#notes.join("\n")]), ...tables].join("\n\n");
+  }
+}
+
+function lineOf(cells: readonly string[]): string {
+  return `| ${cells.join(" | ")} |`;
+}
+
+/** `0.64 / 1.21 / 36,300`: three significant digits, and two decimals at most. */
+export function numbers(values: readonly number[]): string {
+  const textOf = (value: number): string =>
+    Number(value.toPrecision(3)).toLocaleString("en-US", { maximumFractionDigits: 2 });
+  return values.map(textOf).join(" / ") || "–";
+}

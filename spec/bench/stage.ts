@@ -1,0 +1,103 @@
+import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { resolve } from "node:path";
+import { pathToFileURL } from "node:url";
+import { findFree } from "../../lib/cli/cluster.js";
+import { messageOf } from "../../lib/cli/terminal.js";
+import { Program } from "./orders.js";
+import type { Report } from "./report.js";
+import { buildTool, type Tool } from "./tools.js";
+
+export interface Setting {
+  readonly parts: readonly string[];
+  /** The directory with the library's `index.js`. */
+  readonly build: string;
+  /** Directories with other builds, which take turns with this one. */
+  readonly against: readonly string[];
+  readonly hasPeers: boolean;
+  readonly rounds: number;
+  /** The length of one turn. Longer measurements are multiples of it. */
+  readonly seconds: number;
+  readonly warmUpSeconds: number;
+  readonly stateMegabytes: readonly number[];
+}
+
+/** What a part of the benchmark runs on. It owns the part's processes, ports and directories. */
+export class Stage {
+  readonly #programs: Pick<Program, "kill">[] = [];
+  readonly #ports = new Set<number>();
+  readonly #directory: string;
+  #isClosed = false;
+
+  constructor(
+    readonly setting: Setting,
+    readonly report: Report,
+    readonly progress: (text: string) => void,
+  ) {
+    // The system's temporary directory may be in memory, where a sync costs nothing.
+    mkdirSync(".rxraft", { recursive: true });
+    this.#directory = mkdtempSync(resolve(".rxraft/bench-"));
+  }
+
+  start<Orders>(file: string, args: readonly string[], env?: NodeJS.ProcessEnv): Program<Orders> {
+    if (this.#isClosed) throw new Error("the part has ended");
+    const program = new Program<Orders>(file, args, env);
+    this.#programs.push(program);
+    return program;
+  }
+
+  startNode<Orders>(script: string, args: readonly string[], env?: NodeJS.ProcessEnv): Program<Orders> {
+    // While a process waits for its turn, V8 would shrink its heap and drop compiled code. Under steady load it doesn't.
+    return this.start(process.execPath, ["--no-memory-reducer", script, ...args], env);
+  }
+
+  emptyDirectory(): string {
+    return mkdtempSync(`${this.#directory}/`);
+  }
+
+  /** Ports that are free, and that this stage has not given out before. */
+  async ports(count: number): Promise<number[]> {
+    for (;;) {
+      const ports = await findFree(count);
+      if (ports.some((port) => this.#ports.has(port))) continue;
+      for (const port of ports) this.#ports.add(port);
+      return ports;
+    }
+  }
+
+  tool(tool: Tool): string {
+    return buildTool(tool, () => this.progress(`building ${tool}`));
+  }
+
+  /** Starts something that the part can do without. If that fails, the report names it, and the list is empty. */
+  async optional<T>(name: string, start: () => Promise<T>): Promise<T[]> {
+    try {
+      return [await start()];
+    } catch (error) {
+      this.report.note(`Left out ${name}: ${messageOf(error)}`);
+      return [];
+    }
+  }
+
+  /** Like `optional`, for another system or release. */
+  async peer<T>(name: string, start: (name: string) => Promise<T>): Promise<T[]> {
+    return this.setting.hasPeers ? await this.optional(name, () => start(name)) : [];
+  }
+
+  /** Starts a contestant for each build of `--against`. */
+  async otherBuilds<T>(start: (name: string, build: string) => Promise<T>): Promise<T[]> {
+    const started: T[] = [];
+    for (const build of this.setting.against) started.push(await start(build, build));
+    return started;
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.all(this.#programs.map((program) => program.kill()));
+    rmSync(this.#directory, { recursive: true, force: true });
+  }
+}
+
+/** The form in which a program gets a build. */
+export function urlOf(build: string): string {
+  return `${pathToFileURL(resolve(build)).href}/`;
+}

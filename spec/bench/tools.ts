@@ -1,0 +1,76 @@
+import { spawnSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
+
+/** The release that the budget for large commands refers to. */
+export const BASELINE = "14a46ae";
+
+interface Recipe {
+  /** Folders of spec/bench. A change in them causes a new build. */
+  readonly sources: readonly string[];
+  /** Runs in an empty folder, and leaves `program` there. */
+  readonly script: string;
+}
+
+const go = (module: string, path: string): Recipe => ({
+  sources: ["peers/load", `peers/${module}`],
+  script: `go build -C "$BENCH/peers/${module}" -trimpath -o "$PWD/program" ${path}`,
+});
+
+/** How to build each peer from its usual packages, and the two programs that slow down disks and links. */
+const RECIPES = {
+  "hashicorp/raft": go("hashicorp", "."),
+  "etcd/raft": go("etcd", "./raft"),
+  "etcd's client": go("etcd", "./client"),
+  etcd: {
+    sources: [],
+    script: "apt-get download etcd-server; dpkg -x etcd-server_*.deb deb; mv deb/usr/bin/etcd program; rm -r *deb",
+  },
+  openraft: {
+    sources: ["peers/openraft"],
+    script: `cp -R "$BENCH/peers/openraft/." .; cargo build --release --target-dir ../target
+      cp ../target/release/bench-openraft program`,
+  },
+  [BASELINE]: {
+    sources: [],
+    script: `git -C "$BENCH/../.." archive --output "$PWD/release.tar" ${BASELINE}; tar -xf release.tar
+      npm ci --silent --no-audit --no-fund --prefer-offline --ignore-scripts; npm run --silent build; ln -s dist program`,
+  },
+  "slow disk": { sources: ["delays"], script: 'cc -O2 -shared -fPIC -o program "$BENCH/delays/slow-disk.c" -ldl' },
+  "slow link": { sources: ["delays"], script: 'cc -O2 -pthread -o program "$BENCH/delays/slow-link.c"' },
+} satisfies Record<string, Recipe>;
+
+export type Tool = keyof typeof RECIPES;
+
+/**
+ * Returns the path of a tool, which it builds in `.build/peers` unless it is there already.
+ * @throws {Error} with the end of the build's output.
+ */
+export function buildTool(tool: Tool, onBuild: () => void): string {
+  const recipe: Recipe = RECIPES[tool];
+  const bench = resolve("spec/bench");
+  const folder = resolve(".build/peers", tool.replaceAll(/\W+/g, "-"));
+  const [program, stamp] = [join(folder, "program"), join(folder, "built-from")];
+  const digest = digestOf(recipe, bench);
+  if (existsSync(stamp) && readFileSync(stamp, "utf8") === digest) return program;
+
+  onBuild();
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder, { recursive: true });
+  const env = { ...process.env, BENCH: bench };
+  const { status, stderr, error } = spawnSync("sh", ["-ec", recipe.script], { cwd: folder, env, encoding: "utf8" });
+  if (status !== 0) throw new Error(`can't build ${tool}: ${error?.message ?? stderr.trim().slice(-1000)}`);
+  writeFileSync(stamp, digest);
+  return program;
+}
+
+function digestOf({ sources, script }: Recipe, bench: string): string {
+  const hash = createHash("sha256").update(script);
+  for (const source of sources) {
+    const names = readdirSync(join(bench, source), { recursive: true, encoding: "utf8" }).sort();
+    for (const path of names.map((name) => join(bench, source, name)))
+      if (statSync(path).isFile()) hash.update(readFileSync(path));
+  }
+  return hash.digest("hex");
+}
