@@ -34,7 +34,7 @@ export async function delays(stage: Stage): Promise<void> {
   await warmUp(stage, { name: "a follower", load: (order) => cluster.load({ ...order, isOnFollower: true }) }, 0.4);
 
   const workloads = [{ callers: 1 }, { callers: 1, isOnFollower: true }, { callers: 1024 }];
-  const turns = { rounds: Math.ceil(stage.setting.rounds / 2), seconds: stage.setting.seconds };
+  const turns = { rounds: Math.min(stage.setting.rounds, 2), seconds: stage.setting.seconds };
   for (const { name, syncMs, linkMs } of CONDITIONS) {
     disks.set(syncMs);
     links.set(linkMs);
@@ -54,7 +54,7 @@ export async function delays(stage: Stage): Promise<void> {
   }
 }
 
-/** A follower's caller writes while something stalls. None of these stalls may cost an election. */
+/** A follower's caller writes while something stalls. Only a leader whose own disk stalls may go: it hands over. */
 export async function stalls(stage: Stage): Promise<void> {
   const disks = IDS.map(() => new Delay(stage));
   const cluster = await startRxraft(stage, "`dispatch`", "dispatch", {
