@@ -2,10 +2,9 @@ import dns from "node:dns";
 import net, { isIP, type LookupFunction } from "node:net";
 import { firstValueFrom, map, take, toArray } from "rxjs";
 import type { PeerMessage } from "../../lib/base/ports.js";
-import { wirePacker } from "../../lib/codec/index.js";
 import { appendOf, sampleMessages } from "../../lib/testing/transport-suite.js";
 import { TcpTransport } from "../../lib/transport/tcp.js";
-import { WireEncoder } from "../../lib/transport/wire.js";
+import { WireEncoder } from "../../lib/transport/wire-encoder.js";
 import { defined } from "../support/defined.js";
 import { TcpProxy } from "../support/tcp-proxy.js";
 import { first, heartbeat, RawServer } from "../transport/tcp/raw-peer.js";
@@ -44,7 +43,7 @@ describe("S108 heartbeats overtake bulk data", () => {
       appendOf([{ index: at + 1, term: 1, kind: "command", payload: data(bytes) }]),
     );
   const bytesOf = (messages: PeerMessage[]): Buffer =>
-    Buffer.concat(messages.flatMap((message) => new WireEncoder(wirePacker(), 0).encode(message)));
+    Buffer.concat(messages.flatMap((message) => new WireEncoder(0).encode(message)));
   const chunk = defined(sampleMessages().find((message) => message.type === "installSnapshot"));
   const reply = defined(sampleMessages().find((message) => message.type === "forwardReply"));
 
