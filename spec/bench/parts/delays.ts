@@ -110,8 +110,12 @@ async function roundTripMs(from: number, to: number): Promise<number> {
   const server = createServer({ noDelay: true }, (socket) => socket.pipe(socket)).listen(to, "127.0.0.1");
   await once(server, "listening");
   const socket = connect({ host: "127.0.0.1", port: from, noDelay: true });
+  const echo = (): Promise<unknown> => {
+    socket.write("?");
+    return once(socket, "data");
+  };
   try {
-    return await medianOf(21, () => timeOf(() => Promise.all([once(socket, "data"), socket.write("?")])));
+    return await medianOf(21, () => timeOf(echo));
   } finally {
     socket.end();
     server.close();

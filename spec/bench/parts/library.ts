@@ -79,10 +79,9 @@ export async function largeCommands(stage: Stage): Promise<void> {
 
 /** Snapshots of a large state are rare and long, so turns would miss them. This part writes each key once instead. */
 export async function manyKeys(stage: Stage): Promise<void> {
-  const { leader } = await (await startRxraft(stage, "`propose`", "propose")).roles();
+  const { leader } = await (await warmUp(stage, await startRxraft(stage, "`propose`", "propose"))).roles();
   const rate = async (count: number, keys: number): Promise<number> =>
     (1000 * count) / (await timeOf(() => leader.ask("fill", { count, keys, callers: 1024 })));
-  await rate(MILLION / 4, KEYS); // warms up
   const few = await rate(MILLION / 2, KEYS);
   await rate(MILLION, MILLION); // creates the keys
   const many = await rate(MILLION, MILLION);

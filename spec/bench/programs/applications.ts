@@ -72,7 +72,9 @@ export function tableFrom(firstId: number): unknown {
   return Array.from({ length: RECORDS }, (_, i) => ({ id: firstId + i, text: `${firstId + i}`.padEnd(84, ".") }));
 }
 
-function mapMachine(codec: Library.Codec<[string, Uint8Array][]>): Library.StateMachine<Put<Uint8Array>, undefined, undefined, number> {
+function mapMachine(
+  codec: Library.Codec<[string, Uint8Array][]>,
+): Library.StateMachine<Put<Uint8Array>, undefined, undefined, number> {
   const map = new Map<string, Uint8Array>();
   async function* chunksOf(pairs: [string, Uint8Array][]): AsyncGenerator<Uint8Array> {
     for (let at = 0; at < pairs.length; at += PAIRS_PER_CHUNK) {

@@ -62,7 +62,7 @@ const ORDERS = {
   },
 
   async snapshot() {
-    await node.compactLog((await node.takeSnapshot()).last.index);
+    node.compactLog((await node.takeSnapshot()).last.index);
   },
   async catchUp() {
     for (;;) {
