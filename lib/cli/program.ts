@@ -162,7 +162,7 @@ function serveCommand(): Command {
     .option("--http-key <file>", "PEM file with the private key of --http-cert")
     .option(
       "--tokens <file>",
-      "file with a line `<read|write|admin> <token>` for each client (default: clients on loopback may do everything, other clients get only health and metrics)",
+      "file with a line `<read|write|admin> <token> [name=<name for the log>]` for each client (default: clients on loopback may do everything, other clients get only health and metrics)",
     )
     .option(
       "--allowed-hosts <name,…>",
@@ -193,6 +193,11 @@ function serveCommand(): Command {
       "--keep-entries <count>",
       "after a snapshot, keep this many of the log entries that it covers, for followers that lag (default: 10000, or --snapshot-entries if that is smaller)",
       integer(0, 1_000_000_000),
+    )
+    .option(
+      "--quota-mib <MiB>",
+      "refuse puts that would make the store larger; keys and values count, and 512 bytes for each key (default: an eighth of the memory, at most a quarter of the heap)",
+      integer(1, 100_000_000),
     )
     .option(
       "--event-buffer <count>",

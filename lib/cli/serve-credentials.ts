@@ -1,7 +1,8 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFile, stat } from "node:fs/promises";
 import { createSecureContext } from "node:tls";
-import { type AccessRole, type Authorize, bearerTokens, ROLES, TOKEN_PATTERN, TOKEN_RULE } from "../ops/access.js";
+import { type AccessRole, type Authorize, bearerTokens, hashOf, ROLES, TOKEN_PATTERN, TOKEN_RULE, tokenHashOf } from "../ops/access.js";
+import type { OpsRequest } from "../ops/exchange.js";
 import type { KeyPair } from "../server/http.js";
 import { checkNodeTls, type TlsOptions } from "../transport/tcp/tls.js";
 import type { Log } from "./serve-log.js";
@@ -19,8 +20,11 @@ const EXPIRY_WARNING_MS = 30 * 24 * HOUR_MS;
 export type Credentials = Readonly<{
   nodeTls: Credential<TlsOptions> | null;
   httpTls: Credential<KeyPair> | null;
-  tokens: Credential<Authorize> | null;
+  tokens: Credential<Tokens> | null;
 }>;
+
+/** Returns the role of a request's token. `nameOf` returns its name, or null if the token is unknown or has none. */
+type Tokens = Authorize & { readonly nameOf: (request: OpsRequest) => string | null };
 
 /** @throws {CliError} when an option is missing, or a file can't be read or is wrong. */
 export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Credentials> {
@@ -166,8 +170,12 @@ function certificatesIn(pem: string): X509Certificate[] {
   return blocks.map((block) => new X509Certificate(block));
 }
 
-/** Parses lines of the form `<role> <token>  # comment`. Errors never quote a line, to avoid leaking a token. */
-function parseTokens(text: string): Authorize {
+/**
+ * Parses lines of the form `<role> <token> name=<name>  # comment`; the name is optional. Errors never quote a line, to
+ * avoid leaking a token. Without `name=`, a second token on a line would pass for a name, and end up in the log.
+ */
+function parseTokens(text: string): Tokens {
+  const names = new Map<string, string>();
   const tokens: Record<AccessRole, string[]> = { read: [], write: [], admin: [] };
   for (const [index, line] of text.split("\n").entries()) {
     const [name, token = "", ...rest] = line
@@ -176,10 +184,15 @@ function parseTokens(text: string): Authorize {
       .split(/\s+/);
     if (name === "") continue;
     const role = ROLES.find((each) => each === name);
-    if (role === undefined || rest.length > 0)
-      throw new Error(`line ${index + 1} is wrong; write a role (${ROLES.join(", ")}), a space and a token`);
+    const client = /^name=(\S{1,64})$/.exec(rest.join(" "))?.[1];
+    if (role === undefined || (rest.length > 0 && client === undefined))
+      throw new Error(
+        `line ${index + 1} is wrong; write a role (${ROLES.join(", ")}), a space and a token, and optionally name=<up to 64 characters without spaces>`,
+      );
     if (!TOKEN_PATTERN.test(token)) throw new Error(`the token in line ${index + 1} is wrong; use ${TOKEN_RULE}`);
     tokens[role].push(token);
+    if (client !== undefined) names.set(hashOf(token), client);
   }
-  return bearerTokens(tokens);
+  const nameOf: Tokens["nameOf"] = (request) => names.get(tokenHashOf(request) ?? "") ?? null;
+  return Object.assign(bearerTokens(tokens), { nameOf });
 }

@@ -1,13 +1,15 @@
 import { existsSync, readFileSync } from "node:fs";
-import { exhaustMap, merge, NEVER, type Observable, Subscription, timer } from "rxjs";
+import { exhaustMap, merge, NEVER, type Observable, Subject, Subscription, timer } from "rxjs";
 import { ConfigError } from "../base/errors.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../engine/options.js";
+import type { AccessRecord } from "../ops/access-trace.js";
 import { HTTP_LABEL } from "../ops/member-report.js";
 import { isHostPattern } from "../ops/access.js";
 import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions, isLoopback } from "../server/http.js";
 import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
 import { type Address, addressText, endpointUrl, parseAddress, type Peer } from "./addresses.js";
+import { accessLines } from "./serve-access-log.js";
 import { type Credentials, loadCredentials } from "./serve-credentials.js";
 import type { Log, LogFormat } from "./serve-log.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
@@ -43,6 +45,7 @@ export interface ServeFlags {
   readonly eventBuffer?: number;
   readonly snapshotEntries?: number;
   readonly keepEntries?: number;
+  readonly quotaMib?: number;
   /** How long a shutdown may take. */
   readonly stopTimeoutMs: number;
   readonly logFormat?: LogFormat;
@@ -74,13 +77,20 @@ export async function serve(
   const lifetime = new Subscription();
   let fail: (error: unknown) => void = () => undefined;
   const failed = new Promise<{ error: unknown }>((resolve) => (fail = (error) => resolve({ error })));
-  const server = await open(flags, listen, credentials, log, (node) =>
+  const accesses = new Subject<AccessRecord>();
+  lifetime.add(
+    accessLines(accesses, (request) => credentials.tokens?.value.nameOf(request) ?? null).subscribe(
+      ({ level, message, fields }) => log[level](message, fields),
+    ),
+  );
+  const server = await open(flags, listen, credentials, log, accesses, (node) =>
     lifetime.add(node.events.subscribe({ next: (event) => log.event(event), error: fail })),
   );
   const http = addressText(server.http);
   const node = flags.id;
   const scheme = credentials.httpTls === null ? "http" : "https";
-  log.info("serving", { node, http: `${scheme}://${http}`, raft: listen, data: flags.data, pid: process.pid });
+  const quotaBytes = server.service.quota?.bytes;
+  log.info("serving", { node, http: `${scheme}://${http}`, raft: listen, data: flags.data, quotaBytes, pid: process.pid });
   if (!isLoopback(server.http.host)) warnOfAccess(credentials, log);
   const refresh = async (): Promise<void> => {
     for (const credential of Object.values(credentials)) await credential?.refresh(Date.now());
@@ -92,7 +102,10 @@ export async function serve(
   const reason = typeof end === "string" ? end : `the node failed: ${messageOf(end.error)}`;
   if (typeof end !== "string") onFailure();
   log.info("stopping", { node, reason });
-  await server.stop().finally(() => lifetime.unsubscribe());
+  await server.stop().finally(() => {
+    accesses.complete(); // logs how many requests got no line of their own
+    lifetime.unsubscribe();
+  });
   log.info("stopped", { node });
   return typeof end === "string" ? EXIT.ok : EXIT.failed;
 }
@@ -114,6 +127,7 @@ async function open(
   listen: string,
   credentials: Credentials,
   log: Log,
+  accesses: Subject<AccessRecord>,
   onCreated: (node: KvNode) => void,
 ): Promise<KvServer> {
   const { id, clusterId, peers, http, data, electionTimeoutMs, electionTimeoutMaxMs } = flags;
@@ -130,12 +144,14 @@ async function open(
     ...(flags.founding === undefined ? {} : { founding: flags.founding }),
     ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),
     ...(electionTimeoutMaxMs === undefined ? {} : { electionTimeoutMaxMs }),
+    ...(flags.quotaMib === undefined ? {} : { quotaBytes: flags.quotaMib * 2 ** 20 }),
     ...snapshotPolicyOf(flags),
     ...(nodeTls === null ? {} : { tls: () => nodeTls.value }),
   };
   try {
     return await openKvServer(options, {
       ...httpOptionsOf(flags, listen, credentials),
+      onAccess: (record) => accesses.next(record),
       onError: (error) =>
         log.error("a request failed", {
           error: error instanceof Error ? (error.stack ?? error.message) : String(error),

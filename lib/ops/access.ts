@@ -1,4 +1,4 @@
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import { isIP } from "node:net";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
@@ -42,9 +42,7 @@ export function bearerTokens(
   tokens: Readonly<Partial<Record<AccessRole, string | readonly string[] | undefined>>>,
 ): (request: Pick<OpsRequest, "headers">) => AccessRole | null {
   refuseUnknownOptions(tokens, ROLES, "tokens");
-  // The keys are hashes, so the duration of a lookup reveals nothing about the tokens.
   const roles = new Map<string, AccessRole>();
-  const hashOf = (token: string): string => createHash("sha256").update(token).digest("base64");
   const problems: ConfigProblem[] = [];
   for (const role of ROLES) {
     const refuse = (allowed: string): void =>
@@ -56,10 +54,18 @@ export function bearerTokens(
     }
   }
   if (problems.length > 0) throw new ConfigError(problems);
-  return ({ headers }) => {
-    const token = /^Bearer +(\S+)$/i.exec(headers.authorization ?? "")?.[1];
-    return token === undefined ? null : (roles.get(hashOf(token)) ?? null);
-  };
+  return (request) => roles.get(tokenHashOf(request) ?? "") ?? null;
+}
+
+/** The hash of the request's bearer token; null if it has none. */
+export function tokenHashOf({ headers }: Pick<OpsRequest, "headers">): string | null {
+  const token = /^Bearer +(\S+)$/i.exec(headers.authorization ?? "")?.[1];
+  return token === undefined ? null : hashOf(token);
+}
+
+/** Tables of tokens have hashes as keys, so that the duration of a lookup reveals nothing about the tokens. */
+export function hashOf(token: string): string {
+  return hash("sha256", token, "base64");
 }
 
 /** True for a valid entry of `allowedHosts`. */

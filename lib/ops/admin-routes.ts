@@ -152,9 +152,9 @@ function requireApplied(node: OpsNode): void {
 function command(run: (body: Fields, exchange: Exchange, service: OpsService) => Promise<void> | void): Handler {
   return (exchange, service) => {
     const { admission, limits, node } = service;
-    return admission.admit(exchange.declaredLength(limits.maxAdminBodyBytes), async () => {
+    return admission.admit(exchange.declaredLength(limits.maxAdminBodyBytes), async (growTo) => {
       paramsOf(exchange.query, []);
-      const body = parseBody(await exchange.readBody(limits.maxAdminBodyBytes, limits.bodyTimeoutMs));
+      const body = parseBody(await exchange.readBody(limits.maxAdminBodyBytes, limits.bodyTimeoutMs, growTo));
       try {
         await run(body, exchange, service);
       } catch (error) {
@@ -333,6 +333,8 @@ function isFields(value: unknown): value is Fields {
 }
 
 function show(value: unknown): string {
-  const text = JSON.stringify(value) ?? "nothing";
+  // No more values than this can be seen, and a deeply nested body would overflow the stack.
+  let values = 60;
+  const text = JSON.stringify(value, (_, each: unknown) => (values-- > 0 ? each : null)) ?? "nothing";
   return text.length > 60 ? `${text.slice(0, 57)}…` : text;
 }

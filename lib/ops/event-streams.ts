@@ -22,6 +22,7 @@ import type { EventType } from "../core/events.js";
 import type { StreamItem } from "../events/buffer.js";
 import { recent, type RecentEvents } from "../events/recent.js";
 import { isEventType } from "../events/text.js";
+import { tokenHashOf } from "./access.js";
 import { badParameter, choiceParam, type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService } from "./handler.js";
 
@@ -55,7 +56,8 @@ export class EventStreams {
    * is connected. The subscription closes when the node's events end, or after `end()`.
    */
   readonly #recording: Subscription;
-  readonly #open = new Set<ServerResponse>();
+  /** The open streams, oldest first, each with its client: the hash of a token, or else an IP address. */
+  readonly #open = new Map<ServerResponse, string>();
   readonly #nodeId: string;
   readonly #runId: string;
   #endsWithServer = true;
@@ -100,12 +102,13 @@ export class EventStreams {
       throw badParameter("metrics=true needs all kinds of event; remove the parameter type");
     const lastEventId = exchange.header("last-event-id") ?? "";
     let position = this.#positionOf(lastEventId, since);
-    if (this.#open.size >= maxEventStreams)
+    const client = tokenHashOf(incoming) ?? incoming.socket.remoteAddress ?? "";
+    if (this.#open.size >= maxEventStreams && !this.#makeRoomFor(client))
       throw new HttpProblem(503, "overloaded", `${maxEventStreams} event streams are already open; retry later`, {
         "Retry-After": "5",
       });
 
-    this.#open.add(outgoing);
+    this.#open.set(outgoing, client);
     outgoing.on("close", () => this.#open.delete(outgoing));
     outgoing.shouldKeepAlive = false;
     outgoing.socket?.setTimeout(heartbeatMs + streamStallMs); // disconnects a client that stops reading
@@ -154,6 +157,24 @@ export class EventStreams {
           if (!(error instanceof HttpProblem)) onError(error);
         },
       });
+  }
+
+  /**
+   * Ends a stream of the client that has the most, if that makes the shares more equal. So one client may use all
+   * streams, but can't keep others out. Returns false if no stream was ended.
+   */
+  #makeRoomFor(client: string): boolean {
+    const shares = new Map<string, number>();
+    let largest = { share: 0, stream: null as ServerResponse | null };
+    for (const [stream, owner] of this.#open) {
+      const share = (shares.get(owner) ?? 0) + 1;
+      shares.set(owner, share);
+      if (share > largest.share) largest = { share, stream };
+    }
+    if (largest.stream === null || largest.share <= (shares.get(client) ?? 0) + 1) return false;
+    this.#open.delete(largest.stream);
+    largest.stream.destroy();
+    return true;
   }
 
   /**

@@ -109,27 +109,28 @@ export class Exchange {
   }
 
   /**
-   * Returns the length of the body from the Content-Length header, or `maxBytes` when the request has no such header.
+   * Returns the length of the body from the Content-Length header, or 0 when the request has no such header.
    * @throws {HttpProblem} 413 when the length is above `maxBytes`.
    */
   declaredLength(maxBytes: number): number {
-    const length = Number(this.incoming.headers["content-length"] ?? maxBytes);
+    const length = Number(this.incoming.headers["content-length"] ?? 0);
     if (length > maxBytes) throw tooLarge(maxBytes);
     return length;
   }
 
   /**
    * Reads the request body.
+   * @param growTo called with the number of bytes that have arrived. If it throws, reading ends with that error.
    * @throws {HttpProblem} 413 as soon as more than `maxBytes` have arrived, 408 when the body is not complete after
    *   `timeoutMs`, 400 when the client closes the connection before the end of the body.
    */
-  async readBody(maxBytes: number, timeoutMs: number): Promise<Uint8Array> {
+  async readBody(maxBytes: number, timeoutMs: number, growTo: (bytes: number) => void): Promise<Uint8Array> {
     const { incoming } = this;
-    if (incoming.readableEnded) return this.#parsedBody(maxBytes);
-    if (incoming.complete && !incoming.destroyed) {
-      // Most bodies arrive together with their headers, and need neither listeners nor a timer.
-      const body = (incoming.read() as Buffer | null) ?? Buffer.alloc(0);
+    // Most bodies arrive together with their headers, and need neither listeners nor a timer.
+    if (incoming.readableEnded || (incoming.complete && !incoming.destroyed)) {
+      const body = incoming.readableEnded ? this.#parsedBody() : ((incoming.read() as Buffer | null) ?? Buffer.alloc(0));
       if (body.length > maxBytes) throw tooLarge(maxBytes);
+      growTo(body.length);
       return body;
     }
     return new Promise((resolve, reject) => {
@@ -137,8 +138,13 @@ export class Exchange {
       let bytes = 0;
       const onData = (chunk: Buffer): void => {
         bytes += chunk.length;
-        if (bytes > maxBytes) fail(tooLarge(maxBytes));
-        else chunks.push(chunk);
+        if (bytes > maxBytes) return fail(tooLarge(maxBytes));
+        try {
+          growTo(bytes);
+          chunks.push(chunk);
+        } catch (error) {
+          fail(problemOf(error));
+        }
       };
       const onEnd = (): void => {
         stopListening();
@@ -169,7 +175,7 @@ export class Exchange {
   }
 
   /** If a framework has already parsed the body, serializes it again, so that all bodies go through the same checks. */
-  #parsedBody(maxBytes: number): Uint8Array {
+  #parsedBody(): Uint8Array {
     if (!this.incoming.readableDidRead) return Buffer.alloc(0);
     const { body } = this.request;
     if (body === undefined)
@@ -180,9 +186,12 @@ export class Exchange {
     const type = this.header("content-type") ?? "unknown";
     if (!isRaw && !/json/i.test(type))
       throw new HttpProblem(415, "unsupported_type", `the Content-Type is ${type}; send application/json`);
-    const bytes = Buffer.from(isRaw ? body : JSON.stringify(body));
-    if (bytes.length > maxBytes) throw tooLarge(maxBytes);
-    return bytes;
+    try {
+      return Buffer.from(isRaw ? body : JSON.stringify(body));
+    } catch (error) {
+      // `JSON.parse` takes any depth, but `JSON.stringify` runs out of stack.
+      throw error instanceof RangeError ? new HttpProblem(400, "bad_request", "the body is nested too deeply") : error;
+    }
   }
 }
 

@@ -1,8 +1,10 @@
 import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
 import { ConfigError, textOf } from "../base/errors.js";
 import type { RaftNode } from "../node/raft-node.js";
+import type { Reading } from "../telemetry/instruments.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
 import { Access, type AccessRole, type Authorize, isHostPattern } from "./access.js";
+import { type AccessRecord, AccessTrace } from "./access-trace.js";
 import { ADMIN_ROUTES } from "./admin-routes.js";
 import { Connections } from "./connections.js";
 import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
@@ -37,6 +39,11 @@ export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   readonly limits?: Partial<OpsLimits>;
   /** Called with every unexpected error. The client gets status 500 without the reason. Default: a process warning. */
   readonly onError?: (error: unknown) => void;
+  /**
+   * Called for each request that gets status 401 or 403, and before each request that needs the role `admin`, such as a
+   * backup. Anybody can cause denials, so limit the rate at which you log them. Exceptions go to `onError`.
+   */
+  readonly onAccess?: (record: AccessRecord<Request>) => void;
 }
 
 /** The source of the text of `/metrics`. */
@@ -72,7 +79,7 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
 ): OpsHandler<Request> {
   checkOptions(node, options);
   const limits = resolveLimits(DEFAULT_OPS_LIMITS, options.limits);
-  // The cast is safe: `authorize` is only called with the `Request` objects that are passed to the handler below.
+  // The cast is safe: the callbacks are only called with the `Request` objects that are passed to the handler below.
   const service = new OpsService(nodeOf(node, "takeSnapshot"), limits, options as OpsOptions);
   return Object.assign((request: Request, response: OpsResponse) => service.serve(request, response), {
     close: () => service.close(),
@@ -80,7 +87,7 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
 }
 
 function checkOptions(node: NodeOrStore<OpsNode>, options: unknown): void {
-  const problems = unknownOptions(options, ["authorize", "allowedHosts", "basePath", "registry", "limits", "onError"]);
+  const problems = unknownOptions(options, ["authorize", "allowedHosts", "basePath", "registry", "limits", "onError", "onAccess"]);
   collectProblems(problems, () => nodeOf(node, "takeSnapshot"));
   const check = (option: keyof OpsOptions, allowed: string, isAllowed: (value: unknown) => boolean): void => {
     const value = (options as OpsOptions | null)?.[option];
@@ -95,6 +102,7 @@ function checkOptions(node: NodeOrStore<OpsNode>, options: unknown): void {
       allowed: "a function, such as bearerTokens({ admin: token })",
     });
   check("onError", "a function", isFunction);
+  check("onAccess", "a function", isFunction);
   check(
     "allowedHosts",
     "a list of host names without ports",
@@ -178,6 +186,7 @@ export class OpsService {
   readonly readiness: Readiness;
   readonly registry: MetricsRegistry;
   readonly onError: (error: unknown) => void;
+  readonly #trace: AccessTrace;
   readonly #dashboard = new Dashboard();
   readonly #basePath: string;
   readonly #closed = new AbortController();
@@ -185,17 +194,22 @@ export class OpsService {
   constructor(
     readonly node: OpsNode,
     readonly limits: OpsLimits,
-    { authorize, allowedHosts = [], basePath = "", registry, onError = warn }: Omit<OpsOptions, "limits">,
+    { authorize, allowedHosts = [], basePath = "", registry, onError = warn, onAccess }: Omit<OpsOptions, "limits">,
     moreRoutes: Routes = {},
+    moreReadings: readonly Reading[] = [],
   ) {
     this.routes = { ...moreRoutes, ...ROUTES };
     this.access = new Access(node, authorize, allowedHosts);
     this.connections = new Connections(limits.maxUnreadBytes);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
     this.readiness = new Readiness(node, limits.readyTimeoutMs);
-    this.registry = registry ?? this.#ownRegistry(authorize !== undefined);
     // A failing `onError` must not end the application, whether it throws or rejects.
     this.onError = (error) => void new Promise((resolve) => resolve(onError(error))).catch(warn);
+    this.#trace = new AccessTrace(
+      Object.keys(ADMIN_ROUTES),
+      (record) => void new Promise((resolve) => resolve(onAccess?.(record))).catch(this.onError),
+    );
+    this.registry = registry ?? this.#ownRegistry(authorize !== undefined, [...this.#trace.readings, ...moreReadings]);
     this.eventStreams = authorize === undefined ? null : new EventStreams(this);
     this.#basePath = basePath.replace(/\/$/, "");
   }
@@ -220,30 +234,34 @@ export class OpsService {
    * histograms subscribe at once. If not, they subscribe at the first request for `/metrics`, so that the cost is paid
    * only if the metrics are used.
    */
-  #ownRegistry(keepsEvents: boolean): MetricsRegistry {
-    const start = (): (() => string) => metricsText(this.node, this.#closed.signal);
+  #ownRegistry(keepsEvents: boolean, readings: readonly Reading[]): MetricsRegistry {
+    const start = (): (() => string) => metricsText(this.node, this.#closed.signal, readings);
     let write = keepsEvents ? start() : null;
     return { contentType: METRICS_CONTENT_TYPE, metrics: () => (write ??= start())() };
   }
 
   async #answer(exchange: Exchange): Promise<void> {
     const { incoming, outgoing, isRead } = exchange;
+    const route = routeOf(exchange.path);
     try {
       if ((incoming.url ?? "").length > this.limits.maxUrlBytes)
         throw new HttpProblem(414, "uri_too_long", `path and query are longer than ${this.limits.maxUrlBytes} bytes`);
       if (this.access.shareWithMembers(exchange)) return;
       if (isRead && exchange.path === "/" && exchange.header("accept")?.includes("text/html") === true)
         return this.#sendDashboard(exchange);
-      const resource = this.#resourceAt(exchange.path);
+      const resource = this.#resourceAt(route, exchange.path);
       const handler = handlerOf(resource, exchange);
       const needed = isRead ? "read" : (resource.changedBy ?? "admin");
       const role = resource.isPublic === true ? null : await this.access.require(needed, exchange);
       // Keeps a foreign page from loading the response as a script or an image.
       if (isRead) exchange.set("Cross-Origin-Resource-Policy", "same-origin");
       // The application may have responded while `authorize` ran, for example after a timeout of its own.
-      if (!exchange.gone.aborted && !outgoing.headersSent) await handler(exchange, this, role);
+      if (exchange.gone.aborted || outgoing.headersSent) return;
+      if (needed === "admin") this.#trace.granted(route, exchange.request);
+      await handler(exchange, this, role);
     } catch (error) {
       const problem = problemOf(error);
+      this.#trace.refused(route, exchange.request, problem);
       exchange.refuse(problem);
       // After the client has closed the connection, errors are expected.
       if (problem.status === 500 && !exchange.gone.aborted) this.onError(error);
@@ -260,9 +278,7 @@ export class OpsService {
   }
 
   /** @throws {HttpProblem} 404 */
-  #resourceAt(path: string): Resource {
-    const slash = path.indexOf("/", 1);
-    const route = slash > 0 && slash < path.length - 1 ? `${path.slice(0, slash)}/<key>` : path;
+  #resourceAt(route: string, path: string): Resource {
     const resource = Object.hasOwn(this.routes, route) ? this.routes[route] : undefined;
     if (resource !== undefined) return resource;
     const lastSlash = path.lastIndexOf("/");
@@ -272,6 +288,12 @@ export class OpsService {
         : `GET ${this.#basePath}/ lists the resources`;
     throw new HttpProblem(404, "no_such_resource", `there is no resource ${path}; ${advice}`);
   }
+}
+
+/** The name that a path would have in `Routes`. */
+function routeOf(path: string): string {
+  const slash = path.indexOf("/", 1);
+  return slash > 0 && slash < path.length - 1 ? `${path.slice(0, slash)}/<key>` : path;
 }
 
 /** @throws {HttpProblem} 405 */

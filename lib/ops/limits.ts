@@ -12,7 +12,10 @@ export interface OpsLimits {
   readonly maxInFlight: number;
   /** The maximum total size of the request bodies in memory. Default 64 MiB. */
   readonly maxBufferedBytes: number;
-  /** The maximum number of open event streams. Default 32. */
+  /**
+   * The maximum number of open event streams. At the limit, the client with the most streams loses one to a client with
+   * fewer. Default 32.
+   */
   readonly maxEventStreams: number;
   /** How many past events are kept for clients that lag or reconnect. Default 16384. */
   readonly maxBufferedEvents: number;
@@ -101,24 +104,31 @@ export class AdmissionControl {
   }
 
   /**
-   * Handles a request whose body needs up to `bytes` of memory.
+   * Handles a request whose body is known to need `bytes` of memory. If the body turns out longer, `handle` calls
+   * `growTo`, which throws at the limit too.
    * @throws {HttpProblem} 503 when a limit is reached. `handle` is not called then.
    */
-  async admit<T>(bytes: number, handle: () => Promise<T>): Promise<T> {
+  async admit<T>(bytes: number, handle: (growTo: (bytes: number) => void) => Promise<T>): Promise<T> {
     if (this.#requests >= this.maxRequests) throw overloaded(`${this.maxRequests} requests are already in progress`);
-    if (this.#bytes + bytes > this.maxBytes)
-      throw overloaded(`the request bodies in memory would exceed the limit of ${this.maxBytes} bytes`);
+    let reserved = 0;
+    const growTo = (needed: number): void => {
+      if (needed <= reserved) return;
+      if (this.#bytes + needed - reserved > this.maxBytes)
+        throw overloaded(`the request bodies in memory would exceed the limit of ${this.maxBytes} bytes`);
+      this.#bytes += needed - reserved;
+      reserved = needed;
+    };
+    growTo(bytes);
     this.#requests += 1;
-    this.#bytes += bytes;
     try {
-      return await handle();
+      return await handle(growTo);
     } finally {
       this.#requests -= 1;
-      this.#bytes -= bytes;
+      this.#bytes -= reserved;
     }
   }
 }
 
-function overloaded(reason: string): HttpProblem {
+export function overloaded(reason: string): HttpProblem {
   return new HttpProblem(503, "overloaded", `${reason}; retry later`, { "Retry-After": "1" });
 }

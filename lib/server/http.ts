@@ -11,10 +11,13 @@ import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } f
 import { KV_LIMITS } from "./kv-machine.js";
 import { kvRoutes } from "./kv-routes.js";
 import type { KvNode } from "./kv-server.js";
+import type { Quota } from "./quota.js";
 
 /** Without `authorize`, clients on this machine may do everything, and other clients get only health and metrics. */
-export interface HttpServiceOptions extends Pick<OpsOptions, "authorize" | "allowedHosts" | "onError"> {
+export interface HttpServiceOptions extends Pick<OpsOptions, "authorize" | "allowedHosts" | "onError" | "onAccess"> {
   readonly limits?: Partial<HttpLimits>;
+  /** Default: the store may grow without a limit. */
+  readonly quota?: Quota;
   /**
    * Turns on HTTPS. Called for each connection, and must return a valid key pair. To rotate the certificate, return a
    * different object.
@@ -72,6 +75,7 @@ const BACKLOG = 4096;
 export class HttpService {
   readonly limits: HttpLimits;
   readonly checksums: AdmissionControl;
+  readonly quota: Quota | undefined;
   readonly ops: OpsService;
   readonly #server: Server;
   #isDraining = false;
@@ -81,14 +85,16 @@ export class HttpService {
   /** @throws {ConfigError} when a limit is out of range. */
   constructor(
     readonly node: KvNode,
-    { limits, tls, ...options }: HttpServiceOptions = {},
+    { limits, quota, tls, ...options }: HttpServiceOptions = {},
   ) {
     this.limits = resolveLimits(DEFAULT_HTTP_LIMITS, limits, {
       maxBodyBytes: KV_LIMITS.maxValueBytes,
       maxUrlBytes: 15_360,
     });
     this.checksums = new AdmissionControl(this.limits.maxChecksums, 1);
-    this.ops = new OpsService(node, this.limits, { authorize: trustLoopback, ...options }, kvRoutes(this));
+    this.quota = quota;
+    const opsOptions = { authorize: trustLoopback, ...options };
+    this.ops = new OpsService(node, this.limits, opsOptions, kvRoutes(this), quota?.readings);
     this.#server = this.#createServer(tls);
   }
 

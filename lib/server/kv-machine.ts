@@ -85,6 +85,9 @@ export const KV_LIMITS = Object.freeze({
   maxPageBytes: 1024 * 1024,
 });
 
+/** The memory that the store needs for a key, beyond the bytes of key and value. Measured: 400 to 570 bytes. */
+const KEY_OVERHEAD_BYTES = 512;
+
 /** `#stats` lets the event loop run each time it has hashed this many bytes. */
 const DIGEST_SLICE_BYTES = 1024 * 1024;
 
@@ -104,6 +107,17 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   #index = 0;
   /** The total size of all keys (in UTF-8) and values, in bytes. */
   #bytes = 0;
+
+  /** An estimate of the memory that the store needs, in bytes. */
+  get footprint(): number {
+    return this.#bytes + this.#entries.size * KEY_OVERHEAD_BYTES;
+  }
+
+  /** The share of one key in `footprint`; 0 if the key is absent. */
+  footprintAt(key: string): number {
+    const stored = this.#entries.get(key);
+    return stored === undefined ? 0 : footprintOf(key, stored.value);
+  }
 
   apply(batch: readonly Committed<KvCommand>[]): readonly KvResult[] {
     for (const { index, command } of batch) checkCommandFormat(command, index);
@@ -211,6 +225,11 @@ function holds(expect: Expectation | undefined, current: Stored | undefined): bo
   if (expect === "absent") return current === undefined;
   if (expect === "present") return current !== undefined;
   return current !== undefined && expect.includes(current.revision);
+}
+
+/** What a key with this value adds to `KvMachine.footprint`. */
+export function footprintOf(key: string, value: Uint8Array): number {
+  return Buffer.byteLength(key) + value.length + KEY_OVERHEAD_BYTES;
 }
 
 function sizeOf(key: string, stored: Stored): number {

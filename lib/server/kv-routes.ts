@@ -33,7 +33,7 @@ export function kvRoutes(service: HttpService): Routes {
       changedBy: "write",
       GET: (exchange, { admission }) => admission.admit(0, () => get(exchange, service)),
       PUT: (exchange, { admission }) =>
-        admission.admit(exchange.declaredLength(service.limits.maxBodyBytes), () => put(exchange, service)),
+        admission.admit(exchange.declaredLength(service.limits.maxBodyBytes), (growTo) => put(exchange, service, growTo)),
       DELETE: (exchange, { admission }) => admission.admit(0, () => remove(exchange, service)),
     },
     "/kv": {
@@ -63,23 +63,32 @@ async function get(exchange: Exchange, service: HttpService): Promise<void> {
   const { value, revision } = answer.entry;
   exchange.set("ETag", etagOf(revision));
   exchange.set("Cache-Control", "no-cache"); // a cache must ask the node before each use
+  if (!isMatch(exchange.header("if-match"), revision)) throw preconditionFailed(revision);
   if (isUnchanged(exchange.header("if-none-match"), revision)) exchange.empty(304);
   else exchange.bytes(value);
 }
 
-async function put(exchange: Exchange, service: HttpService): Promise<void> {
+async function put(exchange: Exchange, service: HttpService, growTo: (bytes: number) => void): Promise<void> {
   const { maxBodyBytes, bodyTimeoutMs } = service.limits;
   const write = writeOf(exchange);
   const encoding = exchange.header("content-encoding") ?? "identity";
   if (encoding !== "identity")
     throw new HttpProblem(415, "unsupported_encoding", `the body is encoded as ${encoding}; send it without encoding`);
+  // RFC 9110 §14.5. Otherwise a resumed upload would replace the value with its tail.
+  if (exchange.header("content-range") !== undefined)
+    throw new HttpProblem(400, "partial_put", "a PUT replaces the whole value; send all of it, without Content-Range");
   await service.endOfPass();
-  const value = await exchange.readBody(maxBodyBytes, bodyTimeoutMs);
+  const value = await exchange.readBody(maxBodyBytes, bodyTimeoutMs, growTo);
   if (isJson(exchange.header("content-type"))) requireJson(value);
-  const { value: result } = await propose(exchange, service, { type: "put", value, ...write });
-  if (result.type !== "stored") throw unexpected(result);
-  exchange.set("ETag", etagOf(result.revision));
-  exchange.json({ key: write.key, revision: result.revision }, result.created ? 201 : 200);
+  const reservedBytes = service.quota?.reserve(write.key, value) ?? 0;
+  try {
+    const result = resultOf(exchange, await propose(exchange, service, { type: "put", value, ...write }));
+    if (result.type !== "stored") throw unexpected(result);
+    exchange.set("ETag", etagOf(result.revision));
+    exchange.json({ key: write.key, revision: result.revision }, result.created ? 201 : 200);
+  } finally {
+    service.quota?.release(reservedBytes);
+  }
 }
 
 async function remove(exchange: Exchange, service: HttpService): Promise<void> {
@@ -90,7 +99,7 @@ async function remove(exchange: Exchange, service: HttpService): Promise<void> {
   // `put` awaits once more here, to read its body. Without the same delay, a DELETE could overtake a PUT that was
   // pipelined before it on the same connection.
   await Promise.resolve();
-  const { value: result } = await propose(exchange, service, { type: "delete", ...write });
+  const result = resultOf(exchange, await propose(exchange, service, { type: "delete", ...write }));
   if (result.type !== "deleted") throw unexpected(result);
   if (!result.existed) throw notFound(write.key);
   exchange.empty(204);
@@ -171,23 +180,28 @@ async function read(
   return answer;
 }
 
-/**
- * Proposes a command. The call is aborted when the client closes the connection.
- * @throws {HttpProblem} 412 when the precondition did not hold.
- */
-async function propose(
+/** Proposes a command. The call is aborted when the client closes the connection. */
+function propose(
   exchange: Exchange,
   { node, limits }: HttpService,
   command: KvCommand,
 ): Promise<Applied<KvResult>> {
-  const applied = await node.propose(command, { timeoutMs: limits.callTimeoutMs, signal: exchange.gone });
+  return node.propose(command, { timeoutMs: limits.callTimeoutMs, signal: exchange.gone });
+}
+
+/** Sets the headers that every applied write gets. @throws {HttpProblem} 412 when the precondition did not hold. */
+function resultOf(exchange: Exchange, applied: Applied<KvResult>): KvResult {
   exchange.set("X-Raft-Index", String(applied.index));
   exchange.set("X-Raft-Term", String(applied.term));
-  if (applied.value.type !== "conflict") return applied;
+  if (applied.value.type !== "conflict") return applied.value;
   const { revision } = applied.value;
   if (revision !== null) exchange.set("ETag", etagOf(revision));
+  throw preconditionFailed(revision);
+}
+
+function preconditionFailed(revision: number | null): HttpProblem {
   const found = revision === null ? "the key is absent" : `the key is at revision ${revision}`;
-  throw new HttpProblem(412, "precondition_failed", `${found}; nothing was changed`);
+  return new HttpProblem(412, "precondition_failed", `${found}; nothing was changed`);
 }
 
 function notFound(key: string): HttpProblem {
@@ -249,14 +263,20 @@ function expectationOf(ifMatch: string | undefined, ifNoneMatch: string | undefi
   );
 }
 
+/** True unless the `If-Match` header of a read asks for other revisions. A weak tag never matches (RFC 9110 §13.1.1). */
+function isMatch(ifMatch: string | undefined, revision: number): boolean {
+  return ifMatch === undefined || ifMatch.trim() === "*" || tagsOf(ifMatch).includes(etagOf(revision));
+}
+
 /** True if the `If-None-Match` header of a read says that the client already has this revision. */
 function isUnchanged(ifNoneMatch: string | undefined, revision: number): boolean {
   if (ifNoneMatch === undefined) return false;
   return ifNoneMatch.trim() === "*" || tagsOf(ifNoneMatch).some((tag) => tag.replace(/^W\//, "") === etagOf(revision));
 }
 
+/** Splits a list at the commas outside of quotes, and ignores its empty items (RFC 9110 §5.6.1.2). */
 function tagsOf(list: string): string[] {
-  const tags = list.split(",").map((tag) => tag.trim());
+  const tags = (list.match(/(?:"[^"]*"|[^,])+/g) ?? []).map((tag) => tag.trim()).filter((tag) => tag !== "");
   const wrong = tags.find((tag) => !/^(W\/)?"[\x21\x23-\x7e\x80-\xff]*"$/.test(tag));
   if (wrong !== undefined) throw badPrecondition(`${wrong} is not an ETag; write it in double quotes, such as "12"`);
   return tags;

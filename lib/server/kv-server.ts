@@ -6,6 +6,7 @@ import type { RaftNode } from "../node/raft-node.js";
 import { type OpenNodeOptions, openRaftNode } from "../open.js";
 import { HttpService, type HttpServiceOptions } from "./http.js";
 import { type KvAnswer, type KvCommand, KvMachine, type KvQuery, type KvResult } from "./kv-machine.js";
+import { Quota } from "./quota.js";
 
 /** A Raft node that replicates the key-value store. */
 export type KvNode = RaftNode<KvCommand, KvResult, KvQuery, KvAnswer>;
@@ -39,7 +40,9 @@ interface KvServerOptions {
   readonly isolate?: boolean;
   /** How long `stop()` may take. Default 5000. */
   readonly stopTimeoutMs?: number;
-  /** Default: a new `KvMachine`. */
+  /** The size of the store at which this node refuses puts. Default: a share of the memory. */
+  readonly quotaBytes?: number;
+  /** Default: a new `KvMachine`. A wrapper has no quota. */
   readonly stateMachine?: KvStateMachine;
   /** Called with the node before it starts, so that subscribers get every event. */
   readonly onCreated?: (node: KvNode) => void;
@@ -66,20 +69,22 @@ const STOP_SHARES = { requests: 0.3, node: 0.4, eventStreams: 0.1 } as const;
  * available, the data directory belongs to another node, or an option is wrong. After a rejection, nothing stays open.
  */
 export async function openKvServer(options: KvServerOptions, httpOptions: HttpServiceOptions = {}): Promise<KvServer> {
-  const { http: address, electionTimeoutMs, electionTimeoutMaxMs, onCreated, stopTimeoutMs = 5000, ...rest } = options;
+  const { http: address, electionTimeoutMs, electionTimeoutMaxMs, onCreated, stopTimeoutMs = 5000, ...more } = options;
+  const { quotaBytes, stateMachine = new KvMachine(), ...rest } = more;
+  const quota = stateMachine instanceof KvMachine ? { quota: new Quota(stateMachine, quotaBytes) } : {};
   const drainTimeoutMs = Math.floor(stopTimeoutMs * STOP_SHARES.node);
   const services: HttpService[] = [];
   try {
     const node = await openRaftNode<KvCommand, KvResult, KvQuery, KvAnswer>(
       {
-        stateMachine: new KvMachine(),
+        stateMachine,
         isolate: false,
         drainTimeoutMs,
         ...rest,
         ...timing(electionTimeoutMs, electionTimeoutMaxMs),
       },
       (created) => {
-        services.push(new HttpService(created, httpOptions));
+        services.push(new HttpService(created, { ...httpOptions, ...quota }));
         onCreated?.(created);
       },
     );

@@ -5,6 +5,7 @@ import {
   type MeasuredNode,
   prometheusName,
   prometheusSeries,
+  type Reading,
   READINGS,
   recordDurations,
 } from "./instruments.js";
@@ -16,8 +17,9 @@ export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
  * Returns a function that renders the node's current metrics in the Prometheus text format, without a client library.
  * The histograms start recording now, and stop when the node stops.
  * @param until abort this signal to stop recording before the node stops.
+ * @param more the gauges and counters of the service around the node.
  */
-export function metricsText(node: MeasuredNode, until?: AbortSignal): () => string {
+export function metricsText(node: MeasuredNode, until?: AbortSignal, more: readonly Reading[] = []): () => string {
   const histograms: Buckets[] = [];
   const subscription = recordDurations(node, (histogram) => {
     const buckets = new Buckets(histogram);
@@ -26,13 +28,15 @@ export function metricsText(node: MeasuredNode, until?: AbortSignal): () => stri
   });
   if (until?.aborted === true) subscription.unsubscribe();
   until?.addEventListener("abort", () => subscription.unsubscribe());
+  const linesOf = (reading: Reading): string[] => [
+    header(reading),
+    ...prometheusSeries(reading, node).map(([labels, value]) => line(prometheusName(reading), labels, value)),
+  ];
   return () =>
     [
-      ...READINGS.flatMap((reading) => [
-        header(reading),
-        ...prometheusSeries(reading, node).map(([labels, value]) => line(prometheusName(reading), labels, value)),
-      ]),
+      ...READINGS.flatMap(linesOf),
       ...histograms.flatMap((buckets) => buckets.lines({ node_id: node.id })),
+      ...more.flatMap(linesOf),
     ].join("");
 }
 

@@ -1,0 +1,97 @@
+import { totalmem } from "node:os";
+import { getHeapStatistics } from "node:v8";
+import { HttpProblem } from "../ops/exchange.js";
+import { overloaded } from "../ops/limits.js";
+import type { Reading } from "../telemetry/instruments.js";
+import { footprintOf, type KvMachine } from "./kv-machine.js";
+
+/**
+ * Refuses the puts that would make the store too large for this node's memory.
+ *
+ * The node that receives a put decides, before it proposes. The state machine applies whatever is committed, so members
+ * with different quotas, or with none, keep equal stores. In return, the store can pass the quota by the puts that are
+ * in progress on other nodes.
+ */
+export class Quota {
+  /** The most that the puts in progress on this node can add to the store. */
+  #reservedBytes = 0;
+  #refusals = 0;
+
+  readonly readings: readonly Reading[] = [
+    {
+      type: "gauge",
+      name: "kv.used_bytes",
+      unit: "By",
+      help: "The size of the store, as the quota counts it.",
+      read: () => [[this.machine.footprint]],
+    },
+    { type: "gauge", name: "kv.quota_bytes", unit: "By", help: "The quota of this node.", read: () => [[this.bytes]] },
+    {
+      type: "counter",
+      name: "kv.quota_refusals",
+      unit: "{put}",
+      help: "Puts that the node has refused at its quota.",
+      read: () => [[this.#refusals]],
+    },
+  ];
+
+  constructor(
+    private readonly machine: KvMachine,
+    readonly bytes = defaultQuotaBytes(),
+  ) {}
+
+  /**
+   * Reserves room for a put. Pass the result to `release` when the put has ended. A put that does not enlarge the store
+   * always gets room.
+   * @throws {HttpProblem} 507 if the put does not fit; 503 if that depends on the puts in progress.
+   */
+  reserve(key: string, value: Uint8Array): number {
+    const room = this.bytes - this.machine.footprint;
+    let growth = footprintOf(key, value);
+    // Far from the quota, a put need not look up the value that it replaces.
+    if (growth > room - this.#reservedBytes) {
+      growth -= this.machine.footprintAt(key);
+      if (growth <= 0) return 0;
+      if (growth > room) throw this.#refusal(growth);
+      if (growth > room - this.#reservedBytes) throw overloaded("the puts in progress may use up the store's quota");
+    }
+    this.#reservedBytes += growth;
+    return growth;
+  }
+
+  release(reservedBytes: number): void {
+    this.#reservedBytes -= reservedBytes;
+  }
+
+  #refusal(growth: number): HttpProblem {
+    this.#refusals += 1;
+    return new HttpProblem(
+      507,
+      "quota_exceeded",
+      `the store uses ${this.machine.footprint} bytes of its quota of ${this.bytes}, and this put needs ${growth} more; nothing was changed. Delete keys, or restart the nodes with a higher --quota-mib`,
+    );
+  }
+}
+
+/**
+ * A node holds the store twice while it receives a snapshot, and needs memory for its queues and for garbage. Keys and
+ * small values live in the heap, larger values outside of it, so both limits count.
+ */
+export function defaultQuotaBytes(heapBytes = maxHeapBytes(), memoryBytes = maxMemoryBytes()): number {
+  return Math.floor(Math.min(heapBytes / 4, memoryBytes / 8));
+}
+
+/**
+ * The room for objects that live long. V8's own figure includes the young generation, which is most of a heap that
+ * `--max-old-space-size` has made small.
+ */
+function maxHeapBytes(): number {
+  const flags = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
+  const oldMib = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1]);
+  return Math.min(getHeapStatistics().heap_size_limit, oldMib > 0 ? oldMib * 2 ** 20 : Infinity);
+}
+
+/** The memory of the container or the machine. Without a limit, `constrainedMemory` is 0, undefined or 2^64. */
+function maxMemoryBytes(): number {
+  return Math.min(totalmem(), process.constrainedMemory() || Infinity);
+}
