@@ -12,6 +12,7 @@
  *   the flags are at http://…
  */
 import Fastify from "fastify";
+import { fromEvent, of, throttle } from "rxjs";
 import { openReplicated, ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler } from "rxraft/ops";
 
@@ -55,9 +56,10 @@ app.get("/flags/events", (_request, reply) => {
   const response = reply
     .hijack()
     .raw.writeHead(200, { "content-type": "text/event-stream", "cache-control": "no-store" });
-  const subscription = store.state.subscribe({
-    // A client that does not read is dropped, so that its events don't fill the memory.
-    next: (flags) => response.write(`data: ${JSON.stringify(flags)}\n\n`) || response.destroy(),
+  // While the client has not read the last event, only the newest flags wait for it. So the memory can't fill up.
+  const drained = () => (response.writableNeedDrain ? fromEvent(response, "drain") : of(null));
+  const subscription = store.state.pipe(throttle(drained, { leading: true, trailing: true })).subscribe({
+    next: (flags) => response.write(`data: ${JSON.stringify(flags)}\n\n`),
     error: () => response.end(),
     complete: () => response.end(),
   });

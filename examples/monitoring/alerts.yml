@@ -57,3 +57,22 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.node_id }} is full"
           description: Free some space, or enlarge the volume.
+      - alert: RxraftStoreNearQuota
+        expr: rxraft_kv_used_bytes / rxraft_kv_quota_bytes > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The store uses {{ $value | humanizePercentage }} of the quota of {{ $labels.node_id }}"
+          description: Delete keys, or give all nodes more memory and a higher --quota-mib.
+      - alert: RxraftStoreAtQuota
+        expr: increase(rxraft_kv_quota_refusals_total[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.node_id }} refuses puts, because the store is at its quota"
+          description: Reads and deletions still work. Delete keys, or give all nodes more memory and a higher --quota-mib.
+      - alert: RxraftAccessDenied
+        expr: increase(rxraft_http_denied_total[5m]) > 20
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node_id }} denies many requests ({{ $labels.reason }})"
+          description: A client has an old token, or somebody guesses. The log has the addresses.

@@ -1,7 +1,7 @@
 import type { EventOf } from "../core/events.js";
 import type { ConfigurationReport, MembersReport } from "../ops/member-report.js";
 import { parseId, parseKnownAddress } from "./addresses.js";
-import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
+import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { unknownAddress } from "./cluster-client.js";
 import { EventTail, type SseMessage } from "./events-command.js";
 import { statusOf, survey } from "./status-command.js";
@@ -157,7 +157,7 @@ function change({ cluster, flags }: ClientContext, body: Record<string, unknown>
 function finish(context: ClientContext, configuration: ConfigurationReport, result: string): number {
   const names = (role: string): string => idsOf(configuration, role).join(" ") || "none";
   const members = `voters ${names("voter")}, learners ${names("learner")} (configuration ${configuration.index})`;
-  print(context, configuration, () => `${result}\n${members}`);
+  print(context, configuration, () => [result, members]);
   return EXIT.ok;
 }
 
@@ -165,17 +165,17 @@ function idsOf({ members }: ConfigurationReport, role: string): string[] {
   return members.filter((member) => member.role === role).map(({ id }) => id);
 }
 
-function reportText({ effective, committed, leader, lastLog }: MembersReport, { terminal }: ClientContext): string {
+function reportText({ effective, committed, leader, lastLog }: MembersReport, { terminal }: ClientContext): string[] {
   const { style } = terminal;
-  const rows = effective.members.map(({ id, role, address, http, priority = 0, progress }) => {
+  const rows = effective.members.map(({ id, role, address, http, priority = 0, progress }): Cell[] => {
     const state = id === leader?.id ? "leads" : (progress?.state ?? "-");
     const behind = progress === null ? "-" : String(lastLog.index - progress.matched);
-    return [style("bold", id), role, address, http ?? "-", String(priority), state, behind];
+    return [["bold", id], role, address, http ?? "-", String(priority), state, behind];
   });
   const uncommitted = effective.isJoint ? "joint: a change is in progress" : "not committed yet";
   const standing = effective.index === committed.index ? "committed" : uncommitted;
   const members = table(["id", "role", "address", "http", "priority", "replication", "behind"], rows, style);
-  return `${members}\n${style("dim", `configuration ${effective.index}, ${standing}`)}`;
+  return [...members, style("dim", `configuration ${effective.index}, ${standing}`)];
 }
 
 const POLL_MS = 100;
@@ -371,7 +371,7 @@ export const snapshotCommand: ClientCommand = {
         ? terminal.style("bad", `${result.node}  ${result.error}`)
         : `${result.node}  through ${result.last.index}@${result.last.term}, ${result.bytes} bytes`,
     );
-    print(context, results, () => lines.join("\n"));
+    print(context, results, () => lines);
     if (results.length === 0) return EXIT.unavailable;
     return results.some((result) => "error" in result) ? EXIT.failed : EXIT.ok;
   },

@@ -1,10 +1,10 @@
 import { readFileSync } from "node:fs";
-import { stripVTControlCharacters } from "node:util";
+import { printable } from "../base/printable.js";
 import { isEventType } from "../events/text.js";
 import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";
-import { CliError, EXIT, messageOf, type Style, type Terminal } from "./terminal.js";
+import { CliError, EXIT, messageOf, type Style, type Terminal, type Tone } from "./terminal.js";
 
 /** A command that talks to a running cluster. */
 export interface ClientCommand {
@@ -45,19 +45,34 @@ export interface ClientContext extends ProcessContext {
   readonly cluster: ClusterClient;
 }
 
-/** With --json, prints `value` as one line of JSON. Otherwise prints the human-readable `text`. */
-export function print(context: ClientContext, value: unknown, text: () => string): void {
-  if (context.flags.json === true) context.write(`${JSON.stringify(value)}\n`);
-  else context.terminal.line(text());
+/** With --json, prints `value` as one line of JSON. Otherwise prints the human-readable line or lines. */
+export function print(context: ClientContext, value: unknown, lines: () => string | readonly string[]): void {
+  if (context.flags.json === true) printJson(context, value);
+  else for (const line of [lines()].flat()) context.terminal.line(line);
 }
 
-/** Formats a table with aligned columns. Cells may contain colour codes. */
-export function table(header: readonly string[], rows: readonly (readonly string[])[], style: Style): string {
-  const lines = [header.map((name) => style("dim", name)), ...rows];
-  const widthOf = (cell: string | undefined): number => stripVTControlCharacters(cell ?? "").length;
-  const widths = header.map((_, column) => Math.max(...lines.map((line) => widthOf(line[column]))));
-  const padded = (cell: string, column: number): string => cell + " ".repeat((widths[column] ?? 0) - widthOf(cell));
-  return lines.map((line) => line.map(padded).join("  ").trimEnd()).join("\n");
+/** `JSON.stringify` alone leaves some control characters as they are. */
+export function printJson(context: ProcessContext, value: unknown): void {
+  context.write(`${printable(JSON.stringify(value))}\n`);
+}
+
+export type Cell = string | readonly [tone: Tone, text: string];
+
+/** Returns the lines of a table with aligned columns. */
+export function table(header: readonly string[], rows: readonly (readonly Cell[])[], style: Style): string[] {
+  const lines = [header.map((name): Cell => ["dim", name]), ...rows].map((cells) =>
+    cells.map((cell) => {
+      const [tone, text] = typeof cell === "string" ? (["plain", cell] as const) : cell;
+      return { text: style(tone, text), width: printable(text).length };
+    }),
+  );
+  const widths = header.map((_, column) => lines.reduce((most, line) => Math.max(most, line[column]?.width ?? 0), 0));
+  return lines.map((line) =>
+    line
+      .map(({ text, width }, column) => text + " ".repeat((widths[column] ?? 0) - width))
+      .join("  ")
+      .trimEnd(),
+  );
 }
 
 /** The options of all client commands. A command accepts `COMMON_OPTIONS` plus its own `ClientCommand.options`. */
@@ -85,6 +100,7 @@ export interface ClientFlags {
   readonly force?: boolean;
   readonly compact?: boolean;
   readonly limit?: number;
+  readonly after?: string;
   readonly ifAbsent?: boolean;
   readonly ifRevision?: number;
   readonly yes?: boolean;
@@ -98,6 +114,7 @@ export const DEFAULT_TIMEOUT_S = 10;
 /** The timeout of `member add --wait`: a new node may have to receive a large snapshot. */
 export const DEFAULT_WAIT_S = 300;
 export const DEFAULT_INTERVAL_MS = 1000;
+export const DEFAULT_LIST_LIMIT = 100;
 
 /**
  * Reads the CA certificate and the access token. The token comes from a file or the environment. There is no option for
@@ -223,9 +240,10 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   compact: { flags: "--compact", description: "also delete the log entries that the snapshot covers" },
   limit: {
     flags: "--limit <keys>",
-    description: "the greatest number of keys to list (default: 100)",
-    parse: integer(1, 1000),
+    description: `the greatest number of keys to list (default: ${DEFAULT_LIST_LIMIT})`,
+    parse: integer(1, 1_000_000),
   },
+  after: { flags: "--after <key>", description: "list only the keys that sort after this one" },
   yes: { flags: "--yes", description: "don't ask for confirmation (for scripts)" },
   ifAbsent: { flags: "--if-absent", description: "write the key only if it does not exist" },
   ifRevision: {

@@ -1,3 +1,4 @@
+import { printable, shellWord } from "../base/printable.js";
 import type { LeaderReport, MembersReport } from "../ops/member-report.js";
 import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
@@ -205,36 +206,34 @@ export class ClusterClient {
   ): Promise<HttpReply> {
     const { now, timeoutMs } = this.options;
     const giveUpAt = this.#deadline();
-    const reasons = new Map<string, string>();
-    let hasAnswer = false;
+    const outcomes = new Map<string, Outcome>();
     for (let round = 1; ; round += 1) {
       const known = only === undefined ? [...this.endpoints] : [only]; // grows when the client learns addresses
       let diskFull: HttpReply | null = null;
       let mayImprove = false;
       for (const [i, endpoint] of known.entries()) {
-        if (reasons.size > 0 && now() >= giveUpAt) break;
+        if (outcomes.size > 0 && now() >= giveUpAt) break;
         let reply: HttpReply;
         try {
           reply = await ask(endpoint, this.#endOfShare(giveUpAt, known.length - i));
         } catch (error) {
           if (error instanceof AccessError) throw error;
           if (isWrite && !(error instanceof UnsentError)) throw lostAnswer(`no answer from ${messageOf(error)}`);
-          reasons.set(endpoint, messageOf(error));
+          outcomes.set(endpoint, { ...outcomes.get(endpoint), failure: messageOf(error) });
           continue;
         }
         if (isWrite && hidesOutcome(reply)) throw lostAnswer(refusalOf(reply).message);
         if (isFinal(reply, isWrite)) return reply;
-        hasAnswer = true;
         if (reply.status === 507) diskFull = reply;
         else mayImprove = true;
-        reasons.set(endpoint, `${endpoint}: ${refusalOf(reply).message}`);
+        outcomes.set(endpoint, { answer: refusalOf(reply).message });
         if (only !== undefined) continue;
         const report = await this.#membersAt(endpoint, this.#endOfShare(giveUpAt, known.length - i));
         if (report !== null) known.push(...this.#learnFrom(report));
       }
       if (diskFull !== null && !mayImprove) return diskFull; // waiting frees no disk space
       const pauseMs = Math.min(MAX_PAUSE_MS, 25 * round);
-      if (now() + pauseMs >= giveUpAt) throw timeoutError(timeoutMs, [...reasons.values()], hasAnswer);
+      if (now() + pauseMs >= giveUpAt) throw timeoutError(timeoutMs, outcomes);
       await new Promise((resolve) => setTimeout(resolve, pauseMs));
     }
   }
@@ -257,6 +256,14 @@ export class ClusterClient {
   }
 }
 
+/** What the attempts at one endpoint have found. The deadline often cuts the last one short, so it hides no answer. */
+interface Outcome {
+  /** The last reason that the node has given. */
+  readonly answer?: string;
+  /** Why the last attempt got no answer. Begins with an endpoint. */
+  readonly failure?: string;
+}
+
 /**
  * True if the reply leaves open whether a write took effect. Either the node had an internal error, or the error comes
  * from a proxy that may already have forwarded the request.
@@ -267,29 +274,40 @@ function hidesOutcome(reply: HttpReply): boolean {
 
 /**
  * True if the reply should go to the caller; false if the client should retry. The statuses 421 (not the leader), 503
- * and 507 (disk full) guarantee that the request had no effect, so even a write can be retried.
+ * and 507 (disk full) guarantee that the request had no effect, so even a write can be retried. A put that one node
+ * refuses at its quota must not enter through another node, because all nodes would store it.
  */
-function isFinal({ status }: HttpReply, isWrite: boolean): boolean {
-  return !(isWrite ? [421, 503, 507] : [421, 502, 503, 504, 507]).includes(status);
+function isFinal(reply: HttpReply, isWrite: boolean): boolean {
+  if (reply.status === 507) return refusalOf(reply).code === "quota_exceeded";
+  return !(isWrite ? [421, 503] : [421, 502, 503, 504]).includes(reply.status);
 }
 
 function lostAnswer(reason: string): CliError {
   return new CliError(
-    `${reason}; the request may or may not have taken effect: check before you repeat it`,
+    `${printable(reason)}; the request may or may not have taken effect: check before you repeat it`,
     EXIT.indeterminate,
   );
 }
 
-function timeoutError(timeoutMs: number, reasons: readonly string[], hasAnswer: boolean): CliError {
-  const reason = `no node could answer within ${timeoutMs / 1000} s:\n${reasons.map((each) => `  ${each}`).join("\n")}`;
-  const hint = hasAnswer
+function timeoutError(timeoutMs: number, outcomes: ReadonlyMap<string, Outcome>): CliError {
+  const lines = [...outcomes].map(([endpoint, { answer, failure = "" }]) => {
+    if (answer === undefined) return failure;
+    return `${endpoint}: ${answer}${failure === "" ? "" : ` (last attempt: ${failure.replace(`${endpoint}: `, "")})`}`;
+  });
+  const reason = [`no node could answer within ${timeoutMs / 1000} s:`, ...lines.map(printable)].join("\n  ");
+  const hint = [...outcomes.values()].some(({ answer }) => answer !== undefined)
     ? ""
     : "\nCheck that a node is running, and give its HTTP address with --endpoint <host:port>.";
   return new CliError(`${reason}${hint}`, EXIT.unavailable);
 }
 
 export function unknownAddress(id: string): string {
-  return `the HTTP address of node ${id} is unknown; give it with --endpoint <host:port>, or add it to the configuration: rxraft member set-address ${id} <host:port> --http <host:port>`;
+  return `the HTTP address of node ${id} is unknown; give it with --endpoint <host:port>, or add it to the configuration: ${setAddressCommand(id)}`;
+}
+
+/** The command that stores a member's HTTP address, with placeholders for what is unknown. */
+export function setAddressCommand(id: string, address: string | null = null): string {
+  return `rxraft member set-address ${shellWord(id)} ${address === null ? "<host:port>" : shellWord(address)} --http <host:port>`;
 }
 
 /** Parses the JSON body of a response. @throws {CliError} when the response is an error, or not JSON. */
@@ -326,7 +344,7 @@ function refusalOf(reply: HttpReply): Refusal {
 /** Turns an error response into a `CliError` with the matching exit code. */
 export function refusalError(reply: HttpReply): CliError {
   const { code, message, problems = [message] } = refusalOf(reply);
-  const text = problems.join("\n  ");
+  const text = problems.map(printable).join("\n  ");
   if (reply.status === 401)
     return new AccessError(
       `access denied (401): ${text}\nGive a valid token in RXRAFT_TOKEN or with --token-file <file>.`,

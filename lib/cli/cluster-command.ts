@@ -1,4 +1,5 @@
 import { relative } from "node:path";
+import { shellWord } from "../base/printable.js";
 import { ESSENTIAL_EVENTS } from "../events/text.js";
 import {
   leaderOf,
@@ -140,11 +141,6 @@ function noteExit(printer: EventPrinter, { member, script }: NodeProcess, exit: 
   const command = ["node", script, ...member.args].map(shellWord).join(" ");
   printer.notice(member.id, "bad", `the process ${exitText(exit)}; its log is ${member.logFile}`);
   printer.notice(member.id, "plain", `start it again from another terminal: ${command}`);
-}
-
-/** Quotes an argument for a POSIX shell, unless all its characters are safe without quotes. */
-function shellWord(argument: string): string {
-  return /^[\w@%+=:,./-]+$/.test(argument) ? argument : `'${argument.replaceAll("'", `'\\''`)}'`;
 }
 
 async function stopAll(cluster: LocalCluster, dataDir: string, { line, style }: Terminal): Promise<void> {

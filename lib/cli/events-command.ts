@@ -1,11 +1,11 @@
 import type { ClientRequest, IncomingMessage } from "node:http";
 import { createParser } from "eventsource-parser";
+import { printable } from "../base/printable.js";
 import { ofNode } from "../core/entry.js";
-import type { RaftEvent } from "../core/events.js";
 import { ESSENTIAL_EVENTS } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
-import type { ClientCommand, ClientContext } from "./client-command.js";
-import { AccessError, refusalError } from "./cluster-client.js";
+import { type ClientCommand, type ClientContext, printJson } from "./client-command.js";
+import { AccessError, refusalError, setAddressCommand } from "./cluster-client.js";
 import { EventPrinter } from "./event-line.js";
 import { type ClientCredentials, openRequest, readReply } from "./http-client.js";
 import { type Survey, survey } from "./status-command.js";
@@ -54,7 +54,7 @@ function wantedTypes({ flags: { type, all } }: ClientContext): readonly string[]
 
 /** @throws {CliError} when no node answers, or the address of a node in --node is unknown. */
 function requireNodes(found: Survey, { cluster, flags }: ClientContext): void {
-  const reasons = [...found.errors].map(([endpoint, reason]) => `\n  ${endpoint}: ${reason}`);
+  const reasons = [...found.errors].map(([endpoint, reason]) => `\n  ${printable(`${endpoint}: ${reason}`)}`);
   if (found.answers.size === 0)
     throw new CliError(
       `no node answers at ${cluster.endpoints.join(", ")}; give the HTTP address of a running node with --endpoint <host:port>${reasons.join("")}`,
@@ -152,7 +152,7 @@ class FollowedNodes {
     if (address === null) {
       if (!this.#unreachable.has(id))
         this.#note(
-          `can't follow ${id}: its HTTP address is unknown; add it to the configuration: rxraft member set-address ${id} <host:port> --http <host:port>`,
+          `can't follow ${id}: its HTTP address is unknown; add it to the configuration: ${setAddressCommand(id)}`,
         );
       this.#unreachable.add(id);
       return false;
@@ -188,7 +188,7 @@ class FollowedNodes {
     const { count = Infinity, json } = this.context.flags;
     if (this.#shown >= count) return;
     this.#shown += 1;
-    if (json === true) this.context.write(`${JSON.stringify(JSON.parse(message.data) as RaftEvent)}\n`);
+    if (json === true) printJson(this.context, JSON.parse(message.data));
     else this.#printer.message(id, message);
     if (this.#shown >= count) this.onComplete();
   }

@@ -1,4 +1,14 @@
-import { type ClientCommand, type ClientContext, type ClientFlags, print, table } from "./client-command.js";
+import { printableLines, shellWord } from "../base/printable.js";
+import { KV_LIMITS } from "../server/kv-machine.js";
+import {
+  type ClientCommand,
+  type ClientContext,
+  type ClientFlags,
+  DEFAULT_LIST_LIMIT,
+  print,
+  printJson,
+  table,
+} from "./client-command.js";
 import { jsonOf, refusalError } from "./cluster-client.js";
 import { CliError, EXIT } from "./terminal.js";
 
@@ -10,6 +20,7 @@ export const putCommand: ClientCommand = {
   examples: [
     ["rxraft put greeting hello", ""],
     ["rxraft put logo < logo.png", "bytes from a file"],
+    ['rxraft put -- token "$TOKEN"', "a key or value that may begin with a hyphen"],
     ["rxraft put lock me --if-absent", "exit code 1 if the key exists"],
   ],
   run: async (context) => {
@@ -26,7 +37,8 @@ export const putCommand: ClientCommand = {
 export const getCommand: ClientCommand = {
   name: "get",
   arguments: "<key>",
-  summary: "Print the bytes of a value. The exit code is 1 if the key does not exist.",
+  summary:
+    "Print the bytes of a value; on a terminal, with control characters escaped. The exit code is 1 if the key does not exist.",
   options: ["consistency", "maxStalenessMs"],
   examples: [
     ["rxraft get greeting", ""],
@@ -41,10 +53,9 @@ export const getCommand: ClientCommand = {
     if (context.flags.json === true) {
       const stalenessMs = Number.parseInt(String(headers["x-raft-staleness-ms"]), 10); // NaN is printed as null
       const revision = Number(headers.etag?.replaceAll('"', ""));
-      context.write(`${JSON.stringify({ key, revision, value: body.toString("base64"), stalenessMs })}\n`);
+      printJson(context, { key, revision, value: body.toString("base64"), stalenessMs });
     } else {
-      context.write(body);
-      if (context.terminal.isInteractive) context.write("\n");
+      context.write(context.terminal.isInteractive ? `${printableLines(body.toString())}\n` : body);
     }
     return EXIT.ok;
   },
@@ -69,15 +80,14 @@ export const listCommand: ClientCommand = {
   name: "list",
   arguments: "[prefix]",
   summary: "List the keys that begin with the prefix, in order.",
-  options: ["limit", "consistency", "maxStalenessMs"],
+  options: ["limit", "after", "consistency", "maxStalenessMs"],
   examples: [
     ["rxraft list", ""],
     ["rxraft list users/ --limit 10", ""],
+    ["rxraft list users/ --limit 10 --after users/ann", "the next ten"],
   ],
   run: async (context) => {
-    const [prefix = ""] = context.args;
-    const query = queryOf({ prefix, limit: context.flags.limit, ...readParams(context.flags) });
-    const page = await context.cluster.json<ListPage>(context.cluster.anyNode("GET", `/kv${query}`));
+    const page = await listKeys(context);
     print(context, page, () => pageText(page, context));
     return EXIT.ok;
   },
@@ -89,10 +99,25 @@ interface ListPage {
   readonly next: string | null;
 }
 
-function pageText({ entries, next }: ListPage, { terminal: { style } }: ClientContext): string {
+/** Joins as many pages as --limit needs. Each page is a read of its own. */
+async function listKeys({ cluster, args: [prefix = ""], flags }: ClientContext): Promise<ListPage> {
+  const entries: ListPage["entries"][number][] = [];
+  const wanted = flags.limit ?? DEFAULT_LIST_LIMIT;
+  for (let { after } = flags; ;) {
+    const limit = Math.min(wanted - entries.length, KV_LIMITS.maxPageEntries);
+    const query = queryOf({ prefix, after, limit, ...readParams(flags) });
+    const page = await cluster.json<ListPage>(cluster.anyNode("GET", `/kv${query}`));
+    entries.push(...page.entries);
+    if (page.next === null || entries.length >= wanted) return { entries, next: page.next };
+    after = page.next;
+  }
+}
+
+function pageText({ entries, next }: ListPage, { terminal: { style } }: ClientContext): string[] {
   const rows = entries.map(({ key, revision, bytes }) => [String(revision), String(bytes), key]);
-  const more = next === null ? "" : `\n${style("dim", `more keys follow after ${next}; see --limit`)}`;
-  return `${table(["revision", "bytes", "key"], rows, style)}${more}`;
+  const more =
+    next === null ? [] : [style("dim", `more keys follow; raise --limit, or go on with --after ${shellWord(next)}`)];
+  return [...table(["revision", "bytes", "key"], rows, style), ...more];
 }
 
 function kvPath(key: string): string {

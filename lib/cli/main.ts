@@ -5,6 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
 import { Subject } from "rxjs";
+import { printableLines } from "../base/printable.js";
 import { runCheck } from "./check/command.js";
 import type { ProcessContext } from "./client-command.js";
 import { type CommandContext, runCluster } from "./cluster-command.js";
@@ -138,11 +139,11 @@ process.stdout.on("error", () => undefined); // the pipe may close early, as in 
 try {
   process.exitCode = await runProgram(process.argv.slice(2), packageVersion(), actions, {
     out: (text) => process.stdout.write(text),
-    err: (text) => process.stderr.write(text),
+    err: (text) => process.stderr.write(printableLines(text)),
   });
 } catch (error) {
   const text = error instanceof CliError ? error.message : String(error instanceof Error ? error.stack : error);
-  process.stderr.write(`rxraft: ${text}\n`);
+  process.stderr.write(`rxraft: ${printableLines(text)}\n`);
   process.exitCode = error instanceof CliError ? error.exitCode : EXIT.failed;
 }
 await new Promise<void>((resolve) => process.stdout.write("", () => resolve())); // waits until the output is written

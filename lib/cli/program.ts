@@ -76,7 +76,12 @@ export async function runProgram(
   const program = new Command("rxraft")
     .description("A replicated key-value store: run a node or a local cluster, or talk to a running cluster.")
     .version(version)
-    .configureOutput({ writeOut: streams.out, writeErr: streams.err })
+    .enablePositionalOptions(!asksForVersion(args))
+    .configureOutput({
+      writeOut: streams.out,
+      writeErr: streams.err,
+      outputError: (text, write) => write(text.includes("unknown option") ? `${text}${HYPHEN_HINT}` : text),
+    })
     .showHelpAfterError("(add --help for help)")
     .addHelpText("after", EXIT_CODES)
     .exitOverride();
@@ -102,9 +107,25 @@ export async function runProgram(
     await program.parseAsync(expandHelp(args), { from: "user" });
   } catch (error) {
     if (!(error instanceof CommanderError)) throw error;
-    return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
+    if (error.exitCode !== 0) return EXIT.usage;
+    const [name, key = "-"] = program.args;
+    if (name !== putCommand.name || key.startsWith("-")) return EXIT.ok;
+    // In `put key "$VALUE"`, the value may be -h. A script must not take the help for success.
+    streams.err(`error: nothing was stored, because an argument asks for help\n${HYPHEN_HINT}`);
+    return EXIT.usage;
   }
   return exitCode;
+}
+
+const HYPHEN_HINT = "(if a key or value begins with a hyphen, write -- before it, and the options before the --)\n";
+
+/**
+ * By default, `commander` prints the version for any argument that begins with -V, wherever it stands. Here it must be
+ * the whole argument, and can't be a key or a value.
+ */
+function asksForVersion(args: readonly string[]): boolean {
+  const takesKeys = [putCommand, getCommand, delCommand, listCommand].some(({ name }) => name === args[0]);
+  return !takesKeys && (args.includes("-V") || args.includes("--version"));
 }
 
 /** Turns `help member add` into `member add --help`, because `commander` accepts only one word after `help`. */

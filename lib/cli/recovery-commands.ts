@@ -90,7 +90,7 @@ export const backupCommand: ClientCommand = {
 function asking(io: Dialogue, yes = false): Required<RecoveryOptions> {
   return {
     async confirm(statement) {
-      io.notes.line(statement);
+      for (const line of statement.split("\n")) io.notes.line(line);
       const answer = yes ? "yes" : await io.ask("Continue? [yes/no] ");
       if (answer === null) throw new CliError("no answer, so nothing was changed; in a script, add --yes", EXIT.usage);
       if (!/^y(es)?$/i.test(answer.trim())) throw new CliError("nothing was changed");

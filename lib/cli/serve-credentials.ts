@@ -1,7 +1,16 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFile, stat } from "node:fs/promises";
 import { createSecureContext } from "node:tls";
-import { type AccessRole, type Authorize, bearerTokens, hashOf, ROLES, TOKEN_PATTERN, TOKEN_RULE, tokenHashOf } from "../ops/access.js";
+import {
+  type AccessRole,
+  type Authorize,
+  bearerTokens,
+  hashOf,
+  ROLES,
+  TOKEN_PATTERN,
+  TOKEN_RULE,
+  tokenHashOf,
+} from "../ops/access.js";
 import type { OpsRequest } from "../ops/exchange.js";
 import type { KeyPair } from "../server/http.js";
 import { checkNodeTls, type TlsOptions } from "../transport/tcp/tls.js";

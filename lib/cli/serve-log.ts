@@ -1,4 +1,5 @@
 import type { Writable } from "node:stream";
+import { printable } from "../base/printable.js";
 import type { RaftEvent } from "../core/events.js";
 import { describeEvent, type Severity, severityOf } from "../events/text.js";
 import { clockTime, eventLine } from "./event-line.js";
@@ -40,7 +41,7 @@ export function createLog(output: Writable, format: LogFormat, wallTime: () => n
     lostLines = 0;
     const warning =
       lines === 0 ? "" : `${lineOf("warn", "some log lines could not be written and were lost", { lines })}\n`;
-    output.write(`${warning}${line}\n`, (error) => {
+    output.write(`${warning}${printable(line)}\n`, (error) => {
       if (error) lostLines += lines + 1;
     });
   };

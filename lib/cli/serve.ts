@@ -90,7 +90,14 @@ export async function serve(
   const node = flags.id;
   const scheme = credentials.httpTls === null ? "http" : "https";
   const quotaBytes = server.service.quota?.bytes;
-  log.info("serving", { node, http: `${scheme}://${http}`, raft: listen, data: flags.data, quotaBytes, pid: process.pid });
+  log.info("serving", {
+    node,
+    http: `${scheme}://${http}`,
+    raft: listen,
+    data: flags.data,
+    quotaBytes,
+    pid: process.pid,
+  });
   if (!isLoopback(server.http.host)) warnOfAccess(credentials, log);
   const refresh = async (): Promise<void> => {
     for (const credential of Object.values(credentials)) await credential?.refresh(Date.now());

@@ -4,9 +4,16 @@ import type { UnfitReason } from "../core/events.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
-import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
-import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
-import { CliError, EXIT, interruptedExit, messageOf, type Style, unlessInterrupted } from "./terminal.js";
+import {
+  type Cell,
+  type ClientCommand,
+  type ClientContext,
+  DEFAULT_INTERVAL_MS,
+  print,
+  table,
+} from "./client-command.js";
+import { AccessError, type ClusterClient, jsonOf, refusalError, setAddressCommand } from "./cluster-client.js";
+import { CliError, EXIT, interruptedExit, messageOf, unlessInterrupted } from "./terminal.js";
 import { adviceOnVersions } from "./upgrade-command.js";
 
 /** A row of `rxraft status`. If the node is unreachable, the fields from `term` to `snapshot` are null. */
@@ -63,7 +70,7 @@ function adviceOn(nodes: readonly NodeStatus[]): string | null {
     );
   const member = nodes.find(({ http }) => http === null);
   if (member === undefined) return null;
-  const command = `rxraft member set-address ${member.id} ${member.address ?? "<address>"} --http <host:port>`;
+  const command = setAddressCommand(member.id, member.address);
   return (
     `The HTTP address of ${member.id} is unknown. List all HTTP addresses in --endpoint, ` +
     `or add each missing address to the configuration: ${command}`
@@ -146,28 +153,21 @@ const COLUMNS = [
 
 /** Prints the rows. Returns the exit code. */
 function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
-  const { style } = context.terminal;
-  print(context, nodes, () =>
-    table(
-      COLUMNS,
-      nodes.map((node) => cellsOf(node, style)),
-      style,
-    ),
-  );
+  print(context, nodes, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));
   return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
     ? EXIT.ok
     : EXIT.unavailable;
 }
 
-function cellsOf(node: NodeStatus, style: Style): string[] {
-  return COLUMNS.map((column) => {
-    if (column === "id") return style("bold", node.id);
+function cellsOf(node: NodeStatus): Cell[] {
+  return COLUMNS.map((column): Cell => {
+    if (column === "id") return ["bold", node.id];
     if (column === "role")
-      return style(node.role === "leader" ? "good" : node.reachable || node.http === null ? "plain" : "bad", node.role);
-    if (column === "reachable" && node.http === null) return style("dim", `not asked: ${node.error ?? ""}`);
+      return [node.role === "leader" ? "good" : node.reachable || node.http === null ? "plain" : "bad", node.role];
+    if (column === "reachable" && node.http === null) return ["dim", `not asked: ${node.error ?? ""}`];
     if (column === "reachable" && node.unfitReason !== null)
-      return style("bad", `yes, but ${describeUnfit(node.unfitReason)}`);
-    if (column === "reachable") return node.reachable ? "yes" : style("bad", `no: ${node.error ?? ""}`);
+      return ["bad", `yes, but ${describeUnfit(node.unfitReason)}`];
+    if (column === "reachable") return node.reachable ? "yes" : ["bad", `no: ${node.error ?? ""}`];
     return String(node[column] ?? "-");
   });
 }

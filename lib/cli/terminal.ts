@@ -1,4 +1,9 @@
-/** Prints text for the person at the terminal, with colours and a progress line. */
+import { printable } from "../base/printable.js";
+
+/**
+ * Prints text for the person at the terminal, with colours and a progress line. It escapes line breaks and all other
+ * control characters, except for the colours of `style`.
+ */
 export interface Terminal {
   readonly style: Style;
   /** True on a terminal that can rewrite the progress line; false for a pipe or a file. */
@@ -18,17 +23,19 @@ export function createTerminal(output: Output, env: Environment): Terminal {
   const erase = (): void => {
     if (shown !== "") output.write("\r\u001b[K");
   };
+  const style = styleFor(isInteractive, env);
+  const escape = style === plainStyle ? printable : printableAroundColours;
   return {
-    style: styleFor(isInteractive, env),
+    style,
     isInteractive,
     line: (text = "") => {
       erase();
-      output.write(`${text}\n${shown}`);
+      output.write(`${escape(text)}\n${shown}`);
     },
     progress: (text) => {
       if (!isInteractive) return;
       erase();
-      shown = text.slice(0, (output.columns ?? 80) - 1);
+      shown = printable(text).slice(0, (output.columns ?? 80) - 1);
       output.write(shown);
     },
   };
@@ -36,7 +43,7 @@ export function createTerminal(output: Output, env: Environment): Terminal {
 
 export type Tone = "plain" | "dim" | "bold" | "good" | "notice" | "bad" | "blue" | "magenta" | "cyan";
 
-/** Colours a text, or leaves it as it is. */
+/** Makes a text `printable`, and may colour it. */
 export type Style = (tone: Tone, text: string) => string;
 
 /** The escape codes that switch a tone on and off. */
@@ -51,13 +58,23 @@ const CODES: Readonly<Record<Exclude<Tone, "plain">, readonly [on: number, off: 
   cyan: [36, 39],
 };
 
-export const plainStyle: Style = (_, text) => text;
+export const plainStyle: Style = (_, text) => printable(text);
 
 export const colourStyle: Style = (tone, text) => {
-  if (tone === "plain") return text;
+  if (tone === "plain") return printable(text);
   const [on, off] = CODES[tone];
-  return `\u001b[${on}m${text}\u001b[${off}m`;
+  return `\u001b[${on}m${printable(text)}\u001b[${off}m`;
 };
+
+const COLOUR = new RegExp(`(\u001b\\[(?:${Object.values(CODES).flat().join("|")})m)`);
+
+function printableAroundColours(text: string): string {
+  // `split` puts the separators at the odd positions.
+  return text
+    .split(COLOUR)
+    .map((part, i) => (i % 2 === 1 ? part : printable(part)))
+    .join("");
+}
 
 /** Uses colours on a terminal. FORCE_COLOR overrides this default, and NO_COLOR (no-color.org) overrides both. */
 export function styleFor(isTerminal: boolean, env: Environment): Style {

@@ -1,3 +1,4 @@
+import { printable } from "../base/printable.js";
 import { type Configuration, isJoint } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
 
@@ -24,10 +25,13 @@ export function severityOf(event: RaftEvent): Severity {
 
 /**
  * Describes an event in a sentence, such as "n1 no longer leads, because a majority has stopped answering". For an
- * unknown kind, lists the event's fields. The wording is meant for people, and may change in any version.
+ * unknown kind, lists the event's fields. The wording is meant for people, and may change in any version. The
+ * sentence is one line: control characters from errors and peers are escaped.
  */
 export function describeEvent(event: RaftEvent): string {
-  return kindOf(event)?.[1](event, event.nodeId) ?? `${event.nodeId} reports ${event.type} ${fieldsOf(event)}`.trim();
+  return printable(
+    kindOf(event)?.[1](event, event.nodeId) ?? `${event.nodeId} reports ${event.type} ${fieldsOf(event)}`.trim(),
+  );
 }
 
 /** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */

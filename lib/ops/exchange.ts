@@ -128,7 +128,9 @@ export class Exchange {
     const { incoming } = this;
     // Most bodies arrive together with their headers, and need neither listeners nor a timer.
     if (incoming.readableEnded || (incoming.complete && !incoming.destroyed)) {
-      const body = incoming.readableEnded ? this.#parsedBody() : ((incoming.read() as Buffer | null) ?? Buffer.alloc(0));
+      const body = incoming.readableEnded
+        ? this.#parsedBody()
+        : ((incoming.read() as Buffer | null) ?? Buffer.alloc(0));
       if (body.length > maxBytes) throw tooLarge(maxBytes);
       growTo(body.length);
       return body;
@@ -279,6 +281,7 @@ export function badParameter(message: string): HttpProblem {
  * @throws {HttpProblem} 400
  */
 export function decodePercent(text: string, code: string, name: string): string {
+  if (!text.includes("%")) return text;
   try {
     return decodeURIComponent(text);
   } catch {

@@ -87,7 +87,15 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
 }
 
 function checkOptions(node: NodeOrStore<OpsNode>, options: unknown): void {
-  const problems = unknownOptions(options, ["authorize", "allowedHosts", "basePath", "registry", "limits", "onError", "onAccess"]);
+  const problems = unknownOptions(options, [
+    "authorize",
+    "allowedHosts",
+    "basePath",
+    "registry",
+    "limits",
+    "onError",
+    "onAccess",
+  ]);
   collectProblems(problems, () => nodeOf(node, "takeSnapshot"));
   const check = (option: keyof OpsOptions, allowed: string, isAllowed: (value: unknown) => boolean): void => {
     const value = (options as OpsOptions | null)?.[option];

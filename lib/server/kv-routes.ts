@@ -33,7 +33,9 @@ export function kvRoutes(service: HttpService): Routes {
       changedBy: "write",
       GET: (exchange, { admission }) => admission.admit(0, () => get(exchange, service)),
       PUT: (exchange, { admission }) =>
-        admission.admit(exchange.declaredLength(service.limits.maxBodyBytes), (growTo) => put(exchange, service, growTo)),
+        admission.admit(exchange.declaredLength(service.limits.maxBodyBytes), (growTo) =>
+          put(exchange, service, growTo),
+        ),
       DELETE: (exchange, { admission }) => admission.admit(0, () => remove(exchange, service)),
     },
     "/kv": {
@@ -151,7 +153,7 @@ function keyOf(exchange: Exchange): string {
 
 /** Parses the key and the precondition of a write. @throws {HttpProblem} when either is not valid. */
 function writeOf(exchange: Exchange): { readonly key: string; readonly expect?: Expectation } {
-  paramsOf(exchange.query, []);
+  if (exchange.query !== "") paramsOf(exchange.query, []);
   const key = keyOf(exchange);
   const expect = expectationOf(exchange.header("if-match"), exchange.header("if-none-match"));
   return expect === undefined ? { key } : { key, expect };
@@ -181,11 +183,7 @@ async function read(
 }
 
 /** Proposes a command. The call is aborted when the client closes the connection. */
-function propose(
-  exchange: Exchange,
-  { node, limits }: HttpService,
-  command: KvCommand,
-): Promise<Applied<KvResult>> {
+function propose(exchange: Exchange, { node, limits }: HttpService, command: KvCommand): Promise<Applied<KvResult>> {
   return node.propose(command, { timeoutMs: limits.callTimeoutMs, signal: exchange.gone });
 }
 

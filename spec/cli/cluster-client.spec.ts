@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { stripVTControlCharacters } from "node:util";
-import { table } from "../../lib/cli/client-command.js";
+import { type Cell, table } from "../../lib/cli/client-command.js";
 import { progressLine } from "../../lib/cli/admin-commands.js";
 import { colourStyle } from "../../lib/cli/terminal.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
@@ -162,6 +162,15 @@ describe("ClusterClient", () => {
       expect(asks).toEqual(["a:1 3000", "b:1 3000", "c:1 3000"]);
     });
 
+    it("shows the reason of a node, although the deadline has cut the last attempt short", async () => {
+      const body = Buffer.from(JSON.stringify(refused("stalled")));
+      jest.mocked(fixture.http.send).mockResolvedValueOnce({ status: 503, headers: {}, body });
+      jest.mocked(fixture.http.send).mockResolvedValueOnce({ status: 404, headers: {}, body });
+      await expect(fixture.client(["a:1"], 9_000).anyNode("GET", "/kv/k")).rejects.toThrow(
+        /^no node could answer within 9 s:\n {2}a:1: it is stalled \(last attempt: no answer\)$/,
+      );
+    });
+
     it("still has time for a healthy node", async () => {
       const client = fixture.client(["a:1", "b:1", "healthy:1"], 9_000);
       expect((await client.anyNode("GET", "/kv/k")).status).toBe(200);
@@ -240,11 +249,11 @@ describe("the progress of a new node", () => {
 
 describe("table", () => {
   it("aligns columns of coloured texts", () => {
-    const rows = [
-      [colourStyle("bold", "a"), "leader"],
-      ["node-2", colourStyle("bad", "no")],
+    const rows: Cell[][] = [
+      [["bold", "a"], "leader"],
+      ["node-2", ["bad", "no"]],
     ];
-    expect(stripVTControlCharacters(table(["id", "role"], rows, colourStyle))).toBe(
+    expect(stripVTControlCharacters(table(["id", "role"], rows, colourStyle).join("\n"))).toBe(
       "id      role\na       leader\nnode-2  no",
     );
   });

@@ -56,6 +56,19 @@ describe("the commands for a running cluster", () => {
     await Promise.all([a.close(), b.close()]);
   });
 
+  it("list joins pages up to --limit, and begins after --after", async () => {
+    const keys = Array.from({ length: 1200 }, (_, i) => `k${1000 + i}`);
+    for (const key of keys) await a.node.propose({ type: "put", key, value: new Uint8Array(0) });
+    const list = async (flags: object): Promise<unknown> => {
+      const { out } = await run("list", [], { json: true, ...flags });
+      const { entries, next } = JSON.parse(out) as { entries: { key: string }[]; next: string | null };
+      return [entries.map(({ key }) => key), next];
+    };
+    expect(await list({})).toEqual([keys.slice(0, 100), "k1099"]);
+    expect(await list({ limit: 1100, after: "k1049" })).toEqual([keys.slice(50, 1150), "k2149"]);
+    expect(await list({ limit: 5000 })).toEqual([keys, null]);
+  });
+
   it("status shows all nodes in a table, although only one endpoint is given", async () => {
     const { code, out } = await run("status");
     const pad = Math.max(endpoints.a.length, "http".length);
@@ -173,7 +186,7 @@ describe("the commands for a running cluster", () => {
     await run("get", ["k/2"], { consistency: "stale", maxStalenessMs: 70 }, at);
     expect(a.node.reads.at(-1)).toMatchObject({ consistency: "stale", maxStalenessMs: 70 });
     expect(await run("list", ["k/"], { limit: 1 }, at)).toMatchObject({
-      out: "revision  bytes  key\n1         1      k/1\nmore keys follow after k/1; see --limit\n",
+      out: "revision  bytes  key\n1         1      k/1\nmore keys follow; raise --limit, or go on with --after k/1\n",
     });
     expect(await run("del", ["k/1"], {}, at)).toMatchObject({ code: 0, out: "deleted\n" });
     expect(await run("del", ["k/1"], {}, at)).toMatchObject({ code: 1, error: 'there is no key "k/1"' });

@@ -90,6 +90,22 @@ describe("the process of rxraft serve", () => {
     expect(await node.ended).toBe(0);
   });
 
+  it("keeps to --quota-mib, and logs denials and administration with the names of the tokens", async () => {
+    save({ tokens: `read ${READ}\nadmin ${ADMIN} name=ann # on call` });
+    const { node, url } = await start("--tokens", file("tokens"), "--quota-mib", "1");
+    const put = { method: "PUT", body: "v".repeat(600_000), token: ADMIN };
+    expect(await ask(`${url}/kv/a`, put)).toMatch(/^201 /);
+    expect(await ask(`${url}/kv/b`, put)).toMatch(/^507 .*quota_exceeded/);
+    await ask(`${url}/kv/a`, { method: "DELETE", token: READ });
+    await node.printed(
+      /"warn","message":"access denied","reason":"forbidden","resource":"\/kv\/<key>","method":"DELETE"/,
+    );
+    await ask(`${url}/backup`, { method: "POST", token: ADMIN });
+    await node.printed(/"administration","resource":"\/backup","client":"ann","method":"POST","address":"127.0.0.1"}/);
+    node.child.kill("SIGTERM");
+    expect(await node.ended).toBe(0);
+  });
+
   it("goes on when its log is closed", async () => {
     const { node, url } = await start();
     node.child.stdout?.destroy();

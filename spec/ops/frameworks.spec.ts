@@ -76,6 +76,8 @@ describe("opsHandler in a framework", () => {
       expect(await ask(`${url}/transfer`, { ...json, body: '{"to":"c"}' })).toMatch(/^200 /);
       expect(await ask(`${url}/transfer`, post)).toMatch(/^200 /);
       expect(await ask(`${url}/transfer`, { ...json, body: '{"to":7}' })).toMatch(/^400 .*a node id/);
+      const nested = `{"to":${"[".repeat(30_000)}${"]".repeat(30_000)}}`;
+      expect(await ask(`${url}/transfer`, { ...json, body: nested })).toMatch(/^400 /);
       const chunked = { ...post, headers: { ...json.headers, "Transfer-Encoding": "chunked" } };
       expect(await ask(`${url}/transfer`, { ...chunked, body: `{"to":"${"c".repeat(70_000)}"}` })).toMatch(/^413 /);
       expect(node.transfers).toEqual(["c", null]);

@@ -56,6 +56,40 @@ describe("the HTTP service", () => {
       expect([missing.headers["x-raft-index"], missing.headers["x-raft-term"]]).toEqual(["4", "1"]); // the command is in the log, although there was nothing to delete
     });
 
+    it("refuses a partial PUT, and keeps the value", async () => {
+      await http.send("PUT", "/kv/a", { body: "0123456789" });
+      const reply = await http.send("PUT", "/kv/a", { body: "56789", headers: { "Content-Range": "bytes 5-9/10" } });
+      expect(refusal(reply)).toMatchObject({ status: 400, code: "partial_put" });
+      expect((await http.send("GET", "/kv/a")).body.toString()).toBe("0123456789");
+    });
+
+    it.each([
+      [{ "If-Match": '"1"' }, 200],
+      [{ "If-Match": "*" }, 200],
+      [{ "If-Match": '"9"' }, 412],
+      [{ "If-Match": 'W/"1"' }, 412],
+      [{ "If-Match": '"9"', "If-None-Match": '"1"' }, 412],
+      [{ "If-None-Match": ', "9", , "1",' }, 304],
+      [{ "If-None-Match": '"1,2"' }, 200],
+    ])("a GET of revision 1 with %j gets %d", async (headers, status) => {
+      await http.send("PUT", "/kv/a", { body: "v" });
+      expect((await http.send("GET", "/kv/a", { headers })).status).toBe(status);
+    });
+
+    it("a chunked body takes only the memory that has arrived, up to the limit for all bodies", async () => {
+      await http.close();
+      http = await HttpFixture.open({ maxBufferedBytes: 12 });
+      const start = "PUT /kv/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n";
+      const [first, second] = [http.raw(start), http.raw(start)];
+      await eventually(() => http.service.load.bodyBytes === 10);
+      first.socket.write("3\r\nabc\r\n");
+      await first.saw("HTTP/1.1 503");
+      second.socket.write("3\r\nabc\r\n0\r\n\r\n");
+      await second.saw("HTTP/1.1 201");
+      expect((await http.send("GET", "/kv/a")).body.toString()).toBe("helloabc");
+      expect(http.service.load.bodyBytes).toBe(0);
+    });
+
     it("a pipelined DELETE does not overtake a PUT", async () => {
       const put = "PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv";
       const client = http.raw(`${put}DELETE /kv/a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`);

@@ -2,7 +2,7 @@ import { ClusterClient } from "../../lib/cli/cluster-client.js";
 import { type ClientCredentials, HttpClient } from "../../lib/cli/http-client.js";
 import { CLIENT_COMMANDS } from "../../lib/cli/program.js";
 import { type ClientContext, type ClientFlags } from "../../lib/cli/client-command.js";
-import { CliError, plainStyle, type Terminal } from "../../lib/cli/terminal.js";
+import { CliError, createTerminal } from "../../lib/cli/terminal.js";
 
 /** The output and the exit code of a command. */
 export interface CommandResult {
@@ -18,6 +18,8 @@ export class ClientFixture {
   readonly interrupt = new AbortController();
   now: () => number = () => performance.now();
   input: Uint8Array = new Uint8Array(0);
+  /** True to print as on a terminal, with colours. */
+  isTerminal = false;
   /** Every pause that a command has requested, in milliseconds. The commands don't really wait. */
   readonly pauses: number[] = [];
   /** Called with each note that a command prints. */
@@ -47,12 +49,8 @@ export class ClientFixture {
       out += Buffer.from(data).toString();
       this.onOutput(out);
     };
-    const terminal: Terminal = {
-      style: plainStyle,
-      isInteractive: false,
-      line: (text = "") => write(`${text}\n`),
-      progress: () => undefined,
-    };
+    const output = { isTTY: this.isTerminal, write: (data: string | Uint8Array) => (write(data), true) };
+    const terminal = createTerminal(output, {});
     const note = (text = ""): void => {
       notes.push(text);
       this.onNote(text);

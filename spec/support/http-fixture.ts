@@ -1,6 +1,7 @@
 import { connect, type Socket } from "node:net";
 import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
 import { type HttpLimits, HttpService } from "../../lib/server/http.js";
+import { Quota } from "../../lib/server/quota.js";
 import { FakeKvNode } from "./fake-kv-node.js";
 
 /** The HTTP service with a fake node, on a free port, and clients for it. */
@@ -12,17 +13,18 @@ export class HttpFixture {
   #port = 0;
   #sockets: RawClient[] = [];
 
-  private constructor(limits: Partial<HttpLimits>, id: string) {
+  private constructor(limits: Partial<HttpLimits>, id: string, quotaBytes?: number) {
     this.node = new FakeKvNode(id);
     this.service = new HttpService(this.node, {
       limits,
+      quota: new Quota(this.node.machine, quotaBytes),
       allowedHosts: ["x"],
       onError: (error) => this.errors.push(error),
     });
   }
 
-  static async open(limits: Partial<HttpLimits> = {}, id = "a"): Promise<HttpFixture> {
-    const fixture = new HttpFixture(limits, id);
+  static async open(limits: Partial<HttpLimits> = {}, id = "a", quotaBytes?: number): Promise<HttpFixture> {
+    const fixture = new HttpFixture(limits, id, quotaBytes);
     await fixture.node.start();
     fixture.#port = (await fixture.service.listen("127.0.0.1", 0)).port;
     return fixture;

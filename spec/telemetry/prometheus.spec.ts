@@ -1,9 +1,12 @@
 import { readFileSync } from "node:fs";
 import { Registry } from "prom-client";
 import { ConfigError, NotLeaderError, severityOf } from "../../lib/index.js";
+import { HttpService } from "../../lib/server/http.js";
+import { Quota } from "../../lib/server/quota.js";
 import { metricsText } from "../../lib/telemetry/metrics-text.js";
 import { registerMetrics } from "../../lib/telemetry/prometheus.js";
 import { defined } from "../support/defined.js";
+import { FakeKvNode } from "../support/fake-kv-node.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 
 let cluster: MemoryCluster;
@@ -122,16 +125,25 @@ describe("registerMetrics", () => {
 });
 
 describe("the files for operators", () => {
-  it.each(["grafana-dashboard.json", "alerts.yml"])("%s queries only metrics that exist", (file) => {
+  /** `/metrics` of `rxraft serve`, which has every metric. */
+  async function served(): Promise<string> {
+    const node = new FakeKvNode();
+    const { ops } = new HttpService(node, { quota: new Quota(node.machine) });
+    ops.close();
+    return ops.registry.metrics();
+  }
+
+  it.each(["grafana-dashboard.json", "alerts.yml"])("%s queries only metrics that exist", async (file) => {
     const queried = defined(readFileSync(`examples/monitoring/${file}`, "utf8").match(/rxraft_\w+/g));
-    expect(metricsText(leader.node)().match(/^\w+/gm)).toEqual(expect.arrayContaining([...queried]));
+    const text = metricsText(leader.node)() + (await served());
+    expect(text.match(/^\w+/gm)).toEqual(expect.arrayContaining([...queried]));
   });
 
-  it("docs/monitoring.md lists every metric", () => {
+  it("docs/monitoring.md lists every metric", async () => {
     const listed = readFileSync("docs/monitoring.md", "utf8").match(
       /(?<=^\| `)\w+(?=` \| (gauge|counter|histogram))/gm,
     );
-    expect(listed).toEqual(metricsText(leader.node)().match(/(?<=# TYPE rxraft_)\w+/g));
+    expect(listed).toEqual((await served()).match(/(?<=# TYPE rxraft_)\w+/g));
   });
 });
 

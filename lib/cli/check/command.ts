@@ -36,6 +36,8 @@ export async function runCheck(
     String(Math.ceil(keys / 4)),
     "--keep-entries",
     String(Math.ceil(keys / 20)),
+    "--quota-mib",
+    "1000000", // --keys alone decides how large the store gets
   ];
   const plan = { dataDir: directory, clusterId: "rxraft-check", extraArgs };
   const members = planCluster({ ...plan, raftPorts: ports.slice(0, 3), httpPorts: ports.slice(3, 6) });
@@ -61,9 +63,11 @@ export async function runCheck(
       return EXIT.interrupted;
     }
     const reason = deadline.aborted ? `not done within ${deadlineS} s (${messageOf(error)})` : messageOf(error);
-    terminal.line(`${terminal.style("bad", "failed")}: ${reason}`);
-    for (const { id, logFile } of [...members, joiner])
-      terminal.line(`the end of ${id}'s log, ${logFile}:\n${tailOf(logFile, 5)}`);
+    const logs = [...members, joiner].map(
+      ({ id, logFile }) => `the end of ${id}'s log, ${logFile}:\n${tailOf(logFile, 5)}`,
+    );
+    const report = [`${terminal.style("bad", "failed")}: ${reason}`, ...logs].join("\n");
+    for (const line of report.split("\n")) terminal.line(line);
     terminal.line(`data and logs are kept in ${directory}`);
     return EXIT.failed;
   } finally {
