@@ -73,12 +73,17 @@ export class Quota {
   }
 }
 
+const MIB = 2 ** 20;
+/** The heap that a node needs besides its store: 11 MiB when idle, plus its events, log entries and requests. */
+const OWN_HEAP_BYTES = 64 * MIB;
+
 /**
  * A node holds the store twice while it receives a snapshot, and needs memory for its queues and for garbage. Keys and
- * small values live in the heap, larger values outside of it, so both limits count.
+ * small values live in the heap, larger values outside of it, so both limits count. In the worst case, long keys
+ * that V8 stores as UTF-16, a store takes 1.6 times its footprint from the heap.
  */
 export function defaultQuotaBytes(heapBytes = maxHeapBytes(), memoryBytes = maxMemoryBytes()): number {
-  return Math.floor(Math.min(heapBytes / 4, memoryBytes / 8));
+  return Math.max(MIB, Math.floor(Math.min((heapBytes - OWN_HEAP_BYTES) / 4, memoryBytes / 8)));
 }
 
 /**
@@ -88,7 +93,7 @@ export function defaultQuotaBytes(heapBytes = maxHeapBytes(), memoryBytes = maxM
 function maxHeapBytes(): number {
   const flags = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
   const oldMib = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1]);
-  return Math.min(getHeapStatistics().heap_size_limit, oldMib > 0 ? oldMib * 2 ** 20 : Infinity);
+  return Math.min(getHeapStatistics().heap_size_limit, oldMib > 0 ? oldMib * MIB : Infinity);
 }
 
 /** The memory of the container or the machine. Without a limit, `constrainedMemory` is 0, undefined or 2^64. */

@@ -5,6 +5,7 @@ import { eventually, HttpFixture, refusal } from "../support/http-fixture.js";
 
 /** Room for two keys of one character, each with a value of 487 bytes and 512 bytes of overhead. */
 const QUOTA = 2000;
+const MIB = 2 ** 20;
 
 describe("the quota", () => {
   let http: HttpFixture;
@@ -72,12 +73,13 @@ describe("the quota", () => {
 });
 
 it("the default quota fits both the heap and the memory", () => {
-  const GIB = 2 ** 30;
-  expect([defaultQuotaBytes(4 * GIB, 64 * GIB), defaultQuotaBytes(4 * GIB, GIB)]).toEqual([GIB, GIB / 8]);
+  const quotaMib = (heapMib: number, memoryMib: number): number =>
+    defaultQuotaBytes(heapMib * MIB, memoryMib * MIB) / MIB;
+  expect([quotaMib(4096, 65_536), quotaMib(4096, 1024), quotaMib(24, 1024)]).toEqual([1008, 128, 1]);
 });
 
 it("the default quota follows --max-old-space-size", () => {
-  jest.replaceProperty(process, "execArgv", ["--max-old-space-size=64", "--max_old_space_size=24"]);
-  expect(defaultQuotaBytes()).toBe(6 * 2 ** 20);
+  jest.replaceProperty(process, "execArgv", ["--max-old-space-size=256", "--max_old_space_size=88"]);
+  expect(defaultQuotaBytes()).toBe(6 * MIB);
   jest.restoreAllMocks();
 });
