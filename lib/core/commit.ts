@@ -1,5 +1,6 @@
 import { decodeConfiguration, quorumReached } from "./configuration.js";
-import type { Entry, LogIndex } from "./entry.js";
+import { type Entries, withEntries } from "./entries.js";
+import type { LogIndex } from "./entry.js";
 import { invariant } from "./invariant.js";
 import { withMove } from "./move.js";
 import { adoptConfiguration, revertConfigurations } from "./reconfiguration.js";
@@ -59,7 +60,7 @@ export function applyCommitted(raft: RaftState): void {
   const entries = raft.log.slice(from, raft.commitIndex, raft.options.maxApplyBytes);
   const to = entries === null ? raft.commitIndex : from + entries.length - 1;
   raft.applyingThrough = to;
-  raft.outbox.apply = { from, to, entries };
+  raft.outbox.apply = entries === null ? { from, to, entries } : withEntries({ from, to }, entries);
 }
 
 /** Records that the state machine has applied every entry through `through`. */
@@ -78,10 +79,11 @@ export function handleApplied(raft: RaftState, { through, applyMs }: AppliedInpu
 /**
  * Appends entries to the log in memory. A new configuration is in force as soon as its entry is appended (thesis §4.1).
  */
-export function appendEntries(raft: RaftState, entries: readonly Entry[]): void {
+export function appendEntries(raft: RaftState, entries: Entries): void {
   raft.log.append(entries);
-  for (const { kind, index, payload } of entries)
-    if (kind === "configuration") adoptConfiguration(raft, index, withMove(decodeConfiguration(payload), raft.move));
+  for (const run of entries.runs)
+    if (run.kind === "configuration")
+      adoptConfiguration(raft, run.index, withMove(decodeConfiguration(run.payloadAt(0)), raft.move));
 }
 
 /**

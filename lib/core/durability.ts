@@ -1,4 +1,5 @@
-import type { Entry, LogIndex, NodeId, Term } from "./entry.js";
+import { Entries, withEntries } from "./entries.js";
+import type { LogIndex, NodeId, Term } from "./entry.js";
 import { invariant } from "./invariant.js";
 import type { RaftLog } from "./log.js";
 import type { Outbound, RaftMessage } from "./messages.js";
@@ -87,10 +88,10 @@ export class Durability {
     if (!this.#hardStateStaged && this.#truncateAfter === null && this.#issuedThrough === last) return null;
     const id = this.#nextWriteId;
     this.#nextWriteId += 1;
-    const entries: readonly Entry[] = this.#issuedThrough === last ? [] : unwritten(log, this.#issuedThrough + 1);
+    const entries = this.#issuedThrough === last ? Entries.NONE : unwritten(log, this.#issuedThrough + 1);
     const staged = this.#hardStateStaged ? hardState : null;
     if (staged !== null) this.#hardStateWrite = id;
-    const write = { id, hardState: staged, truncateAfter: this.#truncateAfter, entries };
+    const write = withEntries({ id, hardState: staged, truncateAfter: this.#truncateAfter }, entries);
     this.#pending.push({ id, hardState: staged, entries: entries.length > 0, through: last });
     this.#hardStateStaged = false;
     this.#truncateAfter = null;
@@ -162,7 +163,7 @@ interface Completion {
  * Returns the entries from `first` to the end of the log. They are in memory, because the log removes only durable
  * entries from memory.
  */
-function unwritten(log: RaftLog, first: LogIndex): readonly Entry[] {
+function unwritten(log: RaftLog, first: LogIndex): Entries {
   const entries = log.slice(first, log.last.index, Infinity);
   invariant(entries !== null, () => `entry ${first} was removed from memory before it was written`);
   return entries;

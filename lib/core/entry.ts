@@ -66,27 +66,6 @@ export function entriesBytes(entries: readonly Entry[]): number {
   return entries.reduce((bytes, entry) => bytes + entryBytes(entry), 0);
 }
 
-/**
- * Computes the field `checksum` of the event `LatestLog`: the sum of the entries' hashes, modulo 2³⁰. For speed, the
- * hash reads at most 4 bytes of a payload. Reading 16 bytes would take 46 ns per entry on each node. On three nodes,
- * that is about 14 % of the 1,000 ns that a whole proposal takes.
- */
-export function entriesChecksum(entries: readonly Entry[]): number {
-  let sum = 0;
-  for (const { index, term, payload } of entries) {
-    const { length } = payload;
-    const stride = (length + 3) >>> 2;
-    let hash = mix(mix(mix(0x811c9dc5, index), term), length);
-    for (let at = length - 1; at >= 0; at -= stride) hash = mix(hash, payload[at] ?? 0);
-    sum = (sum + (hash ^ (hash >>> 15))) & 0x3fff_ffff;
-  }
-  return sum;
-}
-
-function mix(hash: number, value: number): number {
-  return Math.imul(hash ^ value, 0x01000193);
-}
-
 /** Returns a table's value for a node. Ignores inherited properties, because an id may be a word like "constructor". */
 export function ofNode<T>(table: Readonly<Record<NodeId, T>> | undefined, id: NodeId): T | undefined {
   return table !== undefined && Object.hasOwn(table, id) ? table[id] : undefined;

@@ -1,11 +1,13 @@
 import { advanceCommit, appendEntries, truncateLog } from "./commit.js";
 import { decodeConfiguration } from "./configuration.js";
-import { entriesChecksum, type Entry, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./entry.js";
+import { type Entries, entriesOf } from "./entries.js";
+import { type Entry, type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "./entry.js";
 import { setRemoved } from "./identity.js";
 import { invariant } from "./invariant.js";
 import { promiseOf, storePromise } from "./lease.js";
 import type { Append, AppendReply, Heartbeat, MessageHeader } from "./messages.js";
 import { becomeFollower, resetElectionTimer, setLeader } from "./roles.js";
+import type { Run } from "./run.js";
 import { plainLogId, type RaftState } from "./state.js";
 import { isTransferringTo } from "./transfer.js";
 
@@ -14,13 +16,13 @@ import { isTransferringTo } from "./transfer.js";
  * durable.
  */
 export function handleAppend(raft: RaftState, from: NodeId, message: Append): void {
-  const { previous, entries } = message;
+  const { previous } = message;
+  const entries = entriesOf(message);
   if (!hearLeader(raft, from, message.term, message.round)) return;
   if (raft.restoring !== null) return;
   const end = previous.index + entries.length;
   const shared = Math.min(end, raft.commitIndex);
-  if (shared >= previous.index)
-    checkLeaderCompleteness(raft, from, shared, entries[shared - previous.index - 1]?.term ?? previous.term);
+  if (shared >= previous.index) checkLeaderCompleteness(raft, from, shared, entries.termAt(shared) ?? previous.term);
   if (end <= raft.commitIndex) {
     // This server has already committed all these entries. The leader's log holds every committed entry too, so both
     // logs match through the commit index.
@@ -117,38 +119,32 @@ function acknowledgeThrough(raft: RaftState, index: LogIndex): void {
  * the last accepted entry. If no entry was new, returns the last index of this log. That index may be higher than the
  * last index in `entries`, so the caller must cap it.
  */
-function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: readonly Entry[]): LogIndex {
-  const start = entries.findIndex(
-    ({ index, term: theirs }) => index > raft.commitIndex && raft.log.termAt(index) !== theirs,
-  );
-  const first = entries[start];
-  if (first === undefined) return raft.log.last.index;
-  let previous: LogId = raft.log.idAt(first.index - 1);
-  let end = start;
-  let bytes = 0;
+function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: Entries): LogIndex {
+  const first = firstNewIndex(raft, entries);
+  if (first === null) return raft.log.last.index;
+  const fresh = entries.slice(first - entries.firstIndex);
+  let previous: LogId = raft.log.idAt(first - 1);
   let fault: string | null = null;
-  for (let entry: Entry | undefined = first; entry !== undefined; entry = entries[end]) {
-    fault = faultOf(term, previous, entry);
+  for (const run of fresh.runs) {
+    fault = faultOf(term, previous, run);
     if (fault !== null) break;
-    previous = entry;
-    bytes += entry.payload.length;
-    end += 1;
+    previous = { index: run.lastIndex, term: run.term };
   }
-  const added = end - start === entries.length ? entries : entries.slice(start, end);
-  if (end > start) {
-    if (first.index <= raft.log.last.index) truncateLog(raft, first.index - 1);
+  const added = fault === null ? fresh : fresh.slice(0, previous.index + 1 - first);
+  if (added.length > 0) {
+    if (first <= raft.log.last.index) truncateLog(raft, first - 1);
     appendEntries(raft, added);
   }
   if (fault !== null) rejectMessage(raft, from, fault);
-  if (end > start) {
+  if (added.length > 0) {
     raft.emit({
       type: "LatestLog",
       term: raft.term,
-      logId: plainLogId(previous),
-      first: first.index,
-      count: end - start,
-      bytes,
-      checksum: entriesChecksum(added),
+      logId: previous,
+      first,
+      count: added.length,
+      bytes: added.payloadBytes,
+      checksum: added.checksum(),
       origin: "leader",
     });
   }
@@ -156,12 +152,20 @@ function appendNewEntries(raft: RaftState, from: NodeId, term: Term, entries: re
   return previous.index;
 }
 
-/** Returns why `entry` can't follow `previous`; null if it can. */
-function faultOf(term: Term, previous: LogId, entry: Entry): string | null {
-  if (entry.term > term || entry.term < previous.term)
-    return `entry ${entry.index} has term ${entry.term}; allowed: ${previous.term} to ${term}`;
-  if (entry.kind === "configuration" && !isReadable(entry))
-    return `entry ${entry.index} is a configuration that this build can't read`;
+/** The first of the entries that this log lacks, or has with another term; null if there is none. */
+function firstNewIndex(raft: RaftState, entries: Entries): LogIndex | null {
+  for (const { index: first, lastIndex, term: theirs } of entries.runs)
+    for (let index = Math.max(first, raft.commitIndex + 1); index <= lastIndex; index += 1)
+      if (raft.log.termAt(index) !== theirs) return index;
+  return null;
+}
+
+/** Returns why `run` can't follow `previous`; null if it can. */
+function faultOf(term: Term, previous: LogId, run: Run): string | null {
+  if (run.term > term || run.term < previous.term)
+    return `entry ${run.index} has term ${run.term}; allowed: ${previous.term} to ${term}`;
+  if (run.kind === "configuration" && !isReadable(run.entryAt(0)))
+    return `entry ${run.index} is a configuration that this build can't read`;
   return null;
 }
 

@@ -1,6 +1,7 @@
 import { appendEntries } from "./commit.js";
 import { type Configuration, encodeConfiguration, isMember, membersOf } from "./configuration.js";
-import { entriesChecksum, type Entry, type Incarnation, type NodeId } from "./entry.js";
+import { Entries } from "./entries.js";
+import { type Entry, type Incarnation, type NodeId } from "./entry.js";
 import { hashOf, introduce } from "./identity.js";
 import { advanceTerm, setLeader } from "./roles.js";
 import type { RaftState } from "./state.js";
@@ -216,10 +217,11 @@ function found(raft: RaftState, { configuration, answers }: Founding): void {
   const entry: Entry = { index: 1, term: 1, kind: "configuration", payload: encodeConfiguration(first) };
   raft.founding = null;
   if (raft.term === 0) advanceTerm(raft, 1, null, "election");
-  appendEntries(raft, [entry]);
+  const entries = Entries.of([entry]);
+  appendEntries(raft, entries);
   const logId = { index: 1, term: 1 };
   const bytes = entry.payload.length;
-  const checksum = entriesChecksum([entry]);
+  const checksum = entries.checksum();
   raft.emit({ type: "LatestLog", term: raft.term, logId, first: 1, count: 1, bytes, checksum, origin: "membership" });
   raft.emit({ type: "ClusterBootstrapped", term: raft.term, configuration: first });
   // Term 1 had no election, so don't count it as a failed one. Otherwise `waitForSlowDisks` would delay the campaign.

@@ -1,7 +1,8 @@
 import { appendEntries, commitByCounting } from "./commit.js";
 import { incarnationOf, membersOf } from "./configuration.js";
 import { campaignAfterFailedTransfer } from "./election.js";
-import { EMPTY_PAYLOAD, entriesChecksum, type Entry, ENTRY_OVERHEAD_BYTES, entryBytes, type NodeId } from "./entry.js";
+import { Entries } from "./entries.js";
+import { EMPTY_PAYLOAD, type Entry, type NodeId } from "./entry.js";
 import type { EventBodies } from "./events.js";
 import { fullStorageRefusal } from "./full-storage.js";
 import { invariant } from "./invariant.js";
@@ -10,6 +11,7 @@ import { PeerProgress } from "./progress.js";
 import { advanceMembership, changeDeadline, stepDownWhenRemoved } from "./reconfiguration.js";
 import { replicateToAll } from "./replication.js";
 import { enterRole, setLeader } from "./roles.js";
+import { Run } from "./run.js";
 import { LeaderState, plainLogId, type RaftState } from "./state.js";
 import { advanceTransfer } from "./transfer.js";
 import type { ProposalOutcome, ProposeInput } from "./turn.js";
@@ -27,7 +29,7 @@ export function becomeLeader(raft: RaftState): void {
   raft.emit({ type: "LeadershipAcquired", term: raft.term, noopIndex: leadership.noopIndex });
   syncPeers(raft, leadership);
   const noop: Entry = { index: leadership.noopIndex, term: raft.term, kind: "noop", payload: EMPTY_PAYLOAD };
-  appendOwnEntries(raft, leadership, [noop], "noop");
+  appendOwnEntries(raft, leadership, Entries.of([noop]), "noop");
 }
 
 /** Brings the peers in line with the configuration: starts replicating to new members, and drops removed ones. */
@@ -64,7 +66,7 @@ export function startReplication(raft: RaftState, leadership: LeaderState, id: N
 export function appendOwnEntries(
   raft: RaftState,
   leadership: LeaderState,
-  entries: readonly Entry[],
+  entries: Entries,
   origin: EventBodies["LatestLog"]["origin"],
 ): void {
   invariant(
@@ -74,13 +76,12 @@ export function appendOwnEntries(
   const first = raft.log.last.index + 1;
   appendEntries(raft, entries);
   const logId = plainLogId(raft.log.last);
-  const size = raft.log.bytesOf(entries);
+  const size = entries.bytes;
   leadership.uncommitted.push({ through: logId.index, bytes: size });
   leadership.uncommittedBytes += size;
   leadership.appendedBytes += size;
-  const count = entries.length;
-  const bytes = size - count * ENTRY_OVERHEAD_BYTES;
-  const checksum = entriesChecksum(entries);
+  const { length: count, payloadBytes: bytes } = entries;
+  const checksum = entries.checksum();
   raft.emit({ type: "LatestLog", term: raft.term, logId, first, count, bytes, checksum, origin });
 }
 
@@ -107,18 +108,12 @@ export function handlePropose(raft: RaftState, input: ProposeInput): void {
     return;
   }
   const first = raft.log.last.index + 1;
-  const entries: Entry[] = [];
-  let uncommitted = leadership.uncommittedBytes;
-  for (const payload of payloads) {
-    const entry: Entry = { index: first + entries.length, term, kind: "command", payload };
-    const sum = uncommitted + entryBytes(entry);
-    if (uncommitted > 0 && sum > raft.options.maxUncommittedBytes) break;
-    entries.push(entry);
-    uncommitted = sum;
-  }
-  const accepted = entries.length;
+  const run = Run.of(first, term, "command", payloads.slice());
+  const { uncommittedBytes } = leadership;
+  const fitting = run.countWithin(Math.max(0, raft.options.maxUncommittedBytes - uncommittedBytes));
+  const accepted = uncommittedBytes === 0 ? Math.max(fitting, Math.min(1, run.count)) : fitting;
   if (accepted > 0) {
-    appendOwnEntries(raft, leadership, entries, "proposal");
+    appendOwnEntries(raft, leadership, new Entries([run.slice(0, accepted)]), "proposal");
     if (hasRemoteCaller) leadership.urgentCommitIndex = raft.log.last.index;
     else raft.emit({ type: "ProposalsAccepted", term, count: accepted, first });
   }

@@ -282,7 +282,7 @@ export class RaftCore {
    * Returns null if entry `from` is not in memory.
    */
   entries(from: number, to: number, maxBytes: number): readonly Entry[] | null {
-    return this.#raft.log.slice(from, to, maxBytes);
+    return this.#raft.log.slice(from, to, maxBytes)?.toArray() ?? null;
   }
 
   /** The term of the entry at `index`; undefined if `index` is after the end of the log or before `compactedIndex`. */

@@ -11,6 +11,7 @@ import {
   majorityOf,
   membersOf,
 } from "./configuration.js";
+import { Entries } from "./entries.js";
 import type { Entry, Incarnation, LogIndex, NodeId } from "./entry.js";
 import type { Role } from "./events.js";
 import { isReplaced } from "./identity.js";
@@ -108,7 +109,7 @@ function appendConfiguration(
   const index = raft.log.last.index + 1;
   const payload = encodeConfiguration(withIncarnations(raft, leadership, withVersions(configuration, versions)));
   const entry: Entry = { index, term: raft.term, kind: "configuration", payload };
-  appendOwnEntries(raft, leadership, [entry], "membership");
+  appendOwnEntries(raft, leadership, Entries.of([entry]), "membership");
   leadership.urgentCommitIndex = index;
   leadership.isCommitDue = true; // with the new voters, more entries may already be on a quorum
 }

@@ -1,5 +1,6 @@
 import { membersOf } from "./configuration.js";
-import type { Entry, LogIndex, NodeId } from "./entry.js";
+import { Entries, withEntries } from "./entries.js";
+import type { LogIndex, NodeId } from "./entry.js";
 import { rejectMessage } from "./follower.js";
 import { isReplaced, progressOf, startOver } from "./identity.js";
 import { invariant } from "./invariant.js";
@@ -64,7 +65,7 @@ function sendProbe(raft: RaftState, leadership: LeaderState, peer: PeerProgress,
   if (waitsFor !== null && !isOverdue) return;
   if (needsSnapshot(raft, peer)) sendSnapshot(raft, peer);
   else if (isOverdue)
-    sendAppend(raft, leadership, peer, []); // don't resend the entries: the peer may already have them
+    sendAppend(raft, leadership, peer, Entries.NONE); // don't resend the entries: the peer may already have them
   else sendNext(raft, leadership, peer, CATCH_UP_BYTES); // keep it small, because the peer may reject it
 }
 
@@ -81,7 +82,7 @@ function streamTo(
 ): void {
   if (needsSnapshot(raft, peer)) return sendSnapshot(raft, peer);
   if (!sendWindow(raft, leadership, peer, state.inflight)) return;
-  if (state.mayHaveLostAppends) sendAppend(raft, leadership, peer, []);
+  if (state.mayHaveLostAppends) sendAppend(raft, leadership, peer, Entries.NONE);
   else tellCommit(raft, leadership, peer, noticesDueAt);
 }
 
@@ -128,7 +129,7 @@ function turnBytes(raft: RaftState, leadership: LeaderState, peer: PeerProgress)
 function sendNext(raft: RaftState, leadership: LeaderState, peer: PeerProgress, maxBytes: number): boolean {
   const last = raft.log.last.index;
   const { maxAppendBytes } = raft.options;
-  const entries = peer.next > last ? [] : raft.log.slice(peer.next, last, Math.min(maxBytes, maxAppendBytes));
+  const entries = peer.next > last ? Entries.NONE : raft.log.slice(peer.next, last, Math.min(maxBytes, maxAppendBytes));
   if (entries !== null) {
     sendAppend(raft, leadership, peer, entries);
     return true;
@@ -143,7 +144,7 @@ function sendNext(raft: RaftState, leadership: LeaderState, peer: PeerProgress, 
 }
 
 /** Sends one AppendEntries. An append without entries asks whether the peer has the entry before `next`. */
-function sendAppend(raft: RaftState, leadership: LeaderState, peer: PeerProgress, entries: readonly Entry[]): void {
+function sendAppend(raft: RaftState, leadership: LeaderState, peer: PeerProgress, entries: Entries): void {
   invariant(
     peer.next > peer.match,
     () => `${peer.id} would get entry ${peer.next}, but has acknowledged ${peer.match}`,
@@ -152,9 +153,12 @@ function sendAppend(raft: RaftState, leadership: LeaderState, peer: PeerProgress
   const round = leadership.rounds.current;
   const { term, commitIndex: commit } = raft;
   // `send` fills in `history` and `incarnation`.
-  raft.send(peer.id, { type: "append", term, round, previous, commit, entries, history: 0, incarnation: 0 });
+  raft.send(
+    peer.id,
+    withEntries({ type: "append", term, round, previous, commit, history: 0, incarnation: 0 }, entries),
+  );
   const through = previous.index + entries.length;
-  const bytes = raft.log.bytesOf(entries);
+  const { bytes } = entries;
   peer.sentCommit = Math.min(raft.commitIndex, through);
   if (peer.state.type === "probe") {
     peer.state.waitsFor = { round, through, bytes };
@@ -310,7 +314,7 @@ export function handleEntriesRead(raft: RaftState, { peer: id, entries }: Entrie
     last !== undefined &&
     raft.log.termAt(last.index) === last.term;
   // If the entries were compacted away during the read, `replicateToAll` sends a snapshot at the end of this turn.
-  if (isStillNext && !needsSnapshot(raft, peer)) sendAppend(raft, leadership, peer, entries);
+  if (isStillNext && !needsSnapshot(raft, peer)) sendAppend(raft, leadership, peer, Entries.of(entries));
 }
 
 /** Handles the loss or the return of the connection to a peer. */

@@ -1,11 +1,12 @@
 import { closeChunks } from "../base/chunks.js";
 import { OutdatedError, StorageError } from "../base/errors.js";
 import { isPromise, type StateMachine, type Storage } from "../base/ports.js";
+import { Entries, entriesOf } from "../core/entries.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { ApplyEffect } from "../core/turn.js";
 import type { AppliedRange } from "./calls/proposals.js";
+import { commandsOf, type DecodedBatch, type CommandRun, commandRunsOf } from "./command-runs.js";
 import { APPLY_RUNS, type NodeContext } from "./context.js";
-import { commandsOf, type DecodedBatch, lengthOf, type Run, runsOf } from "./runs.js";
 import { MAX_BUSY_MS } from "./turn-loop.js";
 
 /**
@@ -22,7 +23,7 @@ export class Applier {
   private isClosed = false;
   private readonly slices = new SliceLength();
   /** The entries of the latest slice. */
-  private entries: readonly Entry[] = [];
+  private entries = Entries.NONE;
 
   /**
    * @param onApplied called after the state machine has applied `range`, which took `applyMs`.
@@ -32,7 +33,7 @@ export class Applier {
     private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "fail" | "stateMachine" | "storage">,
     private readonly maxApplyBytes: number,
     private readonly onApplied: (range: AppliedRange, applyMs: number) => void,
-    private readonly divide = (entries: readonly Entry[]): Run[] => runsOf(entries, []),
+    private readonly divide = (entries: Entries): CommandRun[] => commandRunsOf(entries, []),
   ) {}
 
   /**
@@ -52,9 +53,9 @@ export class Applier {
     if (this.isClosed) return;
     let done: Promise<void> | undefined;
     try {
-      const { entries } = effect;
+      const entries = entriesOf(effect);
       const isOneSlice = entries !== null && entries.length <= this.slices.length;
-      done = isOneSlice ? this.applyEntries(entries) : this.applyInSlices(effect);
+      done = isOneSlice ? this.applyEntries(entries) : this.applyInSlices(effect, entries ?? Entries.NONE);
       done = done?.catch((error: unknown) => this.handleError(error));
     } catch (error) {
       done = this.handleError(error);
@@ -82,21 +83,21 @@ export class Applier {
     const { fail } = this.node;
     try {
       if (error instanceof OutdatedError && !this.isClosed)
-        await this.applyEntries(this.entries.filter(({ index }) => index < (error.index ?? 0)));
+        await this.applyEntries(this.entries.slice(0, (error.index ?? 0) - this.entries.firstIndex));
       fail("apply", error);
     } catch (later) {
       fail("apply", later);
     }
   }
 
-  private async applyInSlices({ from, to, entries }: ApplyEffect): Promise<void> {
+  private async applyInSlices({ from, to }: ApplyEffect, loaded: Entries): Promise<void> {
     const { storage, clock } = this.node;
     let heldSince = clock.now();
-    let loaded = entries ?? [];
     for (let next = from; next <= to;) {
-      if (next > (loaded.at(-1)?.index ?? 0)) loaded = await readEntries(storage, next, to, this.maxApplyBytes);
+      if (next > (loaded.last?.index ?? 0))
+        loaded = Entries.of(await readEntries(storage, next, to, this.maxApplyBytes));
       if (this.isClosed) return;
-      const start = next - (loaded[0]?.index ?? 0);
+      const start = next - loaded.firstIndex;
       const slice = loaded.slice(start, start + this.slices.length);
       await this.applyEntries(slice);
       next += slice.length;
@@ -108,12 +109,12 @@ export class Applier {
     }
   }
 
-  private applyEntries(entries: readonly Entry[]): Promise<void> | undefined {
+  private applyEntries(entries: Entries): Promise<void> | undefined {
     const { clock, stateMachine } = this.node;
     const startedAt = clock.now();
     this.entries = entries;
     const runs = this.divide(entries);
-    const count = runs.reduce((sum, run) => sum + lengthOf(run), 0);
+    const count = runs.reduce((sum, run) => sum + run.count, 0);
     this.isInside = true;
     const results = count === 0 ? [] : this.applyRuns(runs);
     this.isInside = false;
@@ -127,12 +128,12 @@ export class Applier {
     return undefined;
   }
 
-  private applyRuns(runs: readonly Run[]): readonly unknown[] | Promise<readonly unknown[]> {
+  private applyRuns(runs: readonly CommandRun[]): readonly unknown[] | Promise<readonly unknown[]> {
     const { commandCodec, stateMachine } = this.node;
     if (APPLY_RUNS in stateMachine) return stateMachine[APPLY_RUNS](runs);
     // Callers and state machine share a thread, so here each batch is a `CommandBatch`.
     return stateMachine.apply(
-      commandsOf(runs as readonly Run<unknown>[] as readonly Run<DecodedBatch>[], commandCodec),
+      commandsOf(runs as readonly CommandRun<unknown>[] as readonly CommandRun<DecodedBatch>[], commandCodec),
     );
   }
 }
@@ -194,12 +195,14 @@ export async function restoreMachine(
 }
 
 /** Returns one result for each entry. The result is undefined if the entry is not a command. */
-function alignResults(entries: readonly Entry[], commands: number, results: readonly unknown[]): readonly unknown[] {
+function alignResults(entries: Entries, commands: number, results: readonly unknown[]): readonly unknown[] {
   if (results.length !== commands)
     throw new Error(
       `the state machine returned ${results.length} results for ${commands} commands; \`apply\` must return one result for each command, in order`,
     );
   if (commands === entries.length) return results;
   let next = 0;
-  return entries.map((entry) => (entry.kind === "command" ? results[next++] : undefined));
+  return entries.runs.flatMap(({ kind, count }) =>
+    kind === "command" ? results.slice(next, (next += count)) : [undefined],
+  );
 }

@@ -1,7 +1,7 @@
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../base/ports.js";
 import type { RaftCore } from "../core/raft.js";
+import type { CommandRun } from "./command-runs.js";
 import type { NodeLimits } from "./options.js";
-import type { Run } from "./runs.js";
 import type { TurnLoop } from "./turn-loop.js";
 
 /** The core, the adapters and the services that the parts of a running node share. */
@@ -26,7 +26,7 @@ export const APPLY_RUNS = Symbol("applyRuns");
 /** A state machine in another thread. It takes commands as they are in the log, and their results stay there. */
 export interface RemoteMachine extends Omit<StateMachine<unknown, unknown, unknown, unknown>, "apply"> {
   /** Resolves with as many places as the state machine has returned results. */
-  [APPLY_RUNS](runs: readonly Run[]): Promise<readonly undefined[]>;
+  [APPLY_RUNS](runs: readonly CommandRun[]): Promise<readonly undefined[]>;
   /** How long the latest batch has blocked that thread. */
   readonly blockedMs: number;
 }

@@ -339,8 +339,8 @@ export class Engine {
   }
 
   private onApplied(range: AppliedRange, applyMs: number): void {
-    const last = range.entries[range.entries.length - 1];
-    if (last === undefined || this.hasEnded) return;
+    const { last } = range.entries;
+    if (last === null || this.hasEnded) return;
     const input: Input = { type: "applied", through: last.index, applyMs };
     const isNextBatchWaiting = last.index < this.options.core.commitIndex;
     if (this.calls.pendingCount > 0 || isNextBatchWaiting) this.loop.enqueue(input);

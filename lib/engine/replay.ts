@@ -2,7 +2,8 @@ import { closeChunks, MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import { CorruptLogError, OutdatedError } from "../base/errors.js";
 import type { RecoveredState } from "../base/ports.js";
 import { holdsEntry } from "../base/stored-commit.js";
-import { entriesBytes, type Entry, type LogIndex } from "../core/entry.js";
+import type { Entries } from "../core/entries.js";
+import type { LogIndex } from "../core/entry.js";
 import { dueJump } from "../core/index-jump.js";
 import type { Recall } from "../events/internals.js";
 import { Applier, restoreMachine } from "./applier.js";
@@ -90,9 +91,9 @@ export class Replay {
     });
   }
 
-  private count(entries: readonly Entry[]): void {
-    this.applied = entries.at(-1)?.index ?? this.applied;
-    this.bytes += entriesBytes(entries);
+  private count(entries: Entries): void {
+    this.applied = entries.last?.index ?? this.applied;
+    this.bytes += entries.bytes;
   }
 }
 

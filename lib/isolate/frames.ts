@@ -1,3 +1,6 @@
+import type { LogIndex, Term } from "../core/entry.js";
+import { Run } from "../core/run.js";
+
 /** Small numbers are doubled before they are packed, so their first byte is even. This one marks any other number. */
 const FLOAT = 1;
 const MAX_SMALL = 2 ** 30 - 1;
@@ -66,6 +69,25 @@ export class BatchWriter {
       at += 4 + payload.length;
     }
     this.#at = at;
+  }
+
+  /** Writes the payloads of a run, and where each lies. If they are in one buffer, they are copied in one piece. */
+  run(run: Run): void {
+    const { count, isInOneBuffer } = run;
+    const base = run.startAt(0);
+    const bytes = isInOneBuffer ? run.startAt(count - 1) + run.lengthAt(count - 1) - base : run.payloadBytes;
+    this.number(count);
+    this.#reserve(8 * count + bytes);
+    const data = this.#at + 8 * count;
+    if (isInOneBuffer) this.#buffer.set(run.bufferAt(0).subarray(base, base + bytes), data);
+    for (let at = 0, end = 0; at < count; at += 1) {
+      const start = isInOneBuffer ? run.startAt(at) - base : end;
+      end = start + run.lengthAt(at);
+      this.#view.setUint32(this.#at + 8 * at, start, true);
+      this.#view.setUint32(this.#at + 8 * at + 4, end, true);
+      if (!isInOneBuffer) this.#buffer.set(run.bufferAt(at), data + start);
+    }
+    this.#at = data + bytes;
   }
 
   text(text: string): void {
@@ -153,6 +175,16 @@ export class BatchReader {
       this.#at += 4 + length;
     }
     return payloads;
+  }
+
+  /** Reads what `BatchWriter.run` has written. */
+  commands(index: LogIndex, term: Term): Run {
+    const bounds: number[] = [];
+    for (let left = 2 * this.number(); left > 0; left -= 1)
+      bounds.push(this.#view.getUint32((this.#at += 4) - 4, true));
+    const buffer = new Uint8Array(this.#frame, this.#at, bounds.at(-1) ?? 0);
+    this.#at += buffer.length;
+    return Run.within(index, term, "command", buffer, bounds);
   }
 
   name(): string {

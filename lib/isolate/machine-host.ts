@@ -1,9 +1,10 @@
 import { Subscription } from "rxjs";
 import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import { type Clock, type Codec, isPromise, type StateMachine } from "../base/ports.js";
+import { Run } from "../core/run.js";
 import type { CommandBatch } from "../engine/calls/command-batch.js";
 import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
-import { commandsOf, lengthOf, type Run } from "../engine/runs.js";
+import { commandsOf, type CommandRun } from "../engine/command-runs.js";
 import type { AppliedEvents } from "./applied-events.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
@@ -53,7 +54,7 @@ export class MachineHost {
     this.subscription.unsubscribe();
   }
 
-  private apply(named: readonly Run<number>[]): void {
+  private apply(named: readonly CommandRun<number>[]): void {
     const { clock, commandCodec, machine, post } = this.options;
     try {
       const startedAt = clock.now();
@@ -65,7 +66,7 @@ export class MachineHost {
         post({ type: "applied", count: values.length, blockedMs });
         const last = entries.at(-1);
         if (last === undefined || values.length !== entries.length) return; // a wrong count makes the node fail
-        if (runs.every((run) => "payloads" in run)) return; // no caller waits in this thread
+        if (runs.every((run) => run instanceof Run)) return; // no caller waits in this thread
         const applyMs = isPromise(results) ? clock.now() - startedAt : blockedMs;
         this.options.applied.report({ index: last.index, term: last.term }, applyMs);
         this.answer(named, values);
@@ -77,18 +78,18 @@ export class MachineHost {
     }
   }
 
-  private withBatch(run: Run<number>): Run<CommandBatch> {
-    if ("payloads" in run) return run;
+  private withBatch(run: CommandRun<number>): CommandRun<CommandBatch> {
+    if (run instanceof Run) return run;
     const { index, term, position, count } = run;
     return { index, term, batch: this.options.calls.batchOf(run.batch), position, count };
   }
 
   /** Resolves each local `propose` call with the result of its command. */
-  private answer(runs: readonly Run<number>[], results: readonly unknown[]): void {
+  private answer(runs: readonly CommandRun<number>[], results: readonly unknown[]): void {
     let offset = 0;
     for (const run of runs) {
-      if (!("payloads" in run)) this.options.calls.applied(run, results, offset);
-      offset += lengthOf(run);
+      if (!(run instanceof Run)) this.options.calls.applied(run, results, offset);
+      offset += run.count;
     }
   }
 

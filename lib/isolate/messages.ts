@@ -2,9 +2,9 @@ import type { ReadOptions } from "../base/call.js";
 import type { MachineNotice } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { BackendRequest, Order } from "../engine/backend.js";
+import type { CommandRun } from "../engine/command-runs.js";
 import type { LocalBackendParts } from "../engine/local-backend.js";
 import type { NodeLimits, ResolvedOptions } from "../engine/options.js";
-import type { Run } from "../engine/runs.js";
 import type { Recall } from "../events/internals.js";
 import type { Turn } from "../events/stream.js";
 import type { StreamMessage } from "./byte-streams.js";
@@ -68,7 +68,7 @@ export type ToApplication =
   | { readonly type: "answered"; readonly id: number; readonly value: unknown }
   | { readonly type: "refused"; readonly parts: readonly CallPart[]; readonly error: EncodedError }
   /** A run names its batch by the id of the call. That thread resolves the callers as soon as it has applied the run. */
-  | { readonly type: "apply"; readonly runs: readonly Run<number>[] }
+  | { readonly type: "apply"; readonly runs: readonly CommandRun<number>[] }
   /**
    * Calls a method of the state machine. The answer has the same `request`. The bytes of a snapshot travel through
    * `ByteStreams`, in the stream with the number `request`.

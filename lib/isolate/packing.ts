@@ -1,5 +1,6 @@
 import { deserialize, serialize } from "node:v8";
-import type { Run } from "../engine/runs.js";
+import { Run } from "../core/run.js";
+import type { CommandRun } from "../engine/command-runs.js";
 import { packEvent, unpackEvent } from "./event-packing.js";
 import type { BatchReader, BatchWriter } from "./frames.js";
 import type { Message } from "./messages.js";
@@ -130,21 +131,21 @@ function listOf<T>(reader: BatchReader, unpackItem: (reader: BatchReader) => T):
   return items;
 }
 
-function packRun(writer: BatchWriter, run: Run<number>): void {
-  writer.byte("payloads" in run ? 0 : 1);
+function packRun(writer: BatchWriter, run: CommandRun<number>): void {
+  writer.byte(run instanceof Run ? 0 : 1);
   writer.number(run.index);
   writer.number(run.term);
-  if ("payloads" in run) return writer.payloads(run.payloads);
+  if (run instanceof Run) return writer.run(run);
   writer.number(run.batch);
   writer.number(run.position);
   writer.number(run.count);
 }
 
-function unpackRun(reader: BatchReader): Run<number> {
+function unpackRun(reader: BatchReader): CommandRun<number> {
   const isOwn = reader.byte() === 1;
   const index = reader.number();
   const term = reader.number();
   return isOwn
     ? { index, term, batch: reader.number(), position: reader.number(), count: reader.number() }
-    : { index, term, payloads: reader.payloads() };
+    : reader.commands(index, term);
 }

@@ -11,7 +11,7 @@ import { SlotMap } from "../base/slot-map.js";
 import type { Configuration } from "../core/configuration.js";
 import type { BackendRequest } from "../engine/backend.js";
 import { CommandBatch } from "../engine/calls/command-batch.js";
-import type { OwnRun } from "../engine/runs.js";
+import type { OwnRun } from "../engine/command-runs.js";
 import type { EncodedError, ErrorCodec } from "./error-codec.js";
 import type { CallPart } from "./messages.js";
 import type { ThreadWatch } from "./thread-watch.js";

@@ -9,10 +9,11 @@ import type {
   Transport,
   TransportIdentity,
 } from "../base/ports.js";
+import { entriesOf } from "../core/entries.js";
 import type { NodeId } from "../core/entry.js";
 import { SeenRequests } from "../engine/calls/forwarding.js";
+import type { CommandRun } from "../engine/command-runs.js";
 import { APPLY_RUNS, type RemoteMachine } from "../engine/context.js";
-import type { Run } from "../engine/runs.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
 import type { ToApplication, ToWorker } from "./messages.js";
@@ -22,7 +23,7 @@ interface MachineProxyOptions {
   readonly errors: ErrorCodec;
   readonly streams: ByteStreams;
   /** Sends a batch of commands to the application. */
-  readonly postBatch: (runs: readonly Run[]) => void;
+  readonly postBatch: (runs: readonly CommandRun[]) => void;
 }
 
 interface PendingRequest {
@@ -48,7 +49,7 @@ export class MachineProxy implements RemoteMachine {
 
   constructor(private readonly options: MachineProxyOptions) {}
 
-  [APPLY_RUNS](runs: readonly Run[]): Promise<readonly undefined[]> {
+  [APPLY_RUNS](runs: readonly CommandRun[]): Promise<readonly undefined[]> {
     this.options.postBatch(runs);
     return new Promise((resolve, reject) => (this.#applying = { resolve, reject }));
   }
@@ -171,7 +172,7 @@ export class BackpressureTransport implements Transport {
         return this.send(from, { type: "forwardReply", id: message.id, outcome });
       }
     }
-    if (message.type === "append" && message.entries.length > 0 && this.options.isBehind()) {
+    if (message.type === "append" && this.options.isBehind() && entriesOf(message).length > 0) {
       this.#dropped += 1;
       return;
     }

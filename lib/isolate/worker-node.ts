@@ -1,10 +1,11 @@
 import { Interruption } from "../base/call.js";
 import { OverloadedError, RaftError } from "../base/errors.js";
 import { bytesCodec, type CallSignal, type Clock } from "../base/ports.js";
+import { Run } from "../core/run.js";
 import { Proposal } from "../engine/calls/proposal.js";
 import { NO_QUERY, PendingRead } from "../engine/calls/reads.js";
+import type { CommandRun } from "../engine/command-runs.js";
 import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
-import type { Run } from "../engine/runs.js";
 import type { TurnObserver } from "../engine/turn-loop.js";
 import type { Turn } from "../events/stream.js";
 import { ApplicationWatch } from "./application-watch.js";
@@ -227,7 +228,7 @@ export class WorkerNode {
    * Sends committed commands to the application, after the events of the current turn, if one is running. The metrics
    * there then show the commit before `AppliedEvents` reports that the commands are applied.
    */
-  #postBatch(runs: readonly Run[]): void {
+  #postBatch(runs: readonly CommandRun[]): void {
     this.#batch = { type: "apply", runs: runs.map(handOver) };
     void Promise.resolve().then(() => this.#releaseBatch());
   }
@@ -293,8 +294,8 @@ export class WorkerNode {
 const BACKLOG = "bytes of messages and events that wait for the application";
 
 /** Replaces the batch of a run with its id. */
-function handOver(run: Run): Run<number> {
-  if ("payloads" in run) return run;
+function handOver(run: CommandRun): CommandRun<number> {
+  if (run instanceof Run) return run;
   const { index, term, position, count } = run;
   const callers = run.batch as ThreadCallers; // `#propose` has made all proposals of this engine
   callers.handOver(run);

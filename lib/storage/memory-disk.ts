@@ -1,8 +1,9 @@
 import { refuseUnknownOptions } from "../base/check.js";
 import { CorruptLogError, StorageError } from "../base/errors.js";
 import type { Clock, IdentifiedState, StorageIdentity, StoredCommit } from "../base/ports.js";
-import { entriesBytes, type Entry, type Incarnation, type LogId, type LogIndex, ORIGIN } from "../core/entry.js";
-import { EntryList } from "../core/log.js";
+import { entriesOf } from "../core/entries.js";
+import { EntryList } from "../core/entry-list.js";
+import { type Entry, type Incarnation, type LogId, type LogIndex, ORIGIN } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
 import { LogSummary } from "./log-summary.js";
@@ -221,9 +222,9 @@ export class MemoryDisk {
   }
 
   #checkSpace(operation: MemoryOperation): void {
-    if (operation.type !== "append" || operation.write.entries.length === 0) return;
-    const bytes = this.image.entries.bytes + entriesBytes(operation.write.entries);
-    if (bytes > (this.#limitBytes ?? Infinity)) {
+    if (this.#limitBytes === null || operation.type !== "append" || entriesOf(operation.write).length === 0) return;
+    const bytes = this.image.entries.bytes + entriesOf(operation.write).bytes;
+    if (bytes > this.#limitBytes) {
       throw new StorageError("append", "ENOSPC: no space left on device; free space and start again");
     }
   }
@@ -270,7 +271,7 @@ class MemoryImage {
   snapshot: MemorySnapshot | null = null;
   compacted: LogId = ORIGIN;
   commit: StoredCommit | null = null;
-  /** The entries after `compacted`. They are the objects that were appended, not copies. */
+  /** The entries after `compacted`. Their payloads are those that were appended, not copies. */
   readonly entries = new EntryList(1);
   /** The indexes of the entries that `corruptEntry` has damaged. */
   readonly corruptEntries = new Set<LogIndex>();
@@ -326,11 +327,12 @@ class MemoryImage {
 
   #append(write: DurableWrite): void {
     if (write.truncateAfter !== null) this.#truncateAfter(write.truncateAfter);
-    const first = write.entries[0];
+    const entries = entriesOf(write);
+    const [first] = entries.runs;
     if (first !== undefined && first.index !== this.lastLog.index + 1) {
       throw new StorageError("append", `entry ${first.index} does not follow the last entry, ${this.lastLog.index}`);
     }
-    this.entries.append(write.entries);
+    this.entries.append(entries);
     if (write.hardState !== null) this.hardState = write.hardState;
   }
 

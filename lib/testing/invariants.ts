@@ -1,5 +1,6 @@
 import { RaftError } from "../base/errors.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
+import type { EntryList } from "../core/entry-list.js";
 import {
   type Entry,
   type Incarnation,
@@ -11,7 +12,6 @@ import {
 } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { ANOTHER_CLUSTER, NOT_A_MEMBER } from "../core/identity.js";
-import type { EntryList } from "../core/log.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import { Queue } from "../core/queue.js";
 import type { CoreStatus } from "../core/state.js";

@@ -1,7 +1,9 @@
 import { type ForwardReply, type ForwardRequest, isTraceparent, type PeerMessage } from "../base/ports.js";
 import { decodeConfiguration } from "../core/configuration.js";
-import { EMPTY_PAYLOAD, type Entry, type LogIndex } from "../core/entry.js";
+import { Entries, withEntries } from "../core/entries.js";
+import type { EntryKind, LogIndex } from "../core/entry.js";
 import type { InstallSnapshot } from "../core/messages.js";
+import { Run } from "../core/run.js";
 import { FieldReader } from "./wire-fields.js";
 import {
   ENTRY_FIELDS,
@@ -54,12 +56,19 @@ function readMessage(type: PeerMessage["type"], fields: FieldReader): PeerMessag
       const round = fields.uint("round");
       const previous = fields.logId("previous");
       const commit = fields.uint("commit");
-      return { type, term, round, previous, commit, entries: readEntries(fields, previous.index + 1) };
+      return withEntries({ type, term, round, previous, commit }, readEntries(fields, previous.index + 1));
     }
     case "appendReply": {
       const round = fields.uint("round");
       const matched = fields.uint("matched");
-      const reply = { type, term, round, matched, willing: fields.boolean("willing"), promiseMs: fields.uint("promiseMs") };
+      const reply = {
+        type,
+        term,
+        round,
+        matched,
+        willing: fields.boolean("willing"),
+        promiseMs: fields.uint("promiseMs"),
+      };
       return fields.flag() ? { ...reply, full: true } : reply;
     }
     case "heartbeat":
@@ -101,21 +110,26 @@ function readMessage(type: PeerMessage["type"], fields: FieldReader): PeerMessag
   }
 }
 
-function readEntries(fields: FieldReader, first: LogIndex): Entry[] {
+/** The payloads stay where they are: the runs note their places in the message. */
+function readEntries(fields: FieldReader, first: LogIndex): Entries {
   const length = fields.array("entries");
   if (length % ENTRY_FIELDS !== 0)
     throw new Error(`append.entries has ${length} elements; expected ${ENTRY_FIELDS} for each entry`);
   if (length > ENTRY_FIELDS * MAX_ENTRIES) throw new Error(`append has more than ${MAX_ENTRIES} entries`);
-  const entries: Entry[] = [];
-  for (let left = length; left > 0; left -= ENTRY_FIELDS) {
+  const heads: { index: LogIndex; term: number; kind: EntryKind; bounds: number[] }[] = [];
+  let head: (typeof heads)[number] | undefined;
+  for (let at = 0; at < length / ENTRY_FIELDS; at += 1) {
     const index = fields.uint("entries: index");
-    if (index !== first + entries.length) throw new Error("append.entries are not consecutive");
+    if (index !== first + at) throw new Error("append.entries are not consecutive");
     const term = fields.uint("entries: term");
     const kind = fields.oneOf("entries: kind", ENTRY_KINDS);
-    const payload = fields.bytes("entries: payload");
-    entries.push({ index, term, kind, payload: payload.length === 0 ? EMPTY_PAYLOAD : payload });
+    if (head?.term !== term || head.kind !== "command" || kind !== "command")
+      heads.push((head = { index, term, kind, bounds: [] }));
+    fields.locateBytes("entries: payload", head.bounds);
   }
-  return entries;
+  return new Entries(
+    heads.map(({ index, term, kind, bounds }) => Run.within(index, term, kind, fields.message, bounds)),
+  );
 }
 
 function readSnapshot(fields: FieldReader, term: number): InstallSnapshot {

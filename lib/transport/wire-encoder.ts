@@ -1,6 +1,6 @@
 import type { ForwardReply, ForwardRequest, PeerMessage } from "../base/ports.js";
 import { encodeConfiguration } from "../core/configuration.js";
-import type { Entry } from "../core/entry.js";
+import { type Entries, entriesOf } from "../core/entries.js";
 import type { Append, InstallSnapshot } from "../core/messages.js";
 import { FieldWriter, MAX_FIELD_BYTES } from "./wire-fields.js";
 import {
@@ -24,8 +24,8 @@ const INLINE_BYTES = 1024;
 export class WireEncoder {
   readonly #writer = new FieldWriter();
   readonly #entryWriter = new FieldWriter();
-  /** In one turn, the leader often sends the same array of entries to several followers. It is encoded once. */
-  readonly #encodedEntries = new Map<readonly Entry[], Uint8Array>();
+  /** In one turn, the leader often sends the same entries to several followers. They are encoded once. */
+  readonly #encodedEntries = new Map<object, Uint8Array>();
 
   /** @param reservedBytes number of unused bytes at the start of every message, for the header of a frame */
   constructor(private readonly reservedBytes: number) {}
@@ -106,8 +106,8 @@ export class WireEncoder {
   }
 
   #append(message: Append): Uint8Array[] {
-    const { entries } = message;
-    let encoded = this.#encodedEntries.get(entries);
+    const entries = entriesOf(message);
+    let encoded = this.#encodedEntries.get(entries.identity);
     const maxBytes = encoded?.length ?? maxBytesOf(entries);
     const isInline = encoded === undefined && maxBytes < INLINE_BYTES;
     const out = this.#begin(message, 6, isInline ? maxBytes : 0);
@@ -123,7 +123,7 @@ export class WireEncoder {
       this.#entryWriter.begin(maxBytes);
       writeEntries(this.#entryWriter, entries);
       encoded = this.#entryWriter.end();
-      this.#encodedEntries.set(entries, encoded);
+      this.#encodedEntries.set(entries.identity, encoded);
     }
     return [out.end(), encoded];
   }
@@ -193,18 +193,19 @@ export class WireEncoder {
   }
 }
 
-function maxBytesOf(entries: readonly Entry[]): number {
-  let bytes = MAX_FIELD_BYTES;
-  for (const { payload } of entries) bytes += 2 * MAX_FIELD_BYTES + 6 + payload.length;
-  return bytes;
+function maxBytesOf({ length, payloadBytes }: Entries): number {
+  return MAX_FIELD_BYTES + length * (2 * MAX_FIELD_BYTES + 6) + payloadBytes;
 }
 
-function writeEntries(out: FieldWriter, entries: readonly Entry[]): void {
+function writeEntries(out: FieldWriter, entries: Entries): void {
   out.array(entries.length * ENTRY_FIELDS);
-  for (const { index, term, kind, payload } of entries) {
-    out.uint(index);
-    out.uint(term);
-    out.uint(kind === "command" ? 0 : ENTRY_KINDS.indexOf(kind));
-    out.bytes(payload);
+  for (const run of entries.runs) {
+    const kind = ENTRY_KINDS.indexOf(run.kind);
+    for (let at = 0; at < run.count; at += 1) {
+      out.uint(run.index + at);
+      out.uint(run.term);
+      out.uint(kind);
+      out.bytes(run.payloadAt(at));
+    }
   }
 }

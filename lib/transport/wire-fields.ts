@@ -99,16 +99,14 @@ export class FieldWriter {
 export class FieldReader {
   /** The kind of the message, for errors. */
   type = "message";
-  readonly #bytes: Uint8Array;
   #at = 0;
   /** The number of values after the kind, and how many values are still to come, in all arrays. */
   readonly #length: number;
   #left = 1;
-  #buffer: ArrayBufferLike | null = null;
 
-  constructor(bytes: Uint8Array) {
-    this.#bytes = bytes;
-    const token = bytes[0] ?? 0;
+  /** @param message a plain `Uint8Array`, because its views become payloads. */
+  constructor(readonly message: Uint8Array) {
+    const token = message[0] ?? 0;
     if (!(token >> 4 === 9 || token === 0xdc || token === 0xdd)) throw new Error("message is not an array");
     this.#length = this.array("") - 1;
   }
@@ -141,18 +139,21 @@ export class FieldReader {
 
   /** Reads an optional `true`. */
   flag(): boolean {
-    return this.hasMore && this.#bytes[this.#at] === 0xc3 && this.#token() === 0xc3;
+    return this.hasMore && this.message[this.#at] === 0xc3 && this.#token() === 0xc3;
   }
 
   /** Returns a view of the message. */
   bytes(field: string): Uint8Array {
-    const token = this.#token();
-    if (token < 0xc4 || token > 0xc6) throw this.bad(field, "bytes");
-    return this.#take(this.#number(1 << (token - 0xc4)));
+    return this.#take(this.#lengthOfBytes(field));
+  }
+
+  /** Like `bytes`, but only adds their start and their end in `message` to `bounds`. */
+  locateBytes(field: string, bounds: number[]): void {
+    bounds.push(this.#skip(this.#lengthOfBytes(field)), this.#at);
   }
 
   get isAtText(): boolean {
-    const token = this.#bytes[this.#at] ?? 0;
+    const token = this.message[this.#at] ?? 0;
     return token >> 5 === 5 || (token >= 0xd9 && token <= 0xdb);
   }
 
@@ -163,7 +164,7 @@ export class FieldReader {
   }
 
   idOrNull(field: string): NodeId | null {
-    if (this.#bytes[this.#at] === 0xc0 && this.#token() === 0xc0) return null;
+    if (this.message[this.#at] === 0xc0 && this.#token() === 0xc0) return null;
     const id = this.#text();
     if (id === null || !isValidId(id)) throw this.bad(field, "a node id or null");
     return id;
@@ -192,11 +193,17 @@ export class FieldReader {
   /** @throws {Error} when there are more fields or bytes */
   end(): void {
     if (this.hasMore) throw new Error(`${this.type} has ${this.#length} values; expected ${this.#length - this.#left}`);
-    if (this.#at < this.#bytes.length) throw new Error(`${this.type} is followed by more bytes`);
+    if (this.#at < this.message.length) throw new Error(`${this.type} is followed by more bytes`);
   }
 
   bad(field: string, expected: string): Error {
     return new Error(`${this.type}.${field} is not ${expected}`);
+  }
+
+  #lengthOfBytes(field: string): number {
+    const token = this.#token();
+    if (token < 0xc4 || token > 0xc6) throw this.bad(field, "bytes");
+    return this.#number(1 << (token - 0xc4));
   }
 
   /** Null if the field is no text. Bytes that are no UTF-8 become U+FFFD. Earlier releases send a text with half of a surrogate pair as UTF-16. */
@@ -213,27 +220,27 @@ export class FieldReader {
   #token(): number {
     if (this.#left === 0) throw new Error(`${this.type} has only ${this.#length} values`);
     this.#left -= 1;
-    return this.#bytes[this.#skip(1)] as number;
+    return this.message[this.#skip(1)] as number;
   }
 
   #number(width: number): number {
     let number = 0;
-    for (let at = this.#skip(width); at < this.#at; at += 1) number = number * 256 + (this.#bytes[at] as number);
+    for (let at = this.#skip(width); at < this.#at; at += 1) number = number * 256 + (this.message[at] as number);
     return number;
   }
 
   #double(): number {
-    return new DataView(this.#bytes.buffer, this.#bytes.byteOffset).getFloat64(this.#skip(8));
+    return new DataView(this.message.buffer, this.message.byteOffset).getFloat64(this.#skip(8));
   }
 
   #take(length: number): Uint8Array {
-    return new Uint8Array((this.#buffer ??= this.#bytes.buffer), this.#bytes.byteOffset + this.#skip(length), length);
+    return this.message.subarray(this.#skip(length), this.#at);
   }
 
   /** Moves past `length` bytes, and returns where they begin. */
   #skip(length: number): number {
     const at = this.#at;
-    if (at + length > this.#bytes.length) throw new Error(`${this.type} is truncated`);
+    if (at + length > this.message.length) throw new Error(`${this.type} is truncated`);
     this.#at = at + length;
     return at;
   }

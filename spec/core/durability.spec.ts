@@ -1,4 +1,5 @@
 import { Durability } from "../../lib/core/durability.js";
+import { Entries } from "../../lib/core/entries.js";
 import { RaftLog } from "../../lib/core/log.js";
 import type { RaftMessage } from "../../lib/core/messages.js";
 
@@ -10,7 +11,7 @@ function setUp(durable = 0): { log: RaftLog; disk: Durability; append: (term: nu
   const disk = new Durability();
   const append = (term: number, count: number): void => {
     for (let i = 0; i < count; i += 1)
-      log.append([{ index: log.last.index + 1, term, kind: "command", payload: new Uint8Array(0) }]);
+      log.append(Entries.of([{ index: log.last.index + 1, term, kind: "command", payload: new Uint8Array(0) }]));
   };
   append(1, durable);
   disk.restore({ term: 1, votedFor: null }, durable);

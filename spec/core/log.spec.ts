@@ -1,8 +1,11 @@
 import assert from "node:assert/strict"; // for the inner loops, because each `expect` takes 0.1 ms
 import fc from "fast-check";
+import { Entries } from "../../lib/core/entries.js";
+import { EntryList } from "../../lib/core/entry-list.js";
 import { entriesBytes, type Entry, entryBytes } from "../../lib/core/entry.js";
 import { InvariantError } from "../../lib/core/invariant.js";
-import { EntryList, RaftLog, TermRuns } from "../../lib/core/log.js";
+import { RaftLog, TermRuns } from "../../lib/core/log.js";
+import { Run } from "../../lib/core/run.js";
 
 /** A model of `RaftLog`: a plain array. */
 class NaiveLog {
@@ -67,7 +70,7 @@ function make(log: RaftLog, naive: NaiveLog, what: Change): void {
       kind: "command",
       payload: new Uint8Array(size),
     }));
-    log.append(entries);
+    log.append(Entries.of(entries));
     naive.entries.push(...entries);
     return;
   }
@@ -100,7 +103,7 @@ function expectSame(
   const from = compacted.index + 1 + query.from;
   const to = Math.min(from + query.length, last.index);
   for (const maxBytes of [query.bytes, Infinity, query.bytes]) {
-    const found = from > to ? [] : log.slice(from, to, maxBytes);
+    const found = from > to ? [] : (log.slice(from, to, maxBytes)?.toArray() ?? null);
     if (found !== null) assert.deepEqual(found, naive.slice(from, to, maxBytes));
     else expect(from).toBeLessThan(naive.kept);
   }
@@ -127,12 +130,14 @@ describe("RaftLog", () => {
     const log = new RaftLog();
     for (const first of [1, 11])
       log.append(
-        Array.from({ length: 10 }, (_, i) => ({
-          index: first + i,
-          term: 1,
-          kind: "command" as const,
-          payload: new Uint8Array(68),
-        })),
+        Entries.of(
+          Array.from({ length: 10 }, (_, i) => ({
+            index: first + i,
+            term: 1,
+            kind: "command" as const,
+            payload: new Uint8Array(68),
+          })),
+        ),
       );
     log.trimCache(9, 0);
     log.trimCache(20, 1001);
@@ -143,15 +148,20 @@ describe("RaftLog", () => {
     expect(log.termAt(10)).toBe(1);
   });
 
-  it("returns the same array for the same slice, and a new array after a truncation", () => {
+  it("returns the same object for the same slice, and a new one after a truncation", () => {
     const log = new RaftLog();
     for (let index = 1; index <= 3; index += 1)
-      log.append([{ index, term: 1, kind: "noop", payload: new Uint8Array(0) }]);
+      log.append(Entries.of([{ index, term: 1, kind: "noop", payload: new Uint8Array(0) }]));
     const first = log.slice(2, 3, 1000);
     expect(log.slice(2, 3, 1000)).toBe(first);
     log.truncateAfter(2);
-    log.append([{ index: 3, term: 2, kind: "noop", payload: new Uint8Array(0) }]);
-    expect(log.slice(2, 3, 1000)?.map(({ term }) => term)).toEqual([1, 2]);
+    log.append(Entries.of([{ index: 3, term: 2, kind: "noop", payload: new Uint8Array(0) }]));
+    expect(
+      log
+        .slice(2, 3, 1000)
+        ?.toArray()
+        .map(({ term }) => term),
+    ).toEqual([1, 2]);
   });
 
   it("knows the terms of a restored log, but has no entries in memory", () => {
@@ -170,21 +180,27 @@ describe("RaftLog", () => {
       undefined,
     ]);
     expect(log.slice(11, 20, 1000)).toBeNull();
-    log.append([{ index: 21, term: 4, kind: "noop", payload: new Uint8Array(0) }]);
+    log.append(Entries.of([{ index: 21, term: 4, kind: "noop", payload: new Uint8Array(0) }]));
     expect(log.slice(21, 21, 1000)).toHaveLength(1);
     expect(log.findConflictByTerm(20, 3)).toEqual({ index: 14, term: 2 });
     expect(log.findConflictByTerm(20, 1)).toEqual({ index: 0, term: 0 });
   });
 
   it.each([
-    ["a gap", (log: RaftLog) => log.append([{ index: 3, term: 1, kind: "noop", payload: new Uint8Array(0) }])],
-    ["an older term", (log: RaftLog) => log.append([{ index: 2, term: 0, kind: "noop", payload: new Uint8Array(0) }])],
+    [
+      "a gap",
+      (log: RaftLog) => log.append(Entries.of([{ index: 3, term: 1, kind: "noop", payload: new Uint8Array(0) }])),
+    ],
+    [
+      "an older term",
+      (log: RaftLog) => log.append(Entries.of([{ index: 2, term: 0, kind: "noop", payload: new Uint8Array(0) }])),
+    ],
     ["truncation past the end", (log: RaftLog) => log.truncateAfter(2)],
     ["`idAt` past the end", (log: RaftLog) => log.idAt(2)],
     ["compaction past the end", (log: RaftLog) => log.compact(2)],
   ])("throws an InvariantError at %s", (_what, broken) => {
     const log = new RaftLog();
-    log.append([{ index: 1, term: 1, kind: "noop", payload: new Uint8Array(0) }]);
+    log.append(Entries.of([{ index: 1, term: 1, kind: "noop", payload: new Uint8Array(0) }]));
     expect(() => broken(log)).toThrow(InvariantError);
   });
 });
@@ -207,7 +223,7 @@ function within(maxBytes: number, found: readonly Entry[]): readonly Entry[] {
 type Step =
   | { readonly type: "append"; readonly sizes: number[] }
   | {
-      readonly type: "truncate" | "drop" | "dropSegments" | "slice";
+      readonly type: "truncate" | "drop" | "dropRuns" | "slice";
       readonly from: number;
       readonly length: number;
       readonly maxBytes: number;
@@ -219,7 +235,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     type: fc.constantFrom(
       "truncate" as const,
       "drop" as const,
-      "dropSegments" as const,
+      "dropRuns" as const,
       "slice" as const,
       "slice" as const,
     ),
@@ -228,6 +244,13 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     maxBytes: fc.oneof(fc.nat(2000), fc.constant(Infinity)),
   }),
 );
+
+/** The commands as a message brings them: in one buffer, with other bytes in between. */
+function inOneBuffer(commands: readonly Entry[]): Entries {
+  const bytes: number[] = [];
+  const bounds = commands.flatMap(({ payload }) => [bytes.push(0xff), bytes.push(...payload)]);
+  return new Entries([Run.within(commands[0]!.index, commands[0]!.term, "command", Uint8Array.from(bytes), bounds)]);
+}
 
 describe("EntryList", () => {
   it("has the same entries as an array after any appends, truncations and drops, and never changes an array that it returned", () => {
@@ -241,7 +264,7 @@ describe("EntryList", () => {
           const first = next - model.length;
           if (what.type === "append") {
             const more = entries(next, what.sizes);
-            list.append(more);
+            list.append(more.length % 2 === 0 ? Entries.of(more) : inOneBuffer(more));
             handedOut.push({ slice: more, was: [...more] });
             model.push(...more);
             next += more.length;
@@ -254,17 +277,17 @@ describe("EntryList", () => {
             } else if (what.type === "drop") {
               list.dropBefore(index);
               model = model.slice(index - first);
-            } else if (what.type === "dropSegments") {
+            } else if (what.type === "dropRuns") {
               const { bytes } = list;
-              list.dropSegments(index, what.maxBytes);
+              list.dropRuns(index, what.maxBytes);
               expect(list.first).toBeLessThanOrEqual(Math.max(first, index + 1));
               expect(list.bytes).toBeGreaterThanOrEqual(Math.min(bytes, what.maxBytes));
               model = model.slice(list.first - first);
             } else if (index < next) {
               const to = Math.min(index + what.length, next - 1);
-              const slice = list.slice(index, to, what.maxBytes);
+              const slice = list.slice(index, to, what.maxBytes).toArray();
               expect(slice).toEqual(within(what.maxBytes, model.slice(index - first, to + 1 - first)));
-              expect(list.slice(index, to, what.maxBytes)).toEqual(slice);
+              expect(list.slice(index, to, what.maxBytes).checksum()).toBe(Entries.of(slice).checksum());
               handedOut.push({ slice, was: [...slice] });
             }
           }
@@ -278,7 +301,7 @@ describe("EntryList", () => {
               bytes: entriesBytes(model),
             },
           );
-          for (let at = list.first - 1; at <= next; at += 1) assert.equal(list.at(at), model[at - list.first]);
+          for (let at = list.first - 1; at <= next; at += 1) assert.deepEqual(list.at(at), model[at - list.first]);
         }
         for (const { slice, was } of handedOut) assert.deepEqual(slice, was);
       }),
@@ -286,24 +309,34 @@ describe("EntryList", () => {
     );
   });
 
-  it("stores an appended array without copying it, and returns the same array for the same range", () => {
+  it("keeps the runs that it is given, and returns the same object for the same range", () => {
     const list = new EntryList(1);
-    const batch = entries(1, zeros(64));
-    const later = entries(65, zeros(64));
+    const batch = Entries.of(entries(1, zeros(64)));
+    const later = Entries.of(entries(65, zeros(64)));
     list.append(batch);
     list.append(later);
-    expect(list.slice(1, 64, Infinity)).toBe(batch);
     expect(list.slice(65, 128, Infinity)).toBe(later);
+    expect(list.slice(1, 64, Infinity).runs[0]).toBe(batch.runs[0]);
     expect(list.slice(1, 128, Infinity)).toHaveLength(128);
     expect(list.slice(1, 128, Infinity)).toBe(list.slice(1, 128, Infinity));
   });
 
+  it("finds its entries after thousands of runs have come and gone", () => {
+    const list = new EntryList(1);
+    for (let index = 1; index <= 3_000; index += 1) {
+      list.append(Entries.of(entries(index, [1])));
+      list.dropRuns(index - 100, 0);
+      assert.equal(list.slice(list.first, index, Infinity).length, Math.min(index, 100));
+    }
+    expect([list.first, list.at(2_950)?.index, list.at(2_900)]).toEqual([2_901, 2_950, undefined]);
+  });
+
   it("drops only whole batches, and keeps at least the requested number of bytes", () => {
     const list = new EntryList(1);
-    for (const first of [1, 11, 21]) list.append(entries(first, zeros(10)));
+    for (const first of [1, 11, 21]) list.append(Entries.of(entries(first, zeros(10))));
     const batchBytes = list.bytes / 3;
     const firstAfter = (through: number, keptBytes: number): number => {
-      list.dropSegments(through, keptBytes);
+      list.dropRuns(through, keptBytes);
       return list.first;
     };
     expect([firstAfter(9, 0), firstAfter(10, 2.5 * batchBytes), firstAfter(10, 2 * batchBytes)]).toEqual([1, 1, 11]);
@@ -313,11 +346,16 @@ describe("EntryList", () => {
 
   it("never changes a returned slice when more entries are appended one by one", () => {
     const list = new EntryList(1);
-    list.append(entries(1, [0]));
+    list.append(Entries.of(entries(1, [0])));
     const slice = list.slice(1, 1, Infinity);
-    for (let index = 2; index <= 3_000; index += 1) list.append(entries(index, [0]));
+    for (let index = 2; index <= 3_000; index += 1) list.append(Entries.of(entries(index, [0])));
     expect(slice).toHaveLength(1);
-    expect(list.slice(1, 3_000, Infinity).map(({ index }) => index)).toEqual(zeros(3_000).map((_, i) => i + 1));
+    expect(
+      list
+        .slice(1, 3_000, Infinity)
+        .toArray()
+        .map(({ index }) => index),
+    ).toEqual(zeros(3_000).map((_, i) => i + 1));
     expect(list.at(2_000)?.index).toBe(2_000);
   });
 });

@@ -1,5 +1,7 @@
 import fc from "fast-check";
 import { MessageChannel } from "node:worker_threads";
+import { Entries } from "../../lib/core/entries.js";
+import { Run } from "../../lib/core/run.js";
 import { Channel, type FramePort, pacedPort } from "../../lib/isolate/channel.js";
 import { BatchReader, BatchWriter } from "../../lib/isolate/frames.js";
 import type { Message } from "../../lib/isolate/messages.js";
@@ -95,6 +97,15 @@ const number = fc.oneof(
 );
 const bytes = fc.uint8Array({ maxLength: 300 });
 const of = <T extends Message["type"]>(type: T): fc.Arbitrary<T> => fc.constant(type);
+/** A run that is cut at its front, with its payloads as a list or in one buffer. */
+function runOf([index, term, payloads, isInOneBuffer]: [number, number, Uint8Array[], boolean]): Run {
+  if (!isInOneBuffer) return Run.of(index, term, "command", payloads).slice(1);
+  const all: number[] = [];
+  const bounds = payloads.flatMap((payload) => [all.push(0xff), all.push(...payload)]);
+  return Run.within(index, term, "command", Uint8Array.from(all), bounds).slice(1);
+}
+const withSingleEntries = (each: Message) =>
+  each.type === "apply" ? each.runs.map((run) => (run instanceof Run ? new Entries([run]).toArray() : run)) : each;
 const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({
     type: of("propose"),
@@ -126,7 +137,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     type: of("apply"),
     runs: fc.array(
       fc.oneof(
-        fc.record({ index: number, term: number, payloads: fc.array(bytes) }),
+        fc.tuple(fc.nat(), number, fc.array(bytes, { minLength: 2 }), fc.boolean()).map(runOf),
         fc.record({ index: number, term: number, batch: number, position: number, count: number }),
       ),
     ),
@@ -159,7 +170,7 @@ describe("frames", () => {
         const reader = new BatchReader(writer.takeFrame());
         const arrived: Message[] = [];
         while (reader.hasMore) arrived.push(unpack(reader));
-        expect(arrived).toEqual(messages);
+        expect(arrived.map(withSingleEntries)).toEqual(messages.map(withSingleEntries));
       }),
     );
   });

@@ -1,9 +1,11 @@
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
+import fc from "fast-check";
 import { ByteReader } from "../../lib/base/chunks.js";
 import { CorruptLogError, OutdatedError, RaftError } from "../../lib/base/errors.js";
 import { configurationOf, decodeConfiguration, encodeConfiguration } from "../../lib/core/configuration.js";
+import { Entries } from "../../lib/core/entries.js";
 import { encodeStore, StoreDecoder } from "../../lib/server/kv-snapshot.js";
 import { SortedMap } from "../../lib/server/sorted-map.js";
 import { createIdentity, readIdentity } from "../../lib/storage/file/directory.js";
@@ -14,7 +16,6 @@ import { openSnapshot, prepareSnapshot } from "../../lib/storage/file/snapshots.
 import { decodeTable, encodeTable } from "../../lib/store/sessions/session-table.js";
 import { bytesOf, chunked, commands, metaOf } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
-import fc from "fast-check";
 
 /** A decoder may use this much memory, for example for a chunk or a table, plus 8 bytes for each byte of its input. */
 const SLACK_BYTES = 4 * 1024 * 1024;
@@ -81,8 +82,8 @@ const isMeant = (error: unknown): boolean =>
 
 describe("given damaged or random bytes, the following functions return valid data or throw the right error, and need little memory:", () => {
   const entries = commands(5, 9, 3, 40);
-  const block = new Uint8Array(splitIntoBlocks(entries)[0]?.length ?? 0);
-  encodeBlock(entries, 0, entries.length, block);
+  const block = new Uint8Array(splitIntoBlocks(Entries.of(entries))[0]?.length ?? 0);
+  encodeBlock(Entries.of(entries), block);
   const walk: Decode = (bytes) => {
     const reader = new BlockReader(bytes, 5);
     const found: number[] = [];

@@ -11,12 +11,13 @@ import {
 } from "../../base/errors.js";
 import type { CallSignal, ConnectionChange, ForwardOutcome, ForwardReply, ForwardRequest } from "../../base/ports.js";
 import { isMember } from "../../core/configuration.js";
-import { EMPTY_PAYLOAD, entriesBytes, type Entry, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
+import type { Entries } from "../../core/entries.js";
+import { EMPTY_PAYLOAD, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
 import { Queue } from "../../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../../core/turn.js";
+import type { CommandRun } from "../command-runs.js";
 import type { NodeContext } from "../context.js";
 import type { ResolvedOptions } from "../options.js";
-import type { Run } from "../runs.js";
 import { AdminCalls } from "./admin-calls.js";
 import {
   type ForwardedAdminCall,
@@ -133,7 +134,7 @@ export class ClientCalls {
   }
 
   /** See `ProposalTable.runsOf`. */
-  runsOf(entries: readonly Entry[]): Run[] {
+  runsOf(entries: Entries): CommandRun[] {
     return this.proposals.runsOf(entries);
   }
 
@@ -187,10 +188,10 @@ export class ClientCalls {
     this.proposals.applied(range, now);
     this.reads.serveConfirmed();
     const keptBytes = this.forwarder.count > 0 ? MAX_RECENT_BYTES : 0;
-    while (this.recentBytes > keptBytes) this.recentBytes -= entriesBytes(this.recent.shift()?.entries ?? []);
+    while (this.recentBytes > keptBytes) this.recentBytes -= this.recent.shift()?.entries.bytes ?? 0;
     if (keptBytes === 0) return;
     this.recent.push(range);
-    this.recentBytes += entriesBytes(range.entries);
+    this.recentBytes += range.entries.bytes;
   }
 
   /**

@@ -1,6 +1,6 @@
 import { type Applied, PendingCall } from "../../base/call.js";
 import type { CallSignal } from "../../base/ports.js";
-import type { DecodedBatch } from "../runs.js";
+import type { DecodedBatch } from "../command-runs.js";
 import type { BatchPart, Callers } from "./proposal.js";
 
 /** Receives the outcome of one command: a promise's two functions, or an object that needs no promise. */

@@ -1,8 +1,9 @@
 import { ProposalIndeterminateError, ProposalRejectedError } from "../../base/errors.js";
-import type { Entry, LogIndex, Term } from "../../core/entry.js";
+import type { Entries } from "../../core/entries.js";
+import type { LogIndex, Term } from "../../core/entry.js";
 import { Queue } from "../../core/queue.js";
 import type { ProposalOutcome, ProposeInput } from "../../core/turn.js";
-import { countOfTerm, type Run, runsOf } from "../runs.js";
+import { countOfTerm, type CommandRun, commandRunsOf } from "../command-runs.js";
 import type { TurnLoop } from "../turn-loop.js";
 import type { Proposal } from "./proposal.js";
 
@@ -11,7 +12,7 @@ import type { Proposal } from "./proposal.js";
  * entry is not a command.
  */
 export interface AppliedRange {
-  readonly entries: readonly Entry[];
+  readonly entries: Entries;
   readonly results: readonly unknown[];
 }
 
@@ -128,8 +129,8 @@ export class ProposalTable {
   }
 
   /** Divides committed entries into runs, and finds this node's own commands among them. */
-  runsOf(entries: readonly Entry[]): Run[] {
-    return runsOf(entries, this.appended);
+  runsOf(entries: Entries): CommandRun[] {
+    return commandRunsOf(entries, this.appended);
   }
 
   /**
@@ -141,9 +142,8 @@ export class ProposalTable {
    * have the entry and commit it (paper, figure 8).
    */
   applied({ entries, results }: AppliedRange, now: number): void {
-    const last = entries[entries.length - 1];
-    if (last === undefined || this.appended.length === 0) return;
-    const from = last.index + 1 - entries.length;
+    const { firstIndex: from, last } = entries;
+    if (last === null || this.appended.length === 0) return;
     let oldestStart = now;
     let committed = 0;
     let superseded = 0;
@@ -152,12 +152,11 @@ export class ProposalTable {
       const { term } = proposal;
       if (proposal.index < from && !proposal.isDone)
         this.abandon(proposal, from - 1, new ProposalIndeterminateError("resultLost"));
-      const offset = proposal.index - from;
-      const count = countOfTerm(entries, offset, offset + proposal.count, term);
+      const count = countOfTerm(entries, proposal.index, proposal.index + proposal.count, term);
       if (count > 0) {
         committed += count;
         oldestStart = Math.min(oldestStart, proposal.startedAt);
-        proposal.resolveFirst(count, results, offset);
+        proposal.resolveFirst(count, results, proposal.index - from);
       }
       if (!proposal.isDone && term >= last.term && proposal.index > last.index) break;
       superseded += proposal.count;

@@ -1,6 +1,7 @@
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
 import { messageOf, type OutdatedError, StoppedError, StorageError } from "../../base/errors.js";
-import { entriesBytes, type Entry, type LogId, type LogIndex } from "../../core/entry.js";
+import type { Entries } from "../../core/entries.js";
+import { type LogId, type LogIndex } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { Applier } from "../applier.js";
 import { checkStorage, type NodeContext } from "../context.js";
@@ -60,12 +61,12 @@ export class SnapshotKeeper {
   }
 
   /** Records that the state machine has applied these entries. Takes a snapshot if the policy requires it. */
-  noteApplied(entries: readonly Entry[]): void {
-    const last = entries[entries.length - 1];
-    if (last === undefined) return;
-    this.applied = { index: last.index, term: last.term };
+  noteApplied(entries: Entries): void {
+    const { last } = entries;
+    if (last === null) return;
+    this.applied = last;
     this.entries += entries.length;
-    this.bytes += entriesBytes(entries);
+    this.bytes += entries.bytes;
     const { policy } = this;
     const isDue = policy !== null && (this.entries >= policy.entries || this.bytes >= policy.bytes);
     // An error needs no handling here, because a `SnapshotFailed` event reports it.

@@ -1,5 +1,6 @@
 import { crc32 } from "node:zlib";
 import { type CorruptLogError, OutdatedError } from "../../base/errors.js";
+import type { Entries } from "../../core/entries.js";
 import type { Entry, EntryKind, LogIndex, Term } from "../../core/entry.js";
 import { FORMAT } from "../../core/versions.js";
 import { damage } from "./damage.js";
@@ -20,51 +21,58 @@ const ENTRY_HEADER_BYTES = 16;
 const KINDS: readonly EntryKind[] = ["command", "noop", "configuration"];
 const IS_LITTLE_ENDIAN = new Uint8Array(new Uint16Array([1]).buffer)[0] === 1;
 
-/** Splits entries into blocks. A block holds `entries[from]` to `entries[to - 1]` and is `length` bytes long. */
-export function splitIntoBlocks(
-  entries: readonly Entry[],
-): { readonly from: number; readonly to: number; readonly length: number }[] {
-  const blocks: { readonly from: number; readonly to: number; readonly length: number }[] = [];
+/** Splits entries into blocks. A block is `length` bytes long. */
+export function splitIntoBlocks(entries: Entries): { readonly entries: Entries; readonly length: number }[] {
+  const blocks: { readonly entries: Entries; readonly length: number }[] = [];
   let from = 0;
+  let to = 0;
   let length = BLOCK_HEADER_BYTES;
-  for (let to = 0; to < entries.length; to++) {
-    const bytes = ENTRY_HEADER_BYTES + wholeWords((entries[to] as Entry).payload.length);
-    if (length + bytes > MAX_BLOCK_BYTES && to > from) {
-      blocks.push({ from, to, length });
-      from = to;
-      length = BLOCK_HEADER_BYTES;
+  for (const run of entries.runs)
+    for (let at = 0; at < run.count; at++, to++) {
+      const bytes = ENTRY_HEADER_BYTES + wholeWords(run.lengthAt(at));
+      if (length + bytes > MAX_BLOCK_BYTES && to > from) {
+        blocks.push({ entries: entries.slice(from, to), length });
+        from = to;
+        length = BLOCK_HEADER_BYTES;
+      }
+      length += bytes;
     }
-    length += bytes;
-  }
-  if (from < entries.length) blocks.push({ from, to: entries.length, length });
+  if (from < to) blocks.push({ entries: entries.slice(from), length });
   return blocks;
 }
 
-/**
- * Encodes `entries[from]` to `entries[to - 1]` as one block. The block is written into `bytes`, which must be
- * aligned to 4 bytes and exactly as long as the block.
- */
-export function encodeBlock(entries: readonly Entry[], from: number, to: number, bytes: Uint8Array): void {
-  const words = new Uint32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2);
+/** Encodes entries as one block into `bytes`, which must be aligned to 4 bytes and exactly as long as the block. */
+export function encodeBlock(entries: Entries, bytes: Uint8Array): void {
+  const words = new Int32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2);
   words[1] = MAGIC;
   words[2] = bytes.length;
-  words[3] = to - from;
-  let offset = BLOCK_HEADER_BYTES;
-  for (let i = from; i < to; i++) {
-    const { payload, term, kind } = entries[i] as Entry;
-    const word = offset >>> 2;
-    const end = (offset + ENTRY_HEADER_BYTES + wholeWords(payload.length)) >>> 2;
-    words[end - 1] = 0; // the padding
-    words[word + 1] = payload.length;
-    words[word + 2] = term >>> 0;
-    words[word + 3] = Math.floor(term / 2 ** 32) | (kind === "command" ? 0 : KINDS.indexOf(kind) << 24);
-    bytes.set(payload, offset + ENTRY_HEADER_BYTES);
-    let parity = 0;
-    for (let at = word + 1; at < end; at++) parity ^= words[at] as number;
-    words[word] = parity;
-    offset = end << 2;
+  words[3] = entries.length;
+  let word = BLOCK_HEADER_BYTES >>> 2;
+  for (const run of entries.runs) {
+    const high = Math.floor(run.term / 2 ** 32) | (KINDS.indexOf(run.kind) << 24);
+    for (let at = 0; at < run.count; at++) {
+      const length = run.lengthAt(at);
+      const end = word + ((ENTRY_HEADER_BYTES + wholeWords(length)) >>> 2);
+      words[end - 1] = 0; // the padding
+      words[word + 1] = length;
+      words[word + 2] = run.term;
+      words[word + 3] = high;
+      bytes.set(run.payloadAt(at), 4 * word + ENTRY_HEADER_BYTES);
+      words[word] = parityOf(words, word + 1, end);
+      word = end;
+    }
   }
-  words[0] = crc32(bytes.subarray(4), (entries[from] as Entry).index >>> 0);
+  words[0] = crc32(bytes.subarray(4), entries.firstIndex >>> 0);
+}
+
+function parityOf(words: Int32Array, from: number, to: number): number {
+  let parity = 0;
+  let at = from;
+  // Four words a step, which takes half the time.
+  for (; at + 3 < to; at += 4)
+    parity ^= (words[at] as number) ^ (words[at + 1] as number) ^ (words[at + 2] as number) ^ (words[at + 3] as number);
+  for (; at < to; at++) parity ^= words[at] as number;
+  return parity;
 }
 
 /** Reads the header of a block without verifying the block. Returns null if no complete block begins at `offset`. */

@@ -1,6 +1,7 @@
 import { crc32 } from "node:zlib";
 import { CorruptLogError, OutdatedError } from "../../base/errors.js";
-import type { Entry, LogId, LogIndex } from "../../core/entry.js";
+import type { Entries } from "../../core/entries.js";
+import type { LogId, LogIndex } from "../../core/entry.js";
 import type { HardState } from "../../core/turn.js";
 import { damage } from "./damage.js";
 import { blockHeader, BlockReader, encodeBlock, splitIntoBlocks } from "./log-block.js";
@@ -57,7 +58,7 @@ export interface LogRecord {
    * this index are removed, and then `entries` are appended.
    */
   readonly previousIndex: LogIndex;
-  readonly entries: readonly Entry[];
+  readonly entries: Entries;
   readonly state: LogState;
 }
 
@@ -103,17 +104,20 @@ export function encodeRecord(
   readonly blocks: readonly BlockLocation[];
 } {
   const encodedState = encodeState(state);
-  const blocks: BlockLocation[] = [];
-  let end = startOfBlocks(encodedState.length);
-  for (const { from, to, length } of splitIntoBlocks(entries)) {
-    blocks.push({ offset: end, end: end + length, first: previousIndex + 1 + from, last: previousIndex + to });
-    end += length;
-  }
+  const split = splitIntoBlocks(entries);
+  const start = startOfBlocks(encodedState.length);
+  const end = split.reduce((sum, { length }) => sum + length, start);
   const bytes = allocate(wholeSectors(end));
-  bytes.fill(0, 0, startOfBlocks(encodedState.length)).fill(0, end);
-  bytes.set(encodedState, HEADER_BYTES);
-  for (const { offset, end, first, last } of blocks)
-    encodeBlock(entries, first - previousIndex - 1, last - previousIndex, bytes.subarray(offset, end));
+  bytes.fill(0, 0, start).fill(0, end).set(encodedState, HEADER_BYTES);
+  const blocks: BlockLocation[] = [];
+  let offset = start;
+  let first = previousIndex + 1;
+  for (const block of split) {
+    encodeBlock(block.entries, bytes.subarray(offset, offset + block.length));
+    blocks.push({ offset, end: offset + block.length, first, last: first + block.entries.length - 1 });
+    offset += block.length;
+    first += block.entries.length;
+  }
   writeHeader(bytes, { flags: 0, stateLength: encodedState.length, previousIndex });
   return { bytes, blocks };
 }

@@ -1,5 +1,6 @@
 import { messageOf, RaftError, StorageError } from "../../base/errors.js";
-import { entriesBytes, type Entry, type LogId, type LogIndex } from "../../core/entry.js";
+import { Entries, entriesOf } from "../../core/entries.js";
+import type { LogId, LogIndex } from "../../core/entry.js";
 import type { DurableWrite } from "../../core/turn.js";
 import type { LogReader } from "./log-reader.js";
 import type { LogRecord, LogState } from "./log-record.js";
@@ -158,7 +159,7 @@ export class LogWriter {
     let size = 0;
     for (let bytes = 0; size < this.#waiting.length && bytes <= MAX_GROUP_BYTES; size++) {
       const { change } = this.#waiting[size] as PendingChange;
-      if (change.type === "append") bytes += entriesBytes(change.write.entries);
+      if (change.type === "append") bytes += entriesOf(change.write).bytes;
     }
     return this.#waiting.splice(0, size);
   }
@@ -176,15 +177,15 @@ export class LogWriter {
 
 function isEmpty(change: Change): boolean {
   if (change.type !== "append") return change.type === "barrier";
-  const { hardState, truncateAfter, entries } = change.write;
-  return hardState === null && truncateAfter === null && entries.length === 0;
+  const { hardState, truncateAfter } = change.write;
+  return hardState === null && truncateAfter === null && entriesOf(change.write).length === 0;
 }
 
 function firstChanged(change: Change): LogIndex {
   switch (change.type) {
     case "append": {
-      const { truncateAfter, entries } = change.write;
-      return Math.min((truncateAfter ?? Infinity) + 1, entries[0]?.index ?? Infinity);
+      const { write } = change;
+      return Math.min((write.truncateAfter ?? Infinity) + 1, entriesOf(write).runs[0]?.index ?? Infinity);
     }
     case "reset":
       return 0;
@@ -215,7 +216,7 @@ class RecordBuilder {
   #hardState;
   #compacted: LogId;
   #previousIndex: LogIndex;
-  #entries: Entry[] = [];
+  #entries = Entries.NONE;
 
   constructor(
     private readonly reader: LogReader,
@@ -238,7 +239,7 @@ class RecordBuilder {
       case "reset":
         this.#compacted = change.last;
         this.#previousIndex = change.last.index;
-        this.#entries = [];
+        this.#entries = Entries.NONE;
         return;
       case "barrier":
         return;
@@ -253,14 +254,16 @@ class RecordBuilder {
     return { previousIndex: this.#previousIndex, entries: this.#entries, state };
   }
 
-  #append({ hardState, truncateAfter, entries }: DurableWrite): void {
+  #append(write: DurableWrite): void {
+    const { hardState, truncateAfter } = write;
+    const entries = entriesOf(write);
     if (hardState !== null) this.#hardState = hardState;
     if (truncateAfter !== null) this.#truncateAfter(truncateAfter);
     const last = this.#previousIndex + this.#entries.length;
-    const first = entries[0];
+    const [first] = entries.runs;
     if (first !== undefined && first.index !== last + 1)
       throw new StorageError("append", `entry ${first.index} does not follow the last entry, ${last}`);
-    for (const entry of entries) this.#entries.push(entry);
+    this.#entries = this.#entries.length === 0 ? entries : new Entries([...this.#entries.runs, ...entries.runs]);
   }
 
   #truncateAfter(index: LogIndex): void {
@@ -269,7 +272,7 @@ class RecordBuilder {
         "append",
         `can't truncate after ${index}: the log is compacted through ${this.#compacted.index}`,
       );
-    this.#entries.length = Math.min(this.#entries.length, Math.max(0, index - this.#previousIndex));
+    this.#entries = this.#entries.slice(0, index - this.#previousIndex);
     this.#previousIndex = Math.min(this.#previousIndex, index);
   }
 
@@ -278,8 +281,7 @@ class RecordBuilder {
    * which can happen after a truncation.
    */
   #last(): LogId | null {
-    const entry = this.#entries.at(-1);
-    if (entry !== undefined) return { index: entry.index, term: entry.term };
+    if (this.#entries.length > 0) return this.#entries.last;
     if (this.#previousIndex === this.#compacted.index) return this.#compacted;
     if (this.#previousIndex === this.before.last.index) return this.before.last;
     return null;

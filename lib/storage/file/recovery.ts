@@ -1,6 +1,7 @@
 import { dirname, join } from "node:path";
 import { type CorruptLogError, StorageError } from "../../base/errors.js";
 import type { IdentifiedState, RecoveredState, StorageIdentity } from "../../base/ports.js";
+import { Entries } from "../../core/entries.js";
 import { type LogId, type LogIndex, ORIGIN } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import { damage, START_EMPTY } from "./damage.js";
@@ -89,7 +90,7 @@ export async function recover(
         `${directory} holds data but no rxraft.json, which names the cluster and the node. ${START_EMPTY}`,
       );
     }
-    if (state === null) await segments.append({ previousIndex: 0, entries: [], state: NEW_STATE });
+    if (state === null) await segments.append({ previousIndex: 0, entries: Entries.NONE, state: NEW_STATE });
     let incarnation = owner?.incarnation;
     if (incarnation === undefined) {
       // An earlier process may have created the directory and died before syncing its parent.

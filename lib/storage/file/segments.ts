@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import { StorageError } from "../../base/errors.js";
+import { Entries } from "../../core/entries.js";
 import type { LogIndex } from "../../core/entry.js";
 import { doAll, syncDirectory } from "./directory.js";
 import type { Disk, Files } from "./disk.js";
@@ -122,7 +123,7 @@ export class Segments {
   async append(record: LogRecord): Promise<void> {
     if (this.#removalError !== null) throw this.#removalError;
     const { bytes, blocks } = encodeRecord(record, this.#allocate);
-    const hasCommands = record.entries.some(({ kind }) => kind === "command");
+    const hasCommands = record.entries.runs.some(({ kind }) => kind === "command");
     const needed = bytes.length + (hasCommands ? RESERVE_BYTES : 0);
     // Keep one sector free for the end mark, the special record that closes a full segment.
     if (this.#position + needed + SECTOR_BYTES > this.#active.length) await this.#beginNext(needed);
@@ -160,7 +161,7 @@ export class Segments {
    */
   async appendClosingRecord(state: LogState): Promise<void> {
     if (this.#needsClosingRecord && this.#removalError === null)
-      await this.append({ previousIndex: state.last.index, entries: [], state });
+      await this.append({ previousIndex: state.last.index, entries: Entries.NONE, state });
   }
 
   /**

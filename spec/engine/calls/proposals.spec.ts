@@ -1,3 +1,4 @@
+import { Entries } from "../../../lib/core/entries.js";
 import type { Entry } from "../../../lib/core/entry.js";
 import type { RaftEventBody } from "../../../lib/core/events.js";
 import type { Input, ProposalOutcome } from "../../../lib/core/turn.js";
@@ -58,7 +59,7 @@ describe("ProposalTable", () => {
     return proposals.flatMap(({ outcomes }) => outcomes);
   };
   const apply = (range: Entry[]): void =>
-    table.applied({ entries: range, results: range.map(({ index }) => `r${index}`) }, 5);
+    table.applied({ entries: Entries.of(range), results: range.map(({ index }) => `r${index}`) }, 5);
   const settled = async (outcomes: readonly Outcome<unknown>[]): Promise<unknown[]> => {
     await Promise.resolve();
     await Promise.resolve();
@@ -164,12 +165,12 @@ describe("ProposalTable", () => {
     appended(3, 5, 2);
     appended(2, 7, 4); // a later leadership has replaced entry 7
     const noop: Entry = { index: 10, term: 4, kind: "noop", payload: PAYLOAD };
-    expect(table.runsOf([...entries(6, 2, 4, 4, 4), noop, ...entries(11, 4, 4, 5)])).toMatchObject([
+    expect(table.runsOf(Entries.of([...entries(6, 2, 4, 4, 4), noop, ...entries(11, 4, 4, 5)]))).toMatchObject([
       { index: 6, term: 2, position: 1, count: 1 },
       { index: 7, term: 4, position: 0, count: 2 },
-      { index: 9, term: 4, payloads: [PAYLOAD] },
-      { index: 11, term: 4, payloads: [PAYLOAD, PAYLOAD] },
-      { index: 13, term: 5, payloads: [PAYLOAD] },
+      { index: 9, term: 4, kind: "command", count: 1 },
+      { index: 11, term: 4, kind: "command", count: 2 },
+      { index: 13, term: 5, kind: "command", count: 1 },
     ]);
   });
 
@@ -177,7 +178,9 @@ describe("ProposalTable", () => {
     appended(1, 5, 2);
     appended(1, 6, 3);
     [...table.values()][1]?.reject(new Error("timed out"));
-    expect(table.runsOf(entries(5, 3, 3))).toEqual([{ index: 5, term: 3, payloads: [PAYLOAD, PAYLOAD] }]);
+    expect(table.runsOf(Entries.of(entries(5, 3, 3)))).toMatchObject([
+      { index: 5, term: 3, kind: "command", count: 2 },
+    ]);
   });
 
   test("queued and appended proposals both count", () => {

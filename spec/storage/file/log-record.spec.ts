@@ -1,5 +1,6 @@
 import { crc32 } from "node:zlib";
 import { OutdatedError } from "../../../lib/base/errors.js";
+import { Entries } from "../../../lib/core/entries.js";
 import type { Entry } from "../../../lib/core/entry.js";
 import {
   BLOCK_HEADER_BYTES,
@@ -14,9 +15,9 @@ import { defined } from "../../support/defined.js";
 
 /** Encodes the first block of the entries. */
 function packed(entries: readonly Entry[]): Uint8Array {
-  const { to, length } = defined(splitIntoBlocks(entries)[0], "a block");
-  const bytes = new Uint8Array(length);
-  encodeBlock(entries, 0, to, bytes);
+  const { entries: first, length } = defined(splitIntoBlocks(Entries.of(entries))[0], "a block");
+  const bytes = new Uint8Array(length).fill(0xee);
+  encodeBlock(first, bytes);
   return bytes;
 }
 
@@ -36,7 +37,7 @@ describe("a block of a log record", () => {
 
   it("has at most 64 KiB, unless it has a single larger entry", () => {
     const entries = [...commands(1, 100, 1, 1000), ...commands(101, 102, 1, 2 * MAX_BLOCK_BYTES)];
-    expect(splitIntoBlocks(entries).map(({ to }) => to)).toEqual([64, 100, 101, 102]);
+    expect(splitIntoBlocks(Entries.of(entries)).map((block) => block.entries.last?.index)).toEqual([64, 100, 101, 102]);
     expect(packed(entries).length).toBeLessThanOrEqual(MAX_BLOCK_BYTES);
   });
 

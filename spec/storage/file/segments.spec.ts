@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { crc32 } from "node:zlib";
+import { Entries } from "../../../lib/core/entries.js";
 import type { Entry } from "../../../lib/core/entry.js";
 import { Disk, POOL } from "../../../lib/storage/file/disk.js";
 import { readSegment, Segment } from "../../../lib/storage/file/segment.js";
@@ -42,7 +43,7 @@ describe("a log of several segments", () => {
         compacted: { index: compacted, term: 1 },
         last: { index: last, term: 1 },
       };
-      await segments.append({ previousIndex: last - entries.length, entries, state });
+      await segments.append({ previousIndex: last - entries.length, entries: Entries.of(entries), state });
     };
     const firstRecordOf = (name: string): Uint8Array => {
       try {
