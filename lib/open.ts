@@ -20,7 +20,7 @@ import {
 import type { SessionLimits } from "./store/sessions/session-table.js";
 import { type ReplicatedNode, ReplicatedStore } from "./store/store.js";
 import { waitingRead } from "./store/waiting-read.js";
-import type { TlsSource } from "./transport/tcp.js";
+import type { SecretSource, TlsSource } from "./transport/tcp.js";
 
 /** The options of a node. The default codec is MessagePack. */
 export type RaftNodeOptions<C, R, Q = never, A = never> = Omit<NodeOptions<C, R, Q, A>, "commandCodec"> &
@@ -60,8 +60,11 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   /** The address to listen on, `host:port`. Required without `peers`. Default: this node's address in `peers`. */
   readonly listen?: string;
   /**
-   * Encrypts and authenticates the connections between nodes. Use this option on all nodes or on none. Default: no TLS.
+   * Encrypts and authenticates the connections between nodes, with a text that all nodes share. Without `secret` or
+   * `tls`, anybody who can reach the node's port can read and change all data.
    */
+  readonly secret?: SecretSource | undefined;
+  /** Like `secret`, but with a certificate for each node. Use this option on all nodes or on none. */
   readonly tls?: TlsSource;
   /**
    * The directory for the node's log, hard state and snapshots. No other node may use it. Created if it does not exist.
@@ -127,7 +130,7 @@ async function durableNode<C, R, Q, A>(
     import("./isolate/real-clock.js"),
   ]);
   const storage = new FileStorage({ path: dataDir });
-  const transport = new TcpTransport({ listen, ...(tls === undefined ? {} : { tls }) });
+  const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
   const clock = options.clock ?? realClock;
   return createNode({ ...options, ...migration, clock, commandCodec, storage, transport, wrapRead });
 }

@@ -1,6 +1,9 @@
 # Three nodes of the key-value service on one machine. See docs/deployment.md.
 name: rxraft
 
+# The HTTP addresses are those that the host sees, so that its browser and its `rxraft` command reach every node.
+x-peers: &peers --peers=a=raft_a:7101/127.0.0.1:8101,b=raft_b:7101/127.0.0.1:8102,c=raft_c:7101/127.0.0.1:8103
+
 # No `depends_on`: a new cluster needs all its nodes, so no node may wait for another.
 x-node: &node
   build: { context: ../.., dockerfile: examples/deployment/Dockerfile }
@@ -9,7 +12,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  secrets: [tokens]
+  secrets: [secret, tokens]
   stop_grace_period: 10s
   environment:
     RXRAFT_ENDPOINT: raft_a:8101,raft_b:8101,raft_c:8101
@@ -25,10 +28,12 @@ services:
     command:
       - serve
       - --id=a
-      - --peers=a=raft_a:7101/8101,b=raft_b:7101/8101,c=raft_c:7101/8101
+      - *peers
+      - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
       - --data=/data/node
+      - --secret-file=/run/secrets/secret
       - --tokens=/run/secrets/tokens
     ports: ["127.0.0.1:8101:8101"]
     volumes: ["a:/data"]
@@ -37,10 +42,12 @@ services:
     command:
       - serve
       - --id=b
-      - --peers=a=raft_a:7101/8101,b=raft_b:7101/8101,c=raft_c:7101/8101
+      - *peers
+      - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
       - --data=/data/node
+      - --secret-file=/run/secrets/secret
       - --tokens=/run/secrets/tokens
     ports: ["127.0.0.1:8102:8101"]
     volumes: ["b:/data"]
@@ -49,10 +56,12 @@ services:
     command:
       - serve
       - --id=c
-      - --peers=a=raft_a:7101/8101,b=raft_b:7101/8101,c=raft_c:7101/8101
+      - *peers
+      - --founding=manual
       - --listen=0.0.0.0:7101
       - --http=0.0.0.0:8101
       - --data=/data/node
+      - --secret-file=/run/secrets/secret
       - --tokens=/run/secrets/tokens
     ports: ["127.0.0.1:8103:8101"]
     volumes: ["c:/data"]
@@ -60,4 +69,5 @@ services:
 volumes: { a: {}, b: {}, c: {} }
 
 secrets:
+  secret: { file: ./secrets/secret }
   tokens: { file: ./secrets/tokens }

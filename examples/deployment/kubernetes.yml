@@ -1,6 +1,6 @@
-# Three nodes of the key-value service. Create the Secret `rxraft-tokens` first: see docs/deployment.md.
+# Three nodes of the key-value service. Create the Secret `rxraft` first: see docs/deployment.md.
 
-# Gives each pod a stable name, such as rxraft-0.rxraft-peers.
+# Gives each pod a stable name, such as rxraft-0.rxraft-peers.default.svc, which also works during an outage.
 apiVersion: v1
 kind: Service
 metadata: { name: rxraft-peers }
@@ -13,7 +13,7 @@ spec:
     - { name: raft, port: 7101 }
     - { name: http, port: 8101 }
 ---
-# Sends clients to the pods that are ready.
+# Sends clients to the pods that are ready. Without a leader, none is.
 apiVersion: v1
 kind: Service
 metadata: { name: rxraft }
@@ -31,7 +31,7 @@ spec:
   selector:
     matchLabels: { app: rxraft }
 ---
-# Without TLS, everybody who reaches the Raft port can pose as a node.
+# Only the nodes need the Raft port. Clients of every namespace may use the HTTP port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: { name: rxraft }
@@ -82,19 +82,21 @@ spec:
           args:
             - serve
             - --id=$(POD_NAME)
-            - --peers=rxraft-0=rxraft-0.rxraft-peers:7101/8101,rxraft-1=rxraft-1.rxraft-peers:7101/8101,rxraft-2=rxraft-2.rxraft-peers:7101/8101
+            # With the namespace in the names, clients in other namespaces can follow the members.
+            - --peers=rxraft-0=rxraft-0.rxraft-peers.$(NAMESPACE).svc:7101/8101,rxraft-1=rxraft-1.rxraft-peers.$(NAMESPACE).svc:7101/8101,rxraft-2=rxraft-2.rxraft-peers.$(NAMESPACE).svc:7101/8101
             # Only `rxraft init` founds the cluster, so lost volumes can't found a second one.
             - --founding=manual
             # The pod's own name may not resolve yet, or may still have the old IP address.
             - --listen=0.0.0.0:7101
             - --http=0.0.0.0:8101
             - --data=/data/node
+            - --secret-file=/etc/rxraft/secret
             - --tokens=/etc/rxraft/tokens
-            - --allowed-hosts=rxraft,rxraft.$(NAMESPACE).svc,rxraft.$(NAMESPACE).svc.cluster.local
+            - --allowed-hosts=rxraft,rxraft.$(NAMESPACE),rxraft.$(NAMESPACE).svc,rxraft.$(NAMESPACE).svc.cluster.local,$(POD_NAME).rxraft-peers,$(POD_NAME).rxraft-peers.$(NAMESPACE),$(POD_NAME).rxraft-peers.$(NAMESPACE).svc.cluster.local
           env:
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: RXRAFT_ENDPOINT, value: "$(POD_NAME).rxraft-peers:8101" }
+            - { name: RXRAFT_ENDPOINT, value: "$(POD_NAME).rxraft-peers.$(NAMESPACE).svc:8101" }
           ports:
             - { name: raft, containerPort: 7101 }
             - { name: http, containerPort: 8101 }
@@ -121,9 +123,9 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
-            - { name: tokens, mountPath: /etc/rxraft, readOnly: true }
+            - { name: secrets, mountPath: /etc/rxraft, readOnly: true }
       volumes:
-        - { name: tokens, secret: { secretName: rxraft-tokens } }
+        - { name: secrets, secret: { secretName: rxraft } }
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -484,7 +484,16 @@ function show(value: unknown): string {
 
 /** Returns the message of an error, or the text of any other thrown value. */
 export function messageOf(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : textOf(thrown);
+  if (!isError(thrown)) return textOf(thrown);
+  // When all addresses of a host fail, Node.js gives an AggregateError without a message.
+  const { errors } = thrown as Partial<AggregateError>;
+  if (thrown.message !== "" || !Array.isArray(errors)) return thrown.message;
+  return errors.map((each) => (isError(each) ? each.message : textOf(each))).join("; ");
+}
+
+/** Also true for an error of another realm, such as one of Node.js inside Jest. */
+function isError(value: unknown): value is Error {
+  return value instanceof Error || Object.prototype.toString.call(value) === "[object Error]";
 }
 
 /** Like `String`, but also accepts a value for which `String` throws, such as an object without a prototype. */

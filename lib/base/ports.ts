@@ -388,6 +388,8 @@ export interface ConnectionChange {
 export interface Rejection {
   readonly from: NodeId | null;
   readonly reason: string;
+  /** The IP address from which a refused connection came, if it is known. */
+  readonly remoteAddress?: string;
 }
 
 /** The node that uses a transport. */
@@ -445,6 +447,11 @@ export interface Transport {
    * the previous emission.
    */
   readonly drops: Observable<number>;
+  /**
+   * The address at which other machines can connect without proving that they belong to the cluster, or null. Emits the
+   * current value on subscription, and then each change.
+   */
+  readonly exposure?: Observable<string | null> | undefined;
   /** Closes every connection. A second call does nothing. */
   stop(): Promise<void>;
 }

@@ -1,3 +1,4 @@
+import { isOwnMachine } from "../dashboard/origins.js";
 import type { LeaderReport, MembersReport } from "../ops/member-report.js";
 import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
@@ -82,7 +83,7 @@ export class ClusterClient {
       const reply = await this.#attempt(endpoint, method, path, jsonCall(body), until);
       const leader = reply.status === 421 ? refusalOf(reply).leader : null;
       if (!leader) return reply;
-      const next = leader.http ?? (await this.#find(leader.id, until));
+      const next = await this.#find(leader.id, until, leader.http);
       if (next === null)
         throw new UnsentError(`${endpoint}: only the leader can do this, but ${unknownAddress(leader.id)}`);
       return next === endpoint ? reply : this.#attempt(next, method, path, jsonCall(body), until);
@@ -107,9 +108,23 @@ export class ClusterClient {
   async #askNode(id: string, method: string, path: string, given: HttpCall): Promise<HttpReply> {
     const endpoint = await this.#find(id, this.#deadline());
     if (endpoint === null) throw new CliError(unknownAddress(id));
+    await this.#refuseOtherNode(id, endpoint);
     const call = { ...given, timeoutMs: this.options.timeoutMs + REPLY_MARGIN_MS };
     const isWrite = method !== "GET" && call.isStreamed !== true;
     return this.#retry(isWrite, () => this.#send(endpoint, method, path, call), endpoint);
+  }
+
+  /**
+   * Members in containers may list the loopback ports that their host publishes. Inside a container, such an address
+   * leads to that container's own node.
+   */
+  async #refuseOtherNode(id: string, endpoint: string): Promise<void> {
+    const isLocal = (each: string): boolean => isOwnMachine(new URL(endpointUrl(each)).origin);
+    if (this.options.endpoints.some(isLocal) || !isLocal(endpoint)) return;
+    const node = (await this.#membersAt(endpoint, this.#deadline()))?.node ?? id;
+    if (node === id) return;
+    const message = `${id} answers at none of the endpoints, and its HTTP address ${endpoint} leads to ${node} from here`;
+    throw new CliError(`${message}; check that ${id} runs, and give its address with --endpoint`, EXIT.unavailable);
   }
 
   /** Gets the members as the leader reports them. If no leader answers, returns the report of another node. */
@@ -117,7 +132,7 @@ export class ClusterClient {
     const until = this.#deadline();
     const seen = await this.json<MembersReport>(this.anyNode("GET", "/members"));
     if (seen.leader === null || seen.leader.id === seen.node) return seen;
-    const endpoint = seen.leader.http ?? (await this.#find(seen.leader.id, until));
+    const endpoint = await this.#find(seen.leader.id, until, seen.leader.http);
     return (endpoint === null ? null : await this.#membersAt(endpoint, until)) ?? seen;
   }
 
@@ -157,19 +172,25 @@ export class ClusterClient {
 
   /**
    * Finds the HTTP address of a node. Asks one endpoint after another, until node `id` itself answers, or another node
-   * lists the address of `id`. Returns null if no answer reveals the address before the deadline `until`.
+   * lists the address of `id`. A listed address may work only inside the cluster's network, so the endpoints that the
+   * user has given come first. Returns null if no answer reveals the address before the deadline `until`.
+   * @param hint the address that a node has already listed for `id`.
    */
-  async #find(id: string, until: number): Promise<string | null> {
+  async #find(id: string, until: number, hint: string | null = null): Promise<string | null> {
+    const given = this.options.endpoints;
+    let listed = hint;
+    if (listed !== null && given.length === 1) return listed; // the hint has come from the only endpoint
     const known = [...this.endpoints];
     for (const [i, endpoint] of known.entries()) {
-      const report = await this.#membersAt(endpoint, this.#endOfShare(until, known.length - i));
+      if (listed !== null && (given.includes(listed) || !given.includes(endpoint))) break;
+      const shares = known.length - i + (listed === null ? 0 : 1); // a listed address needs some of the time, too
+      const report = await this.#membersAt(endpoint, this.#endOfShare(until, shares));
       if (report === null) continue;
       if (report.node === id) return endpoint;
-      const http = report.effective.members.find((member) => member.id === id)?.http ?? null;
-      if (http !== null) return http;
-      known.push(...this.#learnFrom(report));
+      listed ??= report.effective.members.find((member) => member.id === id)?.http ?? null;
+      if (listed === null) known.push(...this.#learnFrom(report));
     }
-    return null;
+    return listed;
   }
 
   /**

@@ -252,7 +252,8 @@ export class NodeProcess {
   ) {
     const log = openLog(member.logFile);
     const [file = process.execPath, ...args] = [...(member.launcher ?? []), process.execPath, script, ...member.args];
-    this.#child = spawn(file, args, { stdio: ["ignore", log, log, "ipc"], detached: true });
+    const env = { ...process.env, RXRAFT_SECRET: undefined }; // it is meant for another cluster
+    this.#child = spawn(file, args, { env, stdio: ["ignore", log, log, "ipc"], detached: true });
     closeSync(log);
     this.exited = new Promise((resolve) => {
       const end = (exit: Exit): void => {

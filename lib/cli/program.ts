@@ -149,6 +149,12 @@ function serveCommand(): Command {
       parsed(parseId),
       "rxraft",
     )
+    .addOption(
+      new Option(
+        "--secret-file <file>",
+        "file with a secret that all nodes share, such as the output of `openssl rand -hex 32`; it authenticates and encrypts the connections between the nodes (default: the secret in the environment variable RXRAFT_SECRET)",
+      ).conflicts(["tlsCa", "tlsCert", "tlsKey"]),
+    )
     .option(
       "--tls-ca <file>",
       "PEM file with the CA certificate, the same for all nodes; --tls-ca, --tls-cert and --tls-key together turn on TLS between the nodes",
@@ -307,13 +313,13 @@ Exit codes: 0 done, 1 failed or refused, 2 wrong usage, 3 no node can answer, or
 
 const SERVE_HELP = `
 GET / on the HTTP address lists the HTTP resources.
-Changes to the certificate and token files take effect within two seconds, or at once after SIGHUP.
+Changes to the secret, certificate and token files take effect within two seconds, or at once after SIGHUP.
 SIGINT or SIGTERM stops the node once the requests in progress have finished; a second signal ends it at once.
 Exit codes: 0 stopped, 1 the node failed or could not start, 2 wrong usage, 130 ended by a second signal.
 
 Examples:
-  rxraft serve --id a --peers a=10.0.0.1:7101/8101,b=10.0.0.2:7101/8101,c=10.0.0.3:7101/8101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens
-  rxraft serve --id d --join --listen 10.0.0.4:7101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens
+  rxraft serve --id a --peers a=10.0.0.1:7101/8101,b=10.0.0.2:7101/8101,c=10.0.0.3:7101/8101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens --secret-file ./secret
+  rxraft serve --id d --join --listen 10.0.0.4:7101 --data ./data --http 0.0.0.0:8101 --tokens ./tokens --secret-file ./secret
   rxraft member add d 10.0.0.4:7101 --http 10.0.0.4:8101 --wait --endpoint 10.0.0.1:8101`;
 
 const CLUSTER_HELP = `

@@ -1,9 +1,10 @@
-import { createPrivateKey, X509Certificate } from "node:crypto";
+import { X509Certificate } from "node:crypto";
 import { readFile, stat } from "node:fs/promises";
 import { createSecureContext } from "node:tls";
 import { type AccessRole, type Authorize, bearerTokens, ROLES, TOKEN_PATTERN, TOKEN_RULE } from "../ops/access.js";
 import type { KeyPair } from "../server/http.js";
-import { checkNodeTls, type TlsOptions } from "../transport/tcp/tls.js";
+import { parseSecrets, SECRET_RULE } from "../transport/tcp/secret.js";
+import { checkKeyOf, checkNodeTls, type TlsOptions } from "../transport/tcp/tls.js";
 import type { Log } from "./serve-log.js";
 import type { ServeFlags } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
@@ -15,8 +16,9 @@ const HOUR_MS = 3_600_000;
  */
 const EXPIRY_WARNING_MS = 30 * 24 * HOUR_MS;
 
-/** The certificates and tokens of `rxraft serve`. A field is null if its options are not given. */
+/** The secret, certificates and tokens of `rxraft serve`. A field is null if its options are not given. */
 export type Credentials = Readonly<{
+  secret: Credential<string> | null;
   nodeTls: Credential<TlsOptions> | null;
   httpTls: Credential<KeyPair> | null;
   tokens: Credential<Authorize> | null;
@@ -27,6 +29,10 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
   const nodeFiles = { "--tls-ca": flags.tlsCa, "--tls-cert": flags.tlsCert, "--tls-key": flags.tlsKey };
   const httpFiles = { "--http-cert": flags.httpCert, "--http-key": flags.httpKey };
   return {
+    secret: await Credential.load({ "--secret-file": flags.secretFile }, log, ([text = ""]) => ({
+      value: checkedSecret(text),
+      certificates: [],
+    })),
     nodeTls: await Credential.load(nodeFiles, log, ([ca = "", cert = "", key = ""]) => {
       checkNodeTls({ ca, cert, key }, { clusterId: flags.clusterId, nodeId: flags.id });
       return { value: { ca, cert, key }, certificates: certificatesIn(cert + ca) };
@@ -34,8 +40,7 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
     httpTls: await Credential.load(httpFiles, log, ([cert = "", key = ""]) => {
       const certificates = certificatesIn(cert);
       if (certificates[0] === undefined) throw new Error("cert is not a certificate in PEM");
-      if (!key.includes("PRIVATE KEY") || !certificates[0].checkPrivateKey(createPrivateKey(key)))
-        throw new Error("key does not fit cert; give the private key of the certificate in PEM");
+      checkKeyOf(certificates[0], key);
       createSecureContext({ cert, key }); // throws for a key that OpenSSL finds too weak
       return { value: { cert, key }, certificates };
     }),
@@ -46,9 +51,28 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
   };
 }
 
+/** @throws {CliError} when `RXRAFT_SECRET` is set to something that can't be a secret, or beside certificates. */
+export function secretOfEnvironment({ tlsCa }: ServeFlags, { RXRAFT_SECRET: text }: NodeJS.ProcessEnv): string | undefined {
+  try {
+    if (text !== undefined && tlsCa !== undefined) throw new Error("a secret can't be used with --tls-ca; unset it");
+    return text === undefined ? undefined : checkedSecret(text);
+  } catch (error) {
+    throw new CliError(`RXRAFT_SECRET: ${messageOf(error)}`, EXIT.usage);
+  }
+}
+
+function checkedSecret(text: string): string {
+  try {
+    parseSecrets(text);
+    return text;
+  } catch (error) {
+    throw new Error(`${messageOf(error)}; use ${SECRET_RULE}`, { cause: error });
+  }
+}
+
 interface Parsed<T> {
   readonly value: T;
-  /** The node's own certificate, followed by any CA certificates. Empty for the token file. */
+  /** The node's own certificate, followed by any CA certificates. Empty for other files. */
   readonly certificates: readonly X509Certificate[];
 }
 

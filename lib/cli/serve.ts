@@ -5,10 +5,11 @@ import type { NodeInfo } from "../core/configuration.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../engine/options.js";
 import { HTTP_LABEL } from "../ops/member-report.js";
 import { isHostPattern } from "../ops/access.js";
-import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions, isLoopback } from "../server/http.js";
+import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions } from "../server/http.js";
 import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
+import { isLoopback } from "../transport/tcp/options.js";
 import { type Address, addressText, endpointUrl, parseAddress, type Peer } from "./addresses.js";
-import { type Credentials, loadCredentials } from "./serve-credentials.js";
+import { type Credentials, loadCredentials, secretOfEnvironment } from "./serve-credentials.js";
 import type { Log, LogFormat } from "./serve-log.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 
@@ -27,6 +28,8 @@ export interface ServeFlags {
   readonly listen?: string;
   readonly http: Address;
   readonly data: string;
+  /** The path of the file with the secret of the cluster. Default: the secret in `RXRAFT_SECRET`, if any. */
+  readonly secretFile?: string;
   /** The paths of PEM files for TLS between the nodes. All three files are needed, or none. */
   readonly tlsCa?: string;
   readonly tlsCert?: string;
@@ -117,7 +120,7 @@ async function open(
   onCreated: (node: KvNode) => void,
 ): Promise<KvServer> {
   const { id, clusterId, peers, http, data, electionTimeoutMs, electionTimeoutMaxMs } = flags;
-  const { nodeTls } = credentials;
+  const { secret, nodeTls } = credentials;
   const options = {
     id,
     clusterId,
@@ -131,6 +134,7 @@ async function open(
     ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),
     ...(electionTimeoutMaxMs === undefined ? {} : { electionTimeoutMaxMs }),
     ...snapshotPolicyOf(flags),
+    secret: secret === null ? secretOfEnvironment(flags, process.env) : () => secret.value,
     ...(nodeTls === null ? {} : { tls: () => nodeTls.value }),
   };
   try {

@@ -2,7 +2,7 @@ import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
 import type { UnfitReason } from "../core/events.js";
 import type { RaftMetrics } from "../events/metrics.js";
-import { describeUnfit } from "../events/text.js";
+import { describeUnfit, EXPOSURE_ADVICE } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
 import { type ClientCommand, type ClientContext, DEFAULT_INTERVAL_MS, print, table } from "./client-command.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError } from "./cluster-client.js";
@@ -28,6 +28,8 @@ interface NodeStatus {
   readonly error: string | null;
   /** Why the node is unfit; null if it is fit, is not reachable, or is too old to say. */
   readonly unfitReason: UnfitReason | null;
+  /** The address of the Raft port, if the node says that it is open without a secret or certificates. */
+  readonly exposedAddress: string | null;
 }
 
 export const statusCommand: ClientCommand = {
@@ -122,12 +124,13 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     reachable: true,
     error: null,
     unfitReason: metrics.unfitReason ?? null,
+    exposedAddress: metrics.exposedAddress ?? null,
   };
 }
 
 function unreachable(id: string, role: string, address: string | null, http: string | null, error: string): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
-  return { id, role, ...unknown, address, http, reachable: false, error, unfitReason: null };
+  return { id, role, ...unknown, address, http, reachable: false, error, unfitReason: null, exposedAddress: null };
 }
 
 const COLUMNS = [
@@ -154,6 +157,9 @@ function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
       style,
     ),
   );
+  const exposed = nodes.filter(({ exposedAddress }) => exposedAddress !== null).map(({ id }) => id);
+  if (exposed.length > 0 && context.flags.json !== true)
+    context.notes.line(`Warning: the Raft port is open on ${exposed.join(", ")}: ${EXPOSURE_ADVICE}.`);
   return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
     ? EXIT.ok
     : EXIT.unavailable;
@@ -197,7 +203,9 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
   const ask = async (endpoint: string): Promise<void> => {
     try {
       const metrics = await metricsAt(endpoint, cluster);
-      if (!answers.has(metrics.nodeId)) answers.set(metrics.nodeId, { endpoint, metrics });
+      // Prefer the node's own address. Another endpoint may be a load balancer, which picks a node for each connection.
+      const isOwn = endpoint === httpOf(ofNode(metrics.membership.effective.nodes, metrics.nodeId));
+      if (isOwn || !answers.has(metrics.nodeId)) answers.set(metrics.nodeId, { endpoint, metrics });
       const members = Object.values(metrics.membership.effective.nodes).flatMap((info) => httpOf(info) ?? []);
       await Promise.all(cluster.learn(members).map(ask));
     } catch (error) {

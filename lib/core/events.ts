@@ -423,7 +423,17 @@ export interface EventBodies {
   /** The transport has a connection to the member again, after `PeerUnreachable`. */
   PeerRecovered: { readonly peer: NodeId };
   /** This node has refused a message or a connection. `from` is null if the sender is unknown. */
-  MessageRejected: { readonly from: NodeId | null; readonly reason: string };
+  MessageRejected: {
+    readonly from: NodeId | null;
+    readonly reason: string;
+    /** The IP address from which a refused connection came, if it is known. */
+    readonly remoteAddress?: string;
+  };
+  /**
+   * The node listens at `exposedAddress`, beyond loopback, and asks for neither a secret nor a certificate. Anybody who
+   * reaches that port can read and change all data. `exposedAddress` is null once this has ended.
+   */
+  ExposureChanged: { readonly exposedAddress: string | null };
   /** ⊞ A queue was full, so messages were dropped. */
   MessagesDropped: { readonly count: number; readonly queue: "inbound" | "outbound" };
   /**

@@ -1,5 +1,6 @@
 import type { ComponentType, RefObject, VNode } from "preact";
 import { useImperativeHandle, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { EXPOSURE_ADVICE } from "../events/text.js";
 import type { NodeId, RaftMetrics } from "../index.js";
 import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
 import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
@@ -116,6 +117,7 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
   // summary goes below the slider.
   return (
     <>
+      <OpenPorts cluster={cluster} metrics={metrics} />
       {Stage ? <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} /> : summary}
       <section class="panel travel" aria-label="History">
         <header class="row">
@@ -178,6 +180,19 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
         <Timeline history={history} span={span} cursor={cursor} filter={filter} onFilter={setFilter} onSeek={seek} />
       </div>
     </>
+  );
+}
+
+function OpenPorts({ cluster, metrics }: { cluster: ClusterView; metrics: StageProps["metrics"] }): VNode | null {
+  const exposed = [...cluster.nodes].filter(
+    ([id, { isWitness }]) => isWitness && (metrics.get(id)?.exposedAddress ?? null) !== null,
+  );
+  if (exposed.length === 0) return null;
+  return (
+    <p class="problem" role="status" aria-label="Open ports">
+      <ToneSign tone="warn" />{" "}
+      <Sentence text={`The Raft port is open on ${list(exposed.map(([id]) => named(id)))}: ${EXPOSURE_ADVICE}.`} />
+    </p>
   );
 }
 

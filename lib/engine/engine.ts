@@ -1,4 +1,4 @@
-import { type Observable, Subject, Subscription } from "rxjs";
+import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
 import { OutdatedError, StorageError } from "../base/errors.js";
 import type { Inbound, Transport } from "../base/ports.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
@@ -164,6 +164,11 @@ export class Engine {
       transport.drops.subscribe((count) =>
         report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
       ),
+    );
+    this.subscriptions.add(
+      transport.exposure
+        ?.pipe(skipWhile((address) => address === null))
+        .subscribe((exposedAddress) => report({ type: "ExposureChanged", term: core.term, exposedAddress })),
     );
     this.subscriptions.add(storage.full?.subscribe((error) => this.enqueue({ type: "storageSpace", error })));
     if (stateMachine.notices !== undefined)

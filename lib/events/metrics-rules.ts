@@ -256,6 +256,9 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   MessageRejected(draft) {
     draft.counters.messagesRejected += 1;
   },
+  ExposureChanged(draft, event) {
+    draft.exposedAddress = event.exposedAddress;
+  },
   MessagesDropped(draft, event) {
     draft.counters.messagesDropped += event.count;
   },

@@ -56,6 +56,11 @@ export interface RaftMetrics {
   /** Peers to which the connection was lost or could not be made, each with the reason. */
   readonly unreachable: Readonly<Record<NodeId, string>>;
   /**
+   * The address of the Raft port, if it is open to other machines without a secret or certificates; otherwise null.
+   * Missing only in metrics that an older version of rxraft has produced.
+   */
+  readonly exposedAddress?: string | null;
+  /**
    * The leader sends heartbeats to all peers in rounds. This is the start time of the latest round that a quorum has
    * answered. Null before the first such round, and while this node does not lead.
    */
@@ -210,6 +215,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     versions: NO_VERSION_METRICS,
     replication: Object.freeze({}),
     unreachable: Object.freeze({}),
+    exposedAddress: null,
     lastQuorumAckAt: null,
     counters: ZERO_COUNTERS,
     latencies: Object.freeze({ append: NO_LATENCY, commit: NO_LATENCY, apply: NO_LATENCY, forward: NO_LATENCY }),

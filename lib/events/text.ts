@@ -30,6 +30,10 @@ export function describeEvent(event: RaftEvent): string {
   return kindOf(event)?.[1](event, event.nodeId) ?? `${event.nodeId} reports ${event.type} ${fieldsOf(event)}`.trim();
 }
 
+/** What an open Raft port means, and what to do. */
+export const EXPOSURE_ADVICE =
+  "anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file) that does not list none";
+
 /** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */
 export function describeUnfit(reason: string): string {
   return Object.hasOwn(UNFIT, reason) ? `unfit, because ${UNFIT[reason as UnfitReason]}` : `unfit: ${reason}`;
@@ -274,7 +278,17 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   PeerRecovered: ["info", (e) => `${e.peer} is reachable again`],
   MessageRejected: [
     "warn",
-    (e, node) => `${node} refused a message from ${e.from ?? "an unknown sender"}: ${e.reason}`,
+    (e, node) =>
+      e.remoteAddress === undefined
+        ? `${node} refused a message from ${e.from ?? "an unknown sender"}: ${e.reason}`
+        : `${node} refused a connection from ${e.from ?? "an unknown sender"} at ${e.remoteAddress}: ${e.reason}`,
+  ],
+  ExposureChanged: [
+    (e) => warnIf(e.exposedAddress !== null),
+    (e, node) =>
+      e.exposedAddress === null
+        ? `the Raft port of ${node} is protected now`
+        : `the Raft port of ${node} at ${e.exposedAddress} is open: ${EXPOSURE_ADVICE}`,
   ],
   MessagesDropped: [
     "debug",

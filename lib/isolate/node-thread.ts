@@ -1,23 +1,25 @@
 import { resolve as resolvePath } from "node:path";
-import { MessageChannel, type MessagePort, Worker } from "node:worker_threads";
-import { messageOf } from "../base/errors.js";
+import { Worker } from "node:worker_threads";
 import { type NodeOptions, resolveOptions } from "../engine/options.js";
 import type { FrontOptions } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { FileStorage } from "../storage/file.js";
 import { SnapshotReaders } from "../storage/file/snapshots.js";
 import { TcpTransport } from "../transport/tcp.js";
+import { readSecret, type SecretSource } from "../transport/tcp/secret.js";
 import { type Pem, readTls, type TlsOptions, type TlsSource } from "../transport/tcp/tls.js";
 import { type BacklogBounds, backlogBounds, type WorkerSetup } from "./messages.js";
 import { realClock } from "./real-clock.js";
+import { type Renewable, share } from "./renewals.js";
 import { createThreadedNode, type NodeThread } from "./thread-backend.js";
 import { workerCode } from "./worker-code.js";
 
-/** The options of a node in a worker thread. `dataDir`, `listen` and `tls` replace `storage` and `transport`. */
+/** The options of a node in a worker thread. `dataDir` and `listen` replace `storage` and `transport`. */
 export interface IsolatedNodeOptions<C, R, Q, A>
   extends Omit<NodeOptions<C, R, Q, A>, "storage" | "transport" | "clock" | "turnObserver">, FrontOptions<C, R, Q, A> {
   readonly dataDir: string;
   readonly listen: string;
+  readonly secret?: SecretSource | undefined;
   readonly tls?: TlsSource;
   /** Default: see `backlogBounds`. */
   readonly bounds?: BacklogBounds;
@@ -27,8 +29,8 @@ export interface IsolatedNodeOptions<C, R, Q, A>
 export interface WorkerData extends WorkerSetup {
   readonly dataDir: string;
   readonly listen: string;
-  /** The first certificates, and the port for later ones or, as a string, the error of reading them. */
-  readonly tls: { readonly first: TlsOptions; readonly renewals: MessagePort } | null;
+  readonly secret: Renewable<string> | undefined;
+  readonly tls: Renewable<TlsOptions> | undefined;
   /** `performance.timeOrigin` of the application's thread, so that both threads have the same monotonic time. */
   readonly timeOrigin: number;
 }
@@ -40,24 +42,29 @@ export interface WorkerData extends WorkerSetup {
 export function createIsolatedNode<C, R, Q = never, A = never>(
   options: IsolatedNodeOptions<C, R, Q, A>,
 ): RaftNode<C, R, Q, A> {
-  const { listen, tls, peers } = options;
+  const { listen, secret, tls, peers } = options;
   const dataDir = resolvePath(options.dataDir);
   // These adapters are never opened. They check their options here, and say how long a message may be.
-  const transport = new TcpTransport({ listen, ...(tls === undefined ? {} : { tls }) });
+  const transport = new TcpTransport({ listen, secret, ...(tls === undefined ? {} : { tls }) });
   const resolved = resolveOptions({ ...options, storage: new FileStorage({ path: dataDir }), transport });
   const { bounds = backlogBounds(resolved.limits) } = options;
   const spawn = (memory: SharedArrayBuffer): NodeThread =>
-    startWorker({ resolved, peers, bounds, memory, dataDir, listen, timeOrigin: performance.timeOrigin }, tls);
+    startWorker({ resolved, peers, bounds, memory, dataDir, listen, timeOrigin: performance.timeOrigin }, secret, tls);
   return createThreadedNode(options, { resolved, clock: realClock, spawn });
 }
 
-function startWorker(setup: Omit<WorkerData, "tls">, source: TlsSource | undefined): NodeThread {
-  const renewals = source === undefined ? null : new MessageChannel();
-  const tls = source && renewals && { first: plainTls(readTls(source)), renewals: renewals.port2 };
+function startWorker(
+  setup: Omit<WorkerData, "secret" | "tls">,
+  secretSource: SecretSource | undefined,
+  tlsSource: TlsSource | undefined,
+): NodeThread {
+  const secret = secretSource === undefined ? null : share(() => readSecret(secretSource), String);
+  const tls = tlsSource === undefined ? null : share(() => readTls(tlsSource), plainTls);
+  const credentials = secret ?? tls; // they exclude each other
   const worker = new Worker(workerCode, {
     eval: true,
-    workerData: { ...setup, tls: tls ?? null } satisfies WorkerData,
-    transferList: renewals === null ? [] : [renewals.port2],
+    workerData: { ...setup, secret: secret?.renewable, tls: tls?.renewable } satisfies WorkerData,
+    transferList: credentials === null ? [] : [credentials.renewable.renewals],
     // Under load, this saves about 30 MiB compared with the default, at the same speed.
     resourceLimits: { maxYoungGenerationSizeMb: 12 },
     name: `rxraft ${setup.resolved.core.id}`,
@@ -66,7 +73,7 @@ function startWorker(setup: Omit<WorkerData, "tls">, source: TlsSource | undefin
     execArgv: [],
     env: { ...process.env, NODE_OPTIONS: "" },
   });
-  if (typeof source === "function" && renewals !== null) worker.on("exit", followTls(source, renewals.port1));
+  if (credentials !== null) worker.on("exit", credentials.follow());
 
   let isTerminated = false;
   let crash: Error | null = null;
@@ -89,29 +96,6 @@ function startWorker(setup: Omit<WorkerData, "tls">, source: TlsSource | undefin
       void worker.terminate();
     },
   };
-}
-
-const TLS_INTERVAL_MS = 1_000;
-
-/**
- * Polls `source` and sends changed certificates to the node's thread, which can't call the function itself. Returns a
- * function that ends the polling.
- */
-function followTls(source: () => TlsOptions, port: MessagePort): () => void {
-  let sent: TlsOptions | null = null;
-  const poll = (): void => {
-    cancel = realClock.schedule(TLS_INTERVAL_MS, poll);
-    try {
-      const tls = source();
-      if (tls !== sent) port.postMessage(plainTls(tls));
-      sent = tls;
-    } catch (error) {
-      sent = null;
-      port.postMessage(messageOf(error));
-    }
-  };
-  let cancel = realClock.schedule(TLS_INTERVAL_MS, poll);
-  return () => cancel();
 }
 
 /** Converts each `Buffer` to text, because a `Buffer` arrives in another thread as a `Uint8Array`. */

@@ -116,6 +116,7 @@ export class BackpressureTransport implements Transport {
   readonly connections: Observable<ConnectionChange>;
   readonly rejections: Observable<Rejection>;
   readonly drops: Observable<number>;
+  readonly exposure: Transport["exposure"];
 
   readonly #inbound = new Subject<Inbound>();
   readonly #subscription = new Subscription();
@@ -128,6 +129,7 @@ export class BackpressureTransport implements Transport {
     this.connections = inner.connections;
     this.rejections = inner.rejections;
     this.drops = inner.drops;
+    this.exposure = inner.exposure;
     this.#subscription.add(
       inner.messages.subscribe({ next: (inbound) => this.#receive(inbound), complete: () => this.#inbound.complete() }),
     );

@@ -18,6 +18,7 @@ const ADAPTER_OPTIONS = ["storage", "transport"];
 const DURABLE_OPTIONS = Object.keys({
   dataDir: true,
   listen: true,
+  secret: true,
   tls: true,
   isolate: true,
 } satisfies Record<Exclude<keyof OpenNodeOptions<unknown, unknown>, keyof NodeOptions<unknown, unknown>>, true>);
@@ -106,7 +107,7 @@ export function checkStoreOptions(options: unknown): void {
   refuse([...problems, ...typeProblems(options)]);
 }
 
-async function networkProblems({ peers, listen, tls }: Unchecked): Promise<ConfigProblem[]> {
+async function networkProblems({ peers, listen, secret, tls }: Unchecked): Promise<ConfigProblem[]> {
   const { addressProblems, tcpSettings } = await import("../transport/tcp/options.js");
   const addresses = Object.entries(isRecord(peers) ? peers : {}).flatMap(([id, peer]) => {
     const address = isRecord(peer) ? peer["address"] : peer;
@@ -120,7 +121,7 @@ async function networkProblems({ peers, listen, tls }: Unchecked): Promise<Confi
   }
   // Without `listen`, the node listens on its address in `peers`. That address is checked above, so a valid dummy
   // address stands in for it here.
-  collectProblems(problems, () => tcpSettings({ listen: listen ?? "localhost:0", tls } as TcpTransportOptions));
+  collectProblems(problems, () => tcpSettings({ listen: listen ?? "localhost:0", secret, tls } as TcpTransportOptions));
   return problems;
 }
 

@@ -8,6 +8,7 @@ import type { Connections } from "../ops/connections.js";
 import { HttpProblem, type OpsRequest } from "../ops/exchange.js";
 import { type OpsOptions, OpsService } from "../ops/handler.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "../ops/limits.js";
+import { isLoopback } from "../transport/tcp/options.js";
 import { KV_LIMITS } from "./kv-machine.js";
 import { kvRoutes } from "./kv-routes.js";
 import type { KvNode } from "./kv-server.js";
@@ -240,10 +241,6 @@ export function trustLoopback(request: OpsRequest): AccessRole {
   throw forbidden(
     "this node has no tokens, so remote clients get only health and metrics; start it with --tokens <file>",
   );
-}
-
-export function isLoopback(ip: string): boolean {
-  return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || ip === "::1";
 }
 
 /**

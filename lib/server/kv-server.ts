@@ -22,6 +22,8 @@ interface KvServerOptions {
   readonly founding?: "auto" | "manual";
   /** The Raft address (`host:port`) on which this node listens. Default: this node's address in `peers`. */
   readonly listen?: string;
+  /** Protects the connections between the nodes, as an alternative to `tls`. */
+  readonly secret?: OpenNodeOptions<KvCommand, KvResult>["secret"];
   /** TLS between the nodes. */
   readonly tls?: NonNullable<OpenNodeOptions<KvCommand, KvResult, KvQuery, KvAnswer>["tls"]>;
   readonly dataDir: string;

@@ -55,6 +55,12 @@ export const READINGS: readonly Reading[] = [
   ),
   gauge("storage_full", "", "1 while the disk is full.", (m) => m.isStorageFull),
   gauge("unfit", "", "1 while the node is unfit to lead and to serve.", (m) => (m.unfitReason ?? null) !== null),
+  gauge(
+    "port_exposed",
+    "",
+    "1 while the Raft port is open to other machines without a secret or certificates.",
+    (m) => (m.exposedAddress ?? null) !== null,
+  ),
   gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null),
   gauge("is_leader", "", "1 if the node is the leader.", (m) => m.leadership !== null),
   gaugeBy("role", "role", "", "1 for the node's role, 0 for the other roles.", (m) =>
@@ -107,7 +113,7 @@ export const READINGS: readonly Reading[] = [
     sessionsExpired: ["sessions.expired", "{session}", "Client sessions that were idle for too long, or evicted."],
     snapshotsSent: ["snapshots.sent", "{snapshot}", "Snapshots that peers have received from this node."],
     snapshotsReceived: ["snapshots.received", "{snapshot}", "Snapshots that the node has received from a leader."],
-    messagesRejected: ["messages.rejected", "{message}", "Messages that the node has refused."],
+    messagesRejected: ["messages.rejected", "{message}", "Messages and connections that the node has refused."],
     messagesDropped: ["messages.dropped", "{message}", "Messages that did not fit into a queue."],
     subscriberErrors: ["subscriber.errors", "{error}", "Exceptions that the reporter and the subscribers have thrown."],
     entriesTruncated: ["log.truncated_entries", "{entry}", "Uncommitted entries that a leader has replaced."],

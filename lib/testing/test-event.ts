@@ -158,6 +158,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   StorageStalled: { ms: 700 },
   CorruptionDetected: { where: "log", action: "stopped" },
   MessageRejected: { from: "b", reason: "unknown type" },
+  ExposureChanged: { exposedAddress: "0.0.0.0:7101" },
   MessagesDropped: { count: 5, queue: "outbound" },
   SubscriberFailed: { error: "boom", count: 1 },
 };

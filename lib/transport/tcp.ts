@@ -1,17 +1,20 @@
-import { type Observable, Subject } from "rxjs";
+import { BehaviorSubject, distinctUntilChanged, type Observable, Subject } from "rxjs";
 import { TransportError } from "../base/errors.js";
 import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../base/ports.js";
 import { wirePacker } from "../codec/index.js";
 import { isValidId, type NodeId } from "../core/entry.js";
-import { Dialer, Listener, plainSockets, type TransportContext } from "./tcp/connections.js";
+import { Dialer, Listener, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
 import type { Link } from "./tcp/link.js";
-import { type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
+import { isLoopback, parseAddress, type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
+import { SecretSockets } from "./tcp/secret.js";
 import type { SendQueue } from "./tcp/send-queue.js";
+import { plainSockets, type Sockets } from "./tcp/sockets.js";
 import { TlsSockets } from "./tcp/tls.js";
 import { isUrgent, MAX_PAYLOAD_OVERHEAD_BYTES, WireEncoder } from "./wire.js";
 
 export { DEFAULT_TCP_OPTIONS, type TcpTransportOptions } from "./tcp/options.js";
+export type { SecretSource } from "./tcp/secret.js";
 export type { Pem, TlsOptions, TlsSource } from "./tcp/tls.js";
 
 /** The maximum time that `stop` waits for the last messages to be sent. */
@@ -44,11 +47,11 @@ type State =
  * snapshots. They can even overtake a long message that is already partly sent. Apart from this, the messages on one
  * connection arrive in the order in which they were sent.
  *
- * Without `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
+ * Without `secret` or `tls`, connections are neither authenticated nor encrypted. The cluster id protects only against
  * configuration mistakes, not against attackers.
  *
  * @example
- * const transport = new TcpTransport({ listen: '0.0.0.0:7000', tls: { ca, cert, key } });
+ * const transport = new TcpTransport({ listen: '0.0.0.0:7000', secret: process.env.RXRAFT_SECRET });
  */
 export class TcpTransport implements Transport {
   readonly #settings: TcpSettings;
@@ -58,11 +61,13 @@ export class TcpTransport implements Transport {
   readonly #connections = new Subject<ConnectionChange>();
   readonly #rejections = new Subject<Rejection>();
   readonly #drops = new Subject<number>();
+  readonly #exposure = new BehaviorSubject<string | null>(null);
 
   readonly messages: Observable<Inbound> = this.#messages.asObservable();
   readonly connections: Observable<ConnectionChange> = this.#connections.asObservable();
   readonly rejections: Observable<Rejection> = this.#rejections.asObservable();
   readonly drops: Observable<number> = this.#drops.asObservable();
+  readonly exposure: Observable<string | null> = this.#exposure.pipe(distinctUntilChanged());
 
   #state: State = { type: "new" };
   #stopping: Promise<void> | null = null;
@@ -115,10 +120,12 @@ export class TcpTransport implements Transport {
       throw new TransportError("the transport was stopped while it was starting");
     }
     const pinger = setInterval(() => {
+      this.#followRenewals(context.sockets);
       for (const { link } of this.#dialers.values()) link?.ping();
       for (const link of listener.links()) link.ping();
     }, this.#settings.pingIntervalMs);
     this.#state = { type: "running", context, listener, pinger };
+    this.#followRenewals(context.sockets);
     this.setPeers(this.#addresses);
   }
 
@@ -189,6 +196,18 @@ export class TcpTransport implements Transport {
     return queue.push(parts, bytes, isUrgent(message));
   }
 
+  /** Lets renewed certificates and secrets take effect while no connection opens: `Link.ping` checks against them. */
+  #followRenewals(sockets: Sockets): void {
+    try {
+      sockets.refresh();
+    } catch {
+      // Open connections keep working. Each new connection fails with this error, and reports it.
+    }
+    const { address } = this;
+    const isExposed = !sockets.isProtected && !isLoopback(parseAddress(address ?? "")?.host ?? "");
+    this.#exposure.next(isExposed ? address : null);
+  }
+
   #isStopped(): boolean {
     return this.#state.type === "stopped";
   }
@@ -205,6 +224,7 @@ export class TcpTransport implements Transport {
     }
     this.#connections.complete();
     this.#drops.complete();
+    this.#exposure.complete();
   }
 
   /** Gives the sockets a short time to send their buffered data, then closes them. */
@@ -220,11 +240,10 @@ export class TcpTransport implements Transport {
   }
 
   #contextOf(identity: TransportIdentity): TransportContext {
-    const { tls, handshakeTimeoutMs } = this.#settings;
     return {
       identity,
       settings: this.#settings,
-      sockets: tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs),
+      sockets: socketsFor(this.#settings, identity),
       packer: this.#packer,
       messages: this.#messages,
       connections: this.#connections,
@@ -232,4 +251,9 @@ export class TcpTransport implements Transport {
       isPeer: (id) => this.#addresses.has(id),
     };
   }
+}
+
+function socketsFor({ secret, tls, handshakeTimeoutMs }: TcpSettings, identity: TransportIdentity): Sockets {
+  if (secret !== null) return new SecretSockets(secret, handshakeTimeoutMs);
+  return tls === null ? plainSockets : new TlsSockets(tls, identity, handshakeTimeoutMs);
 }

@@ -193,6 +193,34 @@ describe("ClusterClient", () => {
     expect(asked).toEqual(["POST /step-down", "GET /members", "GET /members", "POST /step-down"]);
   });
 
+  describe("if the listed address of a node works only elsewhere", () => {
+    const report = (node: string): [number, unknown] => [
+      200,
+      { node, effective: { members: [{ id: "b", http: "127.0.0.1:1" }] } },
+    ];
+
+    it("asks that node at a given endpoint", async () => {
+      const endpoints = [await serve(report("a")), await serve(report("b"), [200, { done: true }])];
+      const reply = await fixture.client(endpoints, 5000).node("b", "POST", "/elections", {});
+      expect(JSON.parse(reply.body.toString())).toEqual({ done: true });
+    });
+
+    it("follows a redirection to a given endpoint", async () => {
+      const redirection = refused("not_leader", { leader: { id: "b", address: "h:2", http: "127.0.0.1:1" } });
+      const endpoints = [await serve([421, redirection], report("a")), await serve(report("b"), [200, { done: true }])];
+      const reply = await fixture.client(endpoints).leader("POST", "/step-down", {});
+      expect(JSON.parse(reply.body.toString())).toEqual({ done: true });
+    });
+
+    it("sends nothing to another node that has this address in its container", async () => {
+      const body = Buffer.from(JSON.stringify(report("a")[1]));
+      const send = jest.spyOn(fixture.http, "send").mockResolvedValue({ status: 200, headers: {}, body });
+      await expect(fixture.client(["raft_a:8101"]).node("b", "POST", "/elections")).rejects.toThrow("leads to a");
+      expect(send.mock.calls.map(([method]) => method)).toEqual(["GET", "GET"]);
+      send.mockRestore();
+    });
+  });
+
   it("recognises an answer that does not come from rxraft", async () => {
     const other = await serve([404, "nginx"]);
     await expect(

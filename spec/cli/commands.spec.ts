@@ -85,6 +85,12 @@ describe("the commands for a running cluster", () => {
     expect(rows).toMatchObject(["storageStalled", null, null, null].map((unfitReason) => ({ unfitReason })));
   });
 
+  it("status warns of an open Raft port", async () => {
+    expect((await run("status")).notes.join()).not.toContain("Raft port is open");
+    a.node.set({ exposedAddress: "0.0.0.0:7101" });
+    expect((await run("status")).notes.join()).toContain("Warning: the Raft port is open on a: anybody");
+  });
+
   it("status says what to do about unknown and wrong HTTP addresses", async () => {
     expect((await run("status")).notes.join()).toContain("rxraft member set-address d h:4 --http");
     expect((await run("status", [], {}, ["127.0.0.1:1"])).notes.join()).toContain("an HTTP port, not a Raft port");

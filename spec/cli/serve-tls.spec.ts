@@ -112,3 +112,26 @@ describe("rxraft serve with TLS", () => {
     ]);
   });
 });
+
+describe("rxraft serve with a secret", () => {
+  const SECRET = "0123456789abcdef0123456789abcdef";
+  afterEach(() => jest.restoreAllMocks());
+
+  it("takes the file rather than RXRAFT_SECRET, and refuses a weak secret in either without quoting it", async () => {
+    jest.replaceProperty(process, "env", { ...process.env, RXRAFT_SECRET: "" });
+    writeFileSync(file("secret"), `${SECRET}\n`);
+    expect(await run("s", { secretFile: file("secret") })).toBe(EXIT.ok);
+    const advice = "use at least 32 random characters without a comma, such as the output of `openssl rand -hex 32`";
+    expect(await refusalOf("s", {})).toEqual([`RXRAFT_SECRET: the secret is empty; ${advice}`, EXIT.usage]);
+    writeFileSync(file("secret"), "hunter2");
+    expect(await refusalOf("s", { secretFile: file("secret") })).toEqual([
+      `--secret-file: the secret is too short; ${advice}`,
+      EXIT.usage,
+    ]);
+  });
+
+  it("refuses RXRAFT_SECRET beside certificates", async () => {
+    jest.replaceProperty(process, "env", { ...process.env, RXRAFT_SECRET: SECRET });
+    expect((await refusalOf("a", files()))[0]).toBe("RXRAFT_SECRET: a secret can't be used with --tls-ca; unset it");
+  });
+});

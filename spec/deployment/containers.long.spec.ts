@@ -1,6 +1,8 @@
 import { spawn } from "node:child_process";
 import { randomInt, randomUUID } from "node:crypto";
+import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { type AddressInfo, connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { poll } from "../../lib/cli/cluster.js";
@@ -13,12 +15,15 @@ import { composePlans, type ContainerPlan, kubernetesPlans } from "./manifests.j
 // Processes stand in for containers. Each start gets a new IP address in 127.0.0.0/8, which only Linux offers.
 
 const TOKEN = randomUUID();
-/** Every process loads this script first. A host name resolves once a file of this name holds an IP address. */
+/**
+ * Every process loads this script first. A host name resolves once a file of this name holds an IP address. `SEARCH`
+ * has the suffixes to try, as in resolv.conf. Without it, as on the Compose host, no name resolves.
+ */
 const NAME_SERVER = `
   const dns = require("node:dns"), fs = require("node:fs"), { lookup } = dns;
   dns.lookup = (host, ...rest) => {
-    const file = __dirname + "/" + host + ".ip";
-    const ip = require("node:net").isIP(host) ? host : fs.existsSync(file) && fs.readFileSync(file, "utf8");
+    const file = process.env.SEARCH?.split(",").map((end) => __dirname + "/" + host + end + ".ip").find(fs.existsSync);
+    const ip = require("node:net").isIP(host) ? host : file && fs.readFileSync(file, "utf8");
     if (ip) lookup(ip, ...rest);
     else setImmediate(rest.at(-1), Object.assign(new Error("ENOTFOUND " + host), { code: "ENOTFOUND" }));
   };`;
@@ -34,19 +39,32 @@ const NAME_SERVER = `
   const commands: RunningCommand[] = [];
   const acknowledged: string[] = [];
   const first = defined(plans[0]);
+  const isCompose = first.publishedPort !== undefined;
+  const proxies: Server[] = [];
+  /** The free port that stands in for each port that Compose publishes. */
+  const published = new Map<string, number>();
   let directory: string;
   let script: string;
 
-  beforeAll(() => {
+  beforeAll(async () => {
     ({ script } = new RxraftCommand());
     directory = mkdtempSync(join(tmpdir(), "rxraft-containers-"));
     writeFileSync(join(directory, "names.cjs"), NAME_SERVER);
     writeFileSync(join(directory, "tokens"), `admin ${TOKEN}\n`);
+    writeFileSync(join(directory, "secret"), `${randomUUID()}\n`);
+    if (isCompose) {
+      for (const plan of plans) published.set(defined(plan.publishedPort), await forward("127.0.0.1", 0, () => plan));
+      return;
+    }
+    let turn = 0;
+    await forward(`${subnet}.254`, 8101, () => defined(plans[turn++ % plans.length]));
+    writeFileSync(join(directory, "rxraft.default.svc.ip"), `${subnet}.254`);
   });
 
   afterAll(async () => {
     ended.abort();
     http.close();
+    for (const proxy of proxies) proxy.close();
     for (const { child } of commands) child.kill("SIGKILL");
     await Promise.all(commands.map((command) => command.ended));
     rmSync(directory, { recursive: true });
@@ -60,7 +78,7 @@ const NAME_SERVER = `
       expect(await probe(plan, plan.readiness)).toBe(503);
     }
     const ready = Promise.all(plans.map(publishAndAwaitReady));
-    if (first.args.includes("--founding=manual")) expect(await run(first, ["init"]).ended).toBe(0);
+    expect(await (isCompose ? runOutside(["init"], addressOf(first)) : run(first, ["init"])).ended).toBe(0);
     await ready;
   });
 
@@ -68,6 +86,16 @@ const NAME_SERVER = `
     const status = run(first, ["status", "--json"]);
     await status.ended;
     expect(JSON.parse(status.output)).toMatchObject(plans.map(() => ({ reachable: true })));
+  });
+
+  it("answer the command on the Compose host, or in another namespace", async () => {
+    const status = runOutside(["status", "--json"]);
+    expect(await status.ended).toBe(0);
+    const rows = JSON.parse(status.output) as { id: string; role: string }[];
+    expect(rows).toMatchObject(plans.map((plan) => ({ reachable: true, http: addressOf(plan), exposedAddress: null })));
+    const follower = defined(rows.findLast(({ role }) => role === "follower"));
+    expect(await runOutside(["put", "greeting", "hello"]).ended).toBe(0);
+    expect(await runOutside(["transfer", "--to", follower.id]).ended).toBe(0);
   });
 
   it("lose no write in a rolling restart that waits for readiness", async () => {
@@ -100,10 +128,60 @@ const NAME_SERVER = `
     await until("a write that needs the new vote", async () => (await send(first, "PUT", "/kv/last")).status < 300);
   });
 
+  it("serve the dashboard of the whole cluster without a majority", async () => {
+    const last = defined(plans[2]);
+    await stop(last);
+    await until("the loss of the leader", async () => (await probe(first, first.readiness)) === 503);
+    const visit = (plan: ContainerPlan, path: string, headers = {}): Promise<HttpReply> => {
+      const target = isCompose ? addressOf(plan) : `${defined(containers.get(plan)).ip}:8101`;
+      const all = { Host: addressOf(plan), Authorization: `Bearer ${TOKEN}`, ...headers };
+      return http.send("GET", `http://${target}${path}`, { headers: all });
+    };
+    const page = await visit(first, "/", { Accept: "text/html" });
+    expect(page.status).toBe(200);
+    for (const plan of plans) expect(page.headers["content-security-policy"]).toContain(`http://${addressOf(plan)}`);
+    expect((await visit(first, "/discovery.json")).status).toBe(200);
+
+    await start(last); // its name still has the old IP address
+    const Origin = `http://${addressOf(first)}`;
+    expect(await visit(last, "/discovery.json", { Origin })).toMatchObject({
+      status: 200,
+      headers: { "access-control-allow-origin": Origin },
+    });
+  });
+
+  /** The HTTP address of a node for the Compose host, or for another namespace. */
+  function addressOf({ host, publishedPort }: ContainerPlan): string {
+    return publishedPort === undefined ? `${host}:8101` : `127.0.0.1:${defined(published.get(publishedPort))}`;
+  }
+
+  /** Stands in for a published port or a Service. Resolves with its port. */
+  async function forward(ip: string, port: number, choose: () => ContainerPlan): Promise<number> {
+    const proxy = createServer((client) => {
+      const server = connect(8101, defined(containers.get(choose())).ip);
+      client.on("error", () => server.destroy()).pipe(server);
+      server.on("error", () => client.destroy()).pipe(client);
+    });
+    proxies.push(proxy);
+    await once(proxy.listen(port, ip), "listening");
+    return (proxy.address() as AddressInfo).port;
+  }
+
+  /** Runs the command in a container. */
   function run({ endpoint }: ContainerPlan, args: readonly string[]): RunningCommand {
+    return spawnCommand(args, { RXRAFT_ENDPOINT: endpoint, SEARCH: ",.default.svc,.svc" });
+  }
+
+  /** Runs the command on the Compose host, or in another namespace. */
+  function runOutside(args: readonly string[], endpoint = plans.map(addressOf).join(",")): RunningCommand {
+    const otherNamespace = { RXRAFT_ENDPOINT: "http://rxraft.default:8101", SEARCH: ",.shop.svc,.svc" };
+    return spawnCommand(args, isCompose ? { RXRAFT_ENDPOINT: endpoint } : otherNamespace);
+  }
+
+  function spawnCommand(args: readonly string[], place: NodeJS.ProcessEnv): RunningCommand {
     const env = {
+      ...place,
       NODE_OPTIONS: `--require ${JSON.stringify(join(directory, "names.cjs"))}`,
-      RXRAFT_ENDPOINT: endpoint,
       RXRAFT_TOKEN: TOKEN,
       TMPDIR: "/proc", // not writable, like the root of the container
     };
@@ -117,7 +195,7 @@ const NAME_SERVER = `
     const volume = join(directory, plan.host);
     mkdirSync(volume, { recursive: true });
     const args = plan.args.map((arg) =>
-      arg.replace("0.0.0.0", ip).replace(`=${plan.volume}`, `=${volume}`).replace(`=${plan.secrets}`, `=${directory}`),
+      arg.replaceAll(/(?<=127\.0\.0\.1:)\d+/g, (port) => String(published.get(port))).replace("0.0.0.0", ip).replace(`=${plan.volume}`, `=${volume}`).replace(`=${plan.secrets}`, `=${directory}`),
     );
     const command = run(plan, args);
     containers.set(plan, { ip, command });

@@ -9,6 +9,8 @@ export interface ContainerPlan {
   /** The name under which the other containers find this container. */
   readonly host: string;
   readonly args: readonly string[];
+  /** The port of the Compose host that leads to this container's HTTP port. */
+  readonly publishedPort?: string;
   /** The value of `RXRAFT_ENDPOINT`. */
   readonly endpoint: string;
   readonly volume: string;
@@ -40,7 +42,7 @@ export function kubernetesPlans(): ContainerPlan[] {
         defined(fields[named(env, variable).valueFrom?.fieldRef?.fieldPath ?? ""]),
       );
     return {
-      host: `${name}.${serviceName}`,
+      host: `${name}.${serviceName}.default.svc`,
       args: defined(args).map(expand),
       endpoint: expand(named(env, "RXRAFT_ENDPOINT").value),
       volume: named(volumeMounts, volumeClaimTemplates?.[0]?.metadata?.name).mountPath,
@@ -55,6 +57,7 @@ export function kubernetesPlans(): ContainerPlan[] {
 interface ComposeService {
   readonly command: readonly string[];
   readonly environment: { readonly RXRAFT_ENDPOINT: string };
+  readonly ports: readonly string[];
   readonly volumes: readonly string[];
   readonly healthcheck: { readonly test: readonly string[] };
   readonly stop_grace_period: string;
@@ -67,6 +70,7 @@ export function composePlans(): ContainerPlan[] {
   return Object.entries(services).map(([host, service]) => ({
     host,
     args: service.command,
+    publishedPort: defined(service.ports[0]?.split(":")[1]),
     endpoint: service.environment.RXRAFT_ENDPOINT,
     volume: defined(service.volumes[0]?.split(":")[1]),
     secrets: "/run/secrets",

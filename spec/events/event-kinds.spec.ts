@@ -4,9 +4,11 @@ import { EVENT_TYPES } from "../support/events.js";
 
 /** Needs files and real time, so spec/migration/directories.spec.ts checks it. */
 type OnFiles = "DataMigrated";
+/** Needs a port, so spec/scenarios/secret.spec.ts checks it. */
+type OnTcp = "ExposureChanged";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
-const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles>, EventScenario>> = {
+const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles | OnTcp>, EventScenario>> = {
   NodeStarted: "a cluster starts, is given commands and queries, and stops",
   ClusterBootstrapped: "a cluster is founded late, and a server loses its data",
   FoundingDelayed: "a cluster is founded late, and a server loses its data",

@@ -1,6 +1,9 @@
+import { createPrivateKey } from "node:crypto";
+import dns from "node:dns";
 import { once } from "node:events";
 import type net from "node:net";
 import tls from "node:tls";
+import { Subject } from "rxjs";
 import type { Rejection } from "../../lib/base/ports.js";
 import { TcpTransport, type TcpTransportOptions, type TlsOptions, type TlsSource } from "../../lib/transport/tcp.js";
 import { encodeGreeting, readGreeting } from "../../lib/transport/tcp/greeting.js";
@@ -10,6 +13,7 @@ import { defined } from "../support/defined.js";
 import { dialRaw, first, frame, heartbeat, messageFrame } from "../transport/tcp/raw-peer.js";
 
 const CLUSTER = "test";
+const remoteAddress = "127.0.0.1";
 const authority = new Authority("the cluster");
 const foreign = new Authority("somebody else");
 const twin = new Authority("the cluster"); // the same name, another key
@@ -162,7 +166,7 @@ describe("S77 an incoming connection", () => {
     const socket = await dialTls(a.address, options());
     const closed = once(socket, "close");
     expect(await greet(socket, claimed)).toBe(reason);
-    expect(await rejection).toEqual({ from: claimed, reason });
+    expect(await rejection).toEqual({ from: claimed, reason, remoteAddress });
     await closed;
   });
 
@@ -198,10 +202,9 @@ describe("S77 an incoming connection", () => {
   it("is refused without TLS", async () => {
     const rejection = first(a.rejections);
     const plain = await start("c", null);
-    expect(await failureOf(plain, "a", a.address)).toMatch(
-      /^(closed before the greeting; the peer may require TLS|read ECONNRESET)$/,
-    );
-    expect(await rejection).toEqual({ from: null, reason: "a connection without TLS; this node requires TLS" });
+    const reason = "a connection without TLS; this node requires TLS";
+    expect(await failureOf(plain, "a", a.address)).toBe(`refused by the peer: ${reason}`);
+    expect(await rejection).toEqual({ from: "c", reason, remoteAddress });
   });
 
   it("is refused with an old version of TLS", async () => {
@@ -209,7 +212,7 @@ describe("S77 an incoming connection", () => {
     await expect(dialTls(a.address, { ...authority.node(CLUSTER, "c"), maxVersion: "TLSv1.2" })).rejects.toThrow(
       /protocol version/,
     );
-    expect(await rejection).toEqual({ from: null, reason: "the TLS handshake failed: unsupported protocol" });
+    expect(await rejection).toEqual({ from: null, reason: "the TLS handshake failed: unsupported protocol", remoteAddress });
   });
 
   it("is refused when it sends garbage", async () => {
@@ -231,7 +234,7 @@ describe("S77 an incoming connection", () => {
       await closed;
     }
     if (rejections.length === 0) await first(a.rejections);
-    expect(rejections).toEqual([{ from: null, reason: "closed during the TLS handshake" }]);
+    expect(rejections).toEqual([{ from: null, reason: "closed during the TLS handshake", remoteAddress }]);
   });
 
   it("can't resume a TLS session: every connection shows its certificate", async () => {
@@ -290,7 +293,24 @@ describe("S77 an outgoing connection", () => {
     const rejection = first(plain.rejections);
     const a = await startNode("a");
     expect(await failureOf(a, "b", plain.address)).toMatch(/before secure TLS connection was established|ECONNRESET/);
-    expect(await rejection).toEqual({ from: null, reason: "a TLS connection; this node does not use TLS" });
+    expect(await rejection).toEqual({ from: null, reason: "a TLS connection; this node has neither a secret nor certificates", remoteAddress });
+  });
+
+  it("says that it was refused if a peer with two IP addresses is down", async () => {
+    const b = await start("b", null);
+    const address = defined(b.address).replace("127.0.0.1", "b.test");
+    await b.stop();
+    const a = await start("a", null);
+    const both = [
+      { address: "127.0.0.1", family: 4 },
+      { address: "::1", family: 6 },
+    ];
+    const lookup: net.LookupFunction = (_host, _options, done) => void setImmediate(() => done(null, both));
+    jest.spyOn(dns, "lookup").mockImplementationOnce(lookup as typeof dns.lookup);
+    const failure = await failureOf(a, "b", address);
+    await a.stop();
+    jest.restoreAllMocks();
+    expect(failure).toMatch(/^connect ECONNREFUSED 127\.0\.0\.1:\d+; connect E\w+ ::1/);
   });
 
   it("fails if another node of the cluster answers at the peer's address", async () => {
@@ -335,7 +355,7 @@ describe("S79 a flood of TLS handshakes", () => {
     const rejection = first(a.rejections);
     const half = await dialRaw(a.address);
     half.write(Buffer.from("1603010100", "hex"));
-    expect(await rejection).toEqual({ from: null, reason: "no TLS handshake within 300 ms" });
+    expect(await rejection).toEqual({ from: null, reason: "no TLS handshake within 300 ms", remoteAddress });
     await once(half.resume(), "close");
   });
 });
@@ -354,11 +374,36 @@ describe("certificates", () => {
     await up;
   });
 
+  it("connections in both directions close when their authority is removed, but not at a renewal", async () => {
+    const next = new Authority("the next");
+    let current: TlsOptions = { ...next.node(CLUSTER, "a"), ca: next.pem + authority.pem };
+    const reads = new Subject<void>();
+    const a = await start("a", () => (reads.next(), current), { pingIntervalMs: 10, maxSilentIntervals: 1000 });
+    const b = await start("b", { ...authority.node(CLUSTER, "b"), ca: [authority.pem, next.pem] });
+    const changes = (): Promise<unknown> => Promise.all([first(a.connections), first(b.connections)]);
+    const opened = changes();
+    a.setPeers(new Map([["b", b.address ?? ""]]));
+    b.setPeers(new Map([["a", a.address ?? ""]]));
+    expect(await opened).toMatchObject([{ up: true }, { up: true }]);
+
+    const closed = changes();
+    current = { ...next.node(CLUSTER, "a"), ca: [authority.pem, next.pem] };
+    await first(reads);
+    const arrival = first(a.messages);
+    b.send("a", heartbeat(1));
+    expect(await Promise.race([closed, arrival])).toMatchObject({ from: "b" });
+
+    current = next.node(CLUSTER, "a");
+    expect(await closed).toMatchObject([{ error: "refused: an authority was removed from ca" }, { up: false }]);
+    const rejection = await first(a.rejections, ({ reason }) => reason.includes("not accepted"));
+    expect(rejection.from).toBe("b");
+  });
+
   it("new connections fail while the renewed key doesn't fit the certificate", async () => {
     const good = authority.node(CLUSTER, "a");
     let current = good;
     const a = await start("a", () => current);
-    current = { ...good, key: "none" };
+    current = { ...good, key: authority.node(CLUSTER, "b").key };
     const rejection = first(a.rejections);
     await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toThrow();
     expect((await rejection).reason).toMatch(/^key does not fit cert: /);
@@ -373,7 +418,7 @@ describe("certificates", () => {
     const good = authority.node(CLUSTER, "a");
     let current = good;
     const a = await start("a", () => current, { maxConnections: 2 });
-    current = { ...good, key: "none" };
+    current = { ...good, key: authority.node(CLUSTER, "b").key };
     for (let attempt = 1; attempt <= 4; attempt += 1) {
       const rejection = first(a.rejections);
       await expect(dialTls(a.address, authority.node(CLUSTER, "b"))).rejects.toThrow();
@@ -392,6 +437,15 @@ describe("certificates", () => {
     await transport.start({ clusterId: CLUSTER, nodeId: "a" });
   });
 
+  const encrypted = (key: string): string | Buffer =>
+    createPrivateKey(key).export({ type: "pkcs8", format: "pem", cipher: "aes-256-cbc", passphrase: "abcd" });
+
+  it("an encrypted key works with its passphrase", async () => {
+    const own = authority.node(CLUSTER, "a");
+    const a = await start("a", { ...own, key: encrypted(own.key), passphrase: "abcd" });
+    expect(await greet(await dialTls(a.address, authority.node(CLUSTER, "b")), "b")).toBe("");
+  });
+
   const bad: readonly (readonly [string, (good: TlsCredentials) => Partial<TlsOptions>, string])[] = [
     ["without `ca`", () => ({ ca: [] }), "ca is missing"],
     ["with a `ca` that is not in PEM format", () => ({ ca: "./ca.pem" }), "ca is not a certificate in PEM"],
@@ -401,6 +455,14 @@ describe("certificates", () => {
       "ca is not a certificate in PEM",
     ],
     ["with an empty `cert`", () => ({ cert: "" }), "cert is not a certificate in PEM"],
+    ["with the path of a key", () => ({ key: "./a.key" }), "key is not a private key in PEM"],
+    [
+      "with escaped line breaks in the key",
+      ({ key }) => ({ key: key.replaceAll("\n", "\\n") }),
+      "key is not a private key in PEM; its line breaks are written as a backslash and an n",
+    ],
+    ["with an encrypted key", ({ key }) => ({ key: encrypted(key) }), "key is encrypted, and no passphrase is given"],
+    ["with a wrong passphrase", ({ key }) => ({ key: encrypted(key), passphrase: "x" }), "passphrase does not decrypt"],
     ["without a key", () => ({ key: undefined as never }), "key is missing"],
     ["with the key of another node", () => ({ key: authority.node(CLUSTER, "b").key }), "key does not fit cert: "],
     [

@@ -1,15 +1,16 @@
 import dns from "node:dns";
-import net, { createServer, type LookupFunction, type Server, type Socket } from "node:net";
+import { createServer, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Subject } from "rxjs";
-import { TransportError } from "../../base/errors.js";
+import { messageOf, TransportError } from "../../base/errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../base/ports.js";
 import type { WirePacker } from "../../codec/index.js";
 import type { NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
-import { awaitGreeting, CLOSED_EARLY, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
+import { awaitGreeting, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
 import { Link } from "./link.js";
 import { formatAddress, parseAddress, type TcpSettings } from "./options.js";
 import { SendQueue } from "./send-queue.js";
+import type { Dial, DialTarget, Sockets, VerifyName } from "./sockets.js";
 
 /** The settings and objects that all connections of a transport share. */
 export interface TransportContext {
@@ -85,15 +86,28 @@ export class Dialer {
     if (target === null)
       return this.#lost(`${JSON.stringify(this.address.slice(0, 100))} is not an address; expected host:port`);
 
-    const { identity, settings, sockets } = this.context;
+    const { settings, sockets } = this.context;
+    try {
+      sockets.refresh();
+    } catch (error) {
+      return this.#lost(messageOf(error));
+    }
     const queue = new SendQueue(settings.maxQueueBytes, settings.maxSocketBytes);
-    const socket = sockets.connect({ ...target, lookup: this.#lookup }, this.peer, () => {
+    this.#attempt({ ...target, lookup: this.#lookup }, queue, ...sockets.dials);
+  }
+
+  /** Connects with `dial`. If the peer is there but hangs up, it may know another secret, so `others` are tried. */
+  #attempt(target: DialTarget, queue: SendQueue, dial: Dial, ...others: readonly Dial[]): void {
+    const { identity, settings } = this.context;
+    const socket = dial.connect(target, this.peer, () => {
       socket.write(encodeGreeting(greetingTo(this.peer, identity)));
     });
+    let hasHungUp = false;
+    socket.once("connect", () => socket.prependOnceListener("close", () => (hasHungUp = true)));
     const giveUp = awaitGreeting(socket, settings.handshakeTimeoutMs, {
       greeted: (greeting, rest) => {
-        const problem = this.#problemOf(greeting);
-        if (problem === "") return this.#connected(socket, queue, rest);
+        const problem = dial.distrust() || this.#problemOf(greeting);
+        if (problem === "") return this.#connected(socket, dial, queue, rest);
         socket.on("error", () => undefined).destroy();
         // The user must learn that the peer belongs to another cluster. `#lost` reports nothing if the connection was
         // already reported as down, so also report this problem as a rejection.
@@ -103,8 +117,12 @@ export class Dialer {
         }
         this.#lost(problem);
       },
-      failed: (reason) =>
-        this.#lost(reason === CLOSED_EARLY && !sockets.isSecure ? `${reason}; the peer may require TLS` : reason),
+      failed: (reason) => {
+        const [next, ...later] = others;
+        if (!hasHungUp) this.#lost(reason);
+        else if (next === undefined) this.#lost(dial.explain?.(reason) ?? reason);
+        else this.#attempt(target, queue, next, ...later);
+      },
     });
     this.#state = { type: "dialing", queue, giveUp };
   }
@@ -141,10 +159,11 @@ export class Dialer {
     return greeting.from === this.peer ? "" : `the node at ${this.address} is ${greeting.from}, not ${this.peer}`;
   }
 
-  #connected(socket: Socket, queue: SendQueue, rest: Buffer): void {
+  #connected(socket: Socket, dial: Dial, queue: SendQueue, rest: Buffer): void {
     const link = new Link(this.context, this.peer, socket, queue, {
       onClosed: (error) => this.#lost(error),
       mayHoldMore: () => true,
+      distrust: () => dial.distrust(),
     });
     this.#state = { type: "connected", link };
     this.#failures = 0;
@@ -306,15 +325,22 @@ export class Listener {
       socket.on("error", () => undefined).destroy();
       return;
     }
+    const { remoteAddress } = socket; // a closed socket no longer knows it
     const failed = (reason: string, isSilent: boolean): void => {
       this.#pendingSockets.delete(socket);
-      if (!isSilent) this.#reject(null, reason); // don't report health checks, which connect but send nothing
+      if (!isSilent) this.#reject(null, reason, remoteAddress); // health checks connect, but send nothing
     };
+    try {
+      this.context.sockets.refresh();
+    } catch (error) {
+      socket.on("error", () => undefined).destroy();
+      return failed(messageOf(error), false);
+    }
     const ready = (secured: Socket, verifyName: VerifyName): void => {
       const giveUp = awaitGreeting(secured, this.context.settings.handshakeTimeoutMs, {
         greeted: (greeting, rest) => {
           this.#pendingSockets.delete(socket);
-          this.#greeted(socket, secured, greeting, rest, verifyName(greeting.from));
+          this.#greeted(socket, secured, greeting, rest, () => verifyName(greeting.from));
         },
         failed,
       });
@@ -350,14 +376,15 @@ export class Listener {
     return false;
   }
 
-  #greeted(raw: Socket, socket: Socket, greeting: Greeting, rest: Buffer, nameProblem: string): void {
-    const refusal = nameProblem || refusalOf(greeting, this.context.identity);
+  #greeted(raw: Socket, socket: Socket, greeting: Greeting, rest: Buffer, distrust: () => string): void {
+    const refusal = distrust() || refusalOf(greeting, this.context.identity);
     const known = this.#links.get(greeting.from);
+    const welcome = (): void => this.#welcome(socket, greeting, rest, distrust);
     if (refusal !== "") this.#refuse(socket, greeting, refusal);
-    else if (known === undefined) this.#welcome(socket, greeting, rest);
+    else if (known === undefined) welcome();
     else if (known.isProbed)
       this.#refuse(socket, greeting, "this node id is already connected; checking whether that connection is alive");
-    else this.#resolveDuplicate(raw, known, socket, greeting, rest);
+    else this.#resolveDuplicate(raw, known, socket, greeting, welcome);
   }
 
   /**
@@ -370,7 +397,7 @@ export class Listener {
    *
    * During the probe, the new connection still counts as a stranger, and no data is read from it.
    */
-  #resolveDuplicate(raw: Socket, known: Link, socket: Socket, greeting: Greeting, rest: Buffer): void {
+  #resolveDuplicate(raw: Socket, known: Link, socket: Socket, greeting: Greeting, welcome: () => void): void {
     const { pingIntervalMs, handshakeTimeoutMs } = this.context.settings;
     const settle = (): boolean => {
       socket.off("close", settle);
@@ -388,17 +415,17 @@ export class Listener {
     known.probe(Math.min(pingIntervalMs, handshakeTimeoutMs / 2), (isAlive) => {
       if (!settle()) return;
       if (isAlive) this.#refuse(socket, greeting, "another connection under this id is alive");
-      else this.#welcome(socket, greeting, rest);
+      else welcome();
     });
   }
 
   #refuse(socket: Socket, { clusterId, from }: Greeting, refusal: string): void {
     const answer = encodeGreeting({ history: 0, clusterId, from: this.context.identity.nodeId, to: from, refusal });
     socket.on("error", () => undefined).end(answer, () => socket.destroy());
-    this.#reject(from, refusal);
+    this.#reject(from, refusal, socket.remoteAddress);
   }
 
-  #welcome(socket: Socket, { from }: Greeting, rest: Buffer): void {
+  #welcome(socket: Socket, { from }: Greeting, rest: Buffer, distrust: () => string): void {
     const { identity, settings } = this.context;
     socket.write(encodeGreeting(greetingTo(from, identity)));
     this.#links.get(from)?.destroy("replaced by a newer connection");
@@ -410,6 +437,7 @@ export class Listener {
       },
       // All guests share `maxFrameBytes` for partly received frames. Each guest may always hold 64 KiB (link.ts).
       mayHoldMore: () => this.context.isPeer(from) || this.#bytesHeldForGuests() <= settings.maxFrameBytes,
+      distrust,
     });
     this.#openLinks += 1;
     this.#links.set(from, link);
@@ -424,8 +452,8 @@ export class Listener {
     return bytes;
   }
 
-  #reject(from: NodeId | null, reason: string): void {
-    this.context.rejections.next({ from, reason });
+  #reject(from: NodeId | null, reason: string, remoteAddress?: string): void {
+    this.context.rejections.next({ from, reason, ...(remoteAddress === undefined ? {} : { remoteAddress }) });
   }
 }
 
@@ -444,46 +472,3 @@ function explain(error: NodeJS.ErrnoException): string {
       return error.message;
   }
 }
-
-/** Checks that the other side is entitled to the node id `claimed`. Returns the problem, or an empty string. */
-export type VerifyName = (claimed: NodeId) => string;
-
-/** The outcome of accepting a connection. One of the two functions is called, once. */
-export interface AcceptOutcome {
-  /** Called when `socket` is ready for data. */
-  ready(socket: Socket, verifyName: VerifyName): void;
-  /**
-   * Called when the connection was closed before it was ready. `isSilent` is true if the failure is not worth
-   * reporting: the other side has sent nothing, and the cause was not an error on this node.
-   */
-  failed(reason: string, isSilent: boolean): void;
-}
-
-export interface DialTarget {
-  readonly host: string;
-  readonly port: number;
-  readonly lookup: LookupFunction;
-}
-
-/** Opens sockets, either without TLS (`plainSockets`) or with TLS (`TlsSockets`). */
-export interface Sockets {
-  readonly isSecure: boolean;
-  /**
-   * Performs the TLS handshake of an accepted connection, if TLS is used, and reports the result to `outcome`.
-   * @returns a function that aborts the handshake: it closes the connection and passes its argument to
-   * `outcome.failed`. Null if `outcome` has already been called.
-   */
-  accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null;
-  /** Connects to a peer. Calls `ready` when data may be written. After a failure, the socket emits `error`. */
-  connect(target: DialTarget, peer: NodeId, ready: () => void): Socket;
-}
-
-/** Sockets without TLS. The other side may use any node id. */
-export const plainSockets: Sockets = Object.freeze({
-  isSecure: false,
-  accept: (raw: Socket, outcome: AcceptOutcome) => {
-    outcome.ready(raw, () => "");
-    return null;
-  },
-  connect: (target: DialTarget, _peer: NodeId, ready: () => void) => net.connect({ ...target, noDelay: true }, ready),
-});

@@ -34,7 +34,7 @@ const PROTOCOL_VERSION = 5;
 
 const MAGIC = Buffer.from("RXRF", "latin1");
 /** The first byte of a TLS connection. */
-const TLS_HANDSHAKE = 0x16;
+export const TLS_HANDSHAKE = 0x16;
 
 const HEADER_BYTES = 7;
 const CHECKSUM_BYTES = 4;
@@ -92,7 +92,7 @@ function header(bodyBytes: number): Buffer {
  */
 export function readGreeting(bytes: Buffer): { readonly greeting: Greeting; readonly rest: Buffer } | null {
   const known = Math.min(bytes.length, MAGIC.length);
-  if (bytes[0] === TLS_HANDSHAKE) throw new Error("a TLS connection; this node does not use TLS");
+  if (bytes[0] === TLS_HANDSHAKE) throw new Error("a TLS connection; this node has neither a secret nor certificates");
   if (bytes.compare(MAGIC, 0, known, 0, known) !== 0) throw new Error("not an rxraft connection");
   const version = bytes[4];
   if (version !== undefined && version !== PROTOCOL_VERSION) throw new OtherVersionError(version);
@@ -129,9 +129,6 @@ export function refusalOf(greeting: Greeting, own: TransportIdentity): string {
   if (history !== 0 && greeting.history !== 0 && greeting.history !== history) return ANOTHER_CLUSTER;
   return "";
 }
-
-/** The `reason` passed to `GreetingOutcome.failed` if the other side closes the connection cleanly before it greets. */
-export const CLOSED_EARLY = "closed before the greeting";
 
 interface GreetingOutcome {
   /**
@@ -186,10 +183,10 @@ export function awaitGreeting(socket: Socket, timeoutMs: number, outcome: Greeti
     }
   };
   const onError = (cause: Error): void => {
-    error = cause.message;
+    error = messageOf(cause);
   };
   const onClose = (): void => {
-    fail(error === "" ? CLOSED_EARLY : error);
+    fail(error === "" ? "closed before the greeting" : error);
   };
   socket.on("data", onData).on("error", onError).on("close", onClose);
   return fail;

@@ -23,6 +23,8 @@ interface LinkOptions {
   readonly onClosed: (error: string) => void;
   /** True if the link may hold more than 64 KiB of an incomplete frame. */
   readonly mayHoldMore: () => boolean;
+  /** Returns why the other side is no longer trusted, or an empty string. Called before each ping. */
+  readonly distrust?: () => string;
 }
 
 /** An established connection. Sends and receives frames, and sends pings to detect that the peer is unreachable. */
@@ -92,6 +94,8 @@ export class Link {
    * long stall counts as one interval.
    */
   ping(): void {
+    const distrust = this.options.distrust?.() ?? "";
+    if (distrust !== "") return this.#reject(distrust);
     this.#silentIntervals += 1;
     if (this.#silentIntervals > this.context.settings.maxSilentIntervals)
       return this.destroy("the peer has stopped answering");

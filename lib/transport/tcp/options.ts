@@ -1,5 +1,6 @@
 import { refuseUnknownOptions, unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, messageOf } from "../../base/errors.js";
+import { parseSecrets, readSecret, SECRET_RULE, type SecretSource } from "./secret.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */
@@ -10,9 +11,11 @@ export interface TcpTransportOptions {
    */
   readonly listen: string;
   /**
-   * Encrypts and authenticates all connections. Either all nodes of the cluster use TLS, or none. Without TLS, anybody
-   * who can reach the port can pose as a node. Default: no TLS.
+   * Encrypts and authenticates all connections with a text that all nodes share. Without `secret` or `tls`, anybody who
+   * can reach the port can pose as a node.
    */
+  readonly secret?: SecretSource | undefined;
+  /** Like `secret`, but with a certificate for each node. Either all nodes of the cluster use certificates, or none. */
   readonly tls?: TlsSource;
   /**
    * The maximum size of a message that is sent or accepted. Must be the same on every node. It also limits the options
@@ -57,9 +60,10 @@ export interface TcpTransportOptions {
 }
 
 /** The checked options, with all defaults filled in. */
-export interface TcpSettings extends Required<Omit<TcpTransportOptions, "listen" | "tls">> {
+export interface TcpSettings extends Required<Omit<TcpTransportOptions, "listen" | "secret" | "tls">> {
   readonly host: string;
   readonly port: number;
+  readonly secret: SecretSource | null;
   readonly tls: TlsSource | null;
 }
 
@@ -73,7 +77,7 @@ export const DEFAULT_TCP_OPTIONS = Object.freeze({
   pingIntervalMs: 1000,
   maxSilentIntervals: 3,
   maxConnections: 256,
-}) satisfies Required<Omit<TcpTransportOptions, "listen" | "tls">>;
+}) satisfies Required<Omit<TcpTransportOptions, "listen" | "secret" | "tls">>;
 
 /** The allowed range of each number. */
 const RANGES: Readonly<Record<keyof typeof DEFAULT_TCP_OPTIONS, readonly [number, number]>> = {
@@ -90,7 +94,7 @@ const RANGES: Readonly<Record<keyof typeof DEFAULT_TCP_OPTIONS, readonly [number
 
 /** Checks the options and fills in the defaults. @throws {ConfigError} that lists all wrong options */
 export function tcpSettings(options: TcpTransportOptions): TcpSettings {
-  refuseUnknownOptions(options, ["listen", "tls", ...Object.keys(RANGES)]);
+  refuseUnknownOptions(options, ["listen", "secret", "tls", ...Object.keys(RANGES)]);
   const problems: ConfigProblem[] = [];
   const address = parseAddress(options.listen);
   if (address === null)
@@ -110,10 +114,22 @@ export function tcpSettings(options: TcpTransportOptions): TcpSettings {
       allowed: `at least reconnectMinMs, ${numbers.reconnectMinMs}`,
     });
   }
-  const { tls = null } = options;
+  const { secret, tls = null } = options;
+  if (secret !== undefined) problems.push(...secretProblems(secret, tls !== null));
   if (tls !== null) problems.push(...tlsProblems(tls));
   if (problems.length > 0 || address === null) throw new ConfigError(problems);
-  return { ...numbers, ...address, tls };
+  return { ...numbers, ...address, secret: secret ?? null, tls };
+}
+
+function secretProblems(source: SecretSource, hasTls: boolean): ConfigProblem[] {
+  const problem = (allowed: string): ConfigProblem[] => [{ option: "secret", value: "(hidden)", allowed }];
+  if (hasTls) return problem("either secret or tls, because each of them protects the connections alone");
+  try {
+    parseSecrets(readSecret(source));
+    return [];
+  } catch (error) {
+    return problem(`${SECRET_RULE}; but ${messageOf(error)}`);
+  }
 }
 
 function tlsProblems(source: TlsSource): ConfigProblem[] {
@@ -167,4 +183,8 @@ export function parseAddress(text: string): { readonly host: string; readonly po
 /** The inverse of `parseAddress`. */
 export function formatAddress(host: string, port: number): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+export function isLoopback(ip: string): boolean {
+  return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || ip === "::1";
 }

@@ -1,13 +1,11 @@
-import { constants, X509Certificate } from "node:crypto";
-import { Socket } from "node:net";
-import { createSecureContext, type SecureContextOptions } from "node:tls";
+import { constants, createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
+import type { Socket } from "node:net";
+import tls, { createSecureContext, type SecureContextOptions } from "node:tls";
 import { messageOf, TransportError } from "../../base/errors.js";
 import type { TransportIdentity } from "../../base/ports.js";
 import type { NodeId } from "../../core/entry.js";
-import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connections.js";
-import tls from "node:tls";
-
-const CLOSED_IN_HANDSHAKE = "closed during the TLS handshake";
+import { Handshakes } from "./handshakes.js";
+import type { AcceptOutcome, Dial, Sockets, VerifyName } from "./sockets.js";
 
 /**
  * Mutual TLS: each side of a connection checks the other side's certificate. The dialing node checks that the
@@ -15,90 +13,68 @@ const CLOSED_IN_HANDSHAKE = "closed during the TLS handshake";
  * (greeting.ts), and then checks that the certificate names this id.
  */
 export class TlsSockets implements Sockets {
-  readonly isSecure = true;
+  readonly isProtected = true;
+  dials: Sockets["dials"];
   readonly #source: TlsSource;
   readonly #identity: TransportIdentity;
-  readonly #handshakeTimeoutMs: number;
-  /**
-   * Performs the TLS handshakes of accepted connections. This server opens no port: the `Listener` accepts the
-   * connections, so that `maxConnections` limits the number of handshakes, too.
-   */
   readonly #server: tls.Server;
-  /** The handshakes in progress, by remote address and port. Each value is the function that settles the handshake. */
-  readonly #pending = new Map<string, (socket: tls.TLSSocket | null, reason: string) => void>();
+  readonly #handshakes: Handshakes;
   #options: TlsOptions;
-  #context: tls.SecureContext;
+  /** The certificates in `ca`. */
+  #trusted: readonly string[];
 
   /** @throws {Error} when the certificate does not belong to this node */
   constructor(source: TlsSource, identity: TransportIdentity, handshakeTimeoutMs: number) {
     this.#source = source;
     this.#identity = identity;
-    this.#handshakeTimeoutMs = handshakeTimeoutMs;
     this.#options = readTls(source);
-    this.#context = this.#contextOf(this.#options);
+    this.dials = [this.#dialWith(this.#options)];
+    this.#trusted = trustedBy(this.#options);
     // `rejectUnauthorized` is false, because the `Listener` refuses invalid certificates itself (see `#verifierOf`) and
     // tells the other side why.
     const verification = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: handshakeTimeoutMs };
-    this.#server = tls
-      .createServer({ ...contextOptions(this.#options), ...verification })
-      .on("secureConnection", (socket) => {
-        const settle = this.#pending.get(remoteEnd(socket));
-        if (settle === undefined) socket.on("error", () => undefined).destroy();
-        else settle(socket, "");
-      })
-      .on("tlsClientError", (error, socket) => {
-        this.#pending.get(remoteEnd(socket))?.(null, this.#explain(error));
-      });
+    this.#server = tls.createServer({ ...contextOptions(this.#options), ...verification });
+    this.#handshakes = new Handshakes(this.#server, handshakeTimeoutMs, {
+      secure: (socket) => this.#verifierOf(socket),
+      plain: () => "a connection without TLS; this node requires TLS",
+    });
   }
 
-  accept(raw: Socket, outcome: AcceptOutcome): ((reason: string) => void) | null {
-    const end = remoteEnd(raw);
-    // `#pending` may already hold an older handshake for `end`, in two cases:
-    // - The new connection reuses the address and port of the older one.
-    // - Both connections were reset. A reset socket has no address or port, so `end` is the same for both.
-    // Fail the older handshake now: once its entry is overwritten, nothing could settle it.
-    this.#pending.get(end)?.(null, CLOSED_IN_HANDSHAKE);
-    const settle = (socket: tls.TLSSocket | null, reason: string, isOurFault = false): void => {
-      if (this.#pending.get(end) !== settle) return;
-      this.#pending.delete(end);
-      raw.off("close", onClose);
-      if (socket !== null) {
-        outcome.ready(socket, this.#verifierOf(socket));
-        return;
-      }
-      const isSilent = raw.bytesRead === 0 && !isOurFault;
-      raw.destroy();
-      outcome.failed(reason, isSilent);
-    };
-    const onClose = (): void => {
-      settle(null, CLOSED_IN_HANDSHAKE);
-    };
-    raw.on("error", () => undefined).on("close", onClose); // the TLS socket or `onClose` reports the failure
-    this.#pending.set(end, settle);
-    try {
-      this.#refresh();
-      this.#server.emit("connection", raw);
-    } catch (error) {
-      settle(null, messageOf(error), true);
-      return null;
-    }
-    return (reason) => settle(null, reason);
+  /** Replaces the certificates if the `TlsSource` function returns a new object. */
+  refresh(): void {
+    const options = readTls(this.#source);
+    if (options === this.#options) return;
+    this.dials = [this.#dialWith(options)];
+    this.#server.setSecureContext(contextOptions(options));
+    this.#options = options;
+    this.#trusted = trustedBy(options);
   }
 
-  connect(target: DialTarget, peer: NodeId, ready: () => void): Socket {
-    try {
-      this.#refresh();
-    } catch (error) {
-      return new Socket().destroy(error instanceof Error ? error : new Error(messageOf(error)));
-    }
-    const uri = nodeUri(this.#identity.clusterId, peer);
-    const checkServerIdentity = (_host: string, { subjectaltname }: tls.PeerCertificate): Error | undefined => {
-      const problem = nameProblem(subjectaltname, uri);
-      return problem === "" ? undefined : new Error(problem);
+  accept(raw: Socket, outcome: AcceptOutcome): (reason: string) => void {
+    // Note the authorities now, because `refresh` may replace them during the handshake.
+    const trusted = this.#trusted;
+    return this.#handshakes.accept(raw, {
+      ...outcome,
+      ready: (socket, verifyName) => outcome.ready(socket, (id) => verifyName(id) || this.#distrustOf(trusted)),
+    });
+  }
+
+  #dialWith(options: TlsOptions): Dial {
+    checkNodeTls(options, this.#identity);
+    const secureContext = tls.createSecureContext(contextOptions(options));
+    const trusted = trustedBy(options);
+    return {
+      connect: (target, peer, ready) => {
+        const checkServerIdentity = (_host: string, { subjectaltname }: tls.PeerCertificate): Error | undefined => {
+          const problem = nameProblem(subjectaltname, nodeUri(this.#identity.clusterId, peer));
+          return problem === "" ? undefined : new Error(problem);
+        };
+        return tls
+          .connect({ ...target, secureContext, rejectUnauthorized: true, checkServerIdentity }, ready)
+          .setNoDelay(true);
+      },
+      distrust: () => this.#distrustOf(trusted),
     };
-    return tls
-      .connect({ ...target, secureContext: this.#context, rejectUnauthorized: true, checkServerIdentity }, ready)
-      .setNoDelay(true);
   }
 
   #verifierOf(socket: tls.TLSSocket): VerifyName {
@@ -112,42 +88,18 @@ export class TlsSockets implements Sockets {
   }
 
   /**
-   * Replaces the certificates if the `TlsSource` function returns a new object.
-   * @throws {Error} when the new options are invalid. New connections fail until the options are valid again.
+   * Node.js can't verify the certificate of an open connection again. So a connection ends when any authority goes that
+   * was `trusted` at its start. The next handshake decides whether the peer is still welcome.
    */
-  #refresh(): void {
-    const options = readTls(this.#source);
-    if (options === this.#options) return;
-    this.#context = this.#contextOf(options);
-    this.#server.setSecureContext(contextOptions(options));
-    this.#options = options;
-  }
-
-  #contextOf(options: TlsOptions): tls.SecureContext {
-    checkNodeTls(options, this.#identity);
-    return tls.createSecureContext(contextOptions(options));
-  }
-
-  #explain(error: NodeJS.ErrnoException): string {
-    switch (error.code) {
-      case "ERR_SSL_WRONG_VERSION_NUMBER":
-      case "ERR_SSL_HTTP_REQUEST":
-        return "a connection without TLS; this node requires TLS";
-      case "ERR_TLS_HANDSHAKE_TIMEOUT":
-        return `no TLS handshake within ${this.#handshakeTimeoutMs} ms`;
-      case "ECONNRESET":
-        return CLOSED_IN_HANDSHAKE;
-      default:
-        return `the TLS handshake failed: ${(error.code ?? error.message)
-          .replace(/^ERR_SSL_/, "")
-          .toLowerCase()
-          .replaceAll("_", " ")}`;
-    }
+  #distrustOf(trusted: readonly string[]): string {
+    return trusted.every((each) => this.#trusted.includes(each)) ? "" : "an authority was removed from ca";
   }
 }
 
-function remoteEnd({ remoteAddress, remotePort }: Socket): string {
-  return `${remoteAddress ?? ""} ${remotePort ?? ""}`;
+/** Returns each certificate in `ca` as base64. One PEM text may hold several. */
+function trustedBy({ ca }: TlsOptions): string[] {
+  const pem = authorities(ca).join("").replaceAll(/\s/g, "");
+  return pem.match(/(?<=CERTIFICATE-----)[^-]+(?=-----END)/g) ?? [];
 }
 
 /** The content of a PEM file, not its path. */
@@ -175,10 +127,10 @@ export interface TlsOptions {
 }
 
 /**
- * The TLS options, or a function that returns them. The function is called before every new connection. When it returns
- * a new object, the certificates are replaced. If the node runs in its own thread (`isolate`), the function is polled
- * once a second instead of once per connection. If the function throws, new connections fail with that error until a
- * later call succeeds. Open connections and the node keep working.
+ * The TLS options, or a function that returns them. The function is called once a second, and before every new
+ * connection unless the node runs in its own thread (`isolate`). When it returns a new object, the certificates are
+ * replaced. If an authority has left `ca`, the open connections close and must be verified again. If the function
+ * throws, new connections fail with that error until a later call succeeds. Open connections and the node keep working.
  */
 export type TlsSource = TlsOptions | (() => TlsOptions);
 
@@ -217,14 +169,40 @@ export function checkTls(options: TlsOptions): X509Certificate {
   // `createSecureContext` accepts a missing key, but every handshake would fail.
   if (((options as Partial<TlsOptions>).key ?? "") === "")
     throw new Error("key is missing; give the private key of cert");
+  checkKeyOf(own, options.key, options.passphrase);
   try {
     createSecureContext(contextOptions(options));
   } catch (error) {
-    throw new Error(`key does not fit cert: ${messageOf(error)}`, {
-      cause: error,
-    });
+    throw new Error(`OpenSSL refuses cert or key: ${messageOf(error)}`, { cause: error });
   }
   return own;
+}
+
+/** @throws {Error} that says why `key` is not the private key of `certificate`, without quoting the key */
+export function checkKeyOf(certificate: X509Certificate, key: Pem, passphrase?: string): void {
+  if (!certificate.checkPrivateKey(privateKeyIn(key, passphrase)))
+    throw new Error("key does not fit cert: it belongs to another certificate");
+}
+
+function privateKeyIn(key: Pem, passphrase: string | undefined): KeyObject {
+  try {
+    return createPrivateKey({ key, passphrase: passphrase ?? "" });
+  } catch (error) {
+    const text = key.toString();
+    if (!text.includes("ENCRYPTED") || text.includes("\\n")) throw notPem("key", "a private key", text, error);
+    const problem =
+      passphrase === undefined
+        ? "key is encrypted, and no passphrase is given; `openssl pkey -in <file>` prints the key without encryption"
+        : "passphrase does not decrypt key";
+    throw new Error(problem, { cause: error });
+  }
+}
+
+function notPem(name: string, kind: string, text: string, cause: unknown): Error {
+  const hint = /-----(\\r)?\\n/.test(text)
+    ? "; its line breaks are written as a backslash and an n, so replace them by real line breaks"
+    : "";
+  return new Error(`${name} is not ${kind} in PEM${hint}`, { cause });
 }
 
 /** Like `checkTls`, but also checks that the certificate names the node. */
@@ -245,7 +223,7 @@ function certificateIn(name: string, pem: Pem): X509Certificate {
   try {
     return new X509Certificate(pem);
   } catch (error) {
-    throw new Error(`${name} is not a certificate in PEM`, { cause: error });
+    throw notPem(name, "a certificate", String(pem), error);
   }
 }
 

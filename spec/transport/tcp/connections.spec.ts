@@ -2,8 +2,9 @@ import dns from "node:dns";
 import { type LookupFunction, Socket } from "node:net";
 import { Subject } from "rxjs";
 import { wirePacker } from "../../../lib/codec/index.js";
-import { Dialer, type DialTarget, plainSockets } from "../../../lib/transport/tcp/connections.js";
+import { Dialer } from "../../../lib/transport/tcp/connections.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
+import { type DialTarget, plainSockets } from "../../../lib/transport/tcp/sockets.js";
 
 describe("a Dialer that knows the addresses of a silent host", () => {
   let dialer: Dialer;
@@ -24,7 +25,7 @@ describe("a Dialer that knows the addresses of a silent host", () => {
     dialer = new Dialer("b", "b.test:1", {
       identity: { clusterId: "test", nodeId: "a" },
       settings: tcpSettings({ listen: "127.0.0.1:0" }),
-      sockets: { ...plainSockets, connect },
+      sockets: { ...plainSockets, dials: [{ connect, distrust: () => "" }] },
       packer: wirePacker(),
       messages: new Subject(),
       connections: new Subject(),

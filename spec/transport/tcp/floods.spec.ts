@@ -7,7 +7,6 @@ import { Child } from "../../support/child.js";
 import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
 import { transpile } from "../../support/transpile.js";
 import { dialRaw, first, nextAccepted } from "./raw-peer.js";
-import nodeTls from "node:tls";
 
 const WITHOUT_DESCRIPTORS = "spec/transport/tcp/children/without-descriptors.ts";
 const authority = new Authority("the cluster");
@@ -51,14 +50,10 @@ describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
     ["stalls after a byte", protocol === "TLS" ? "\x16" : "R"], // the first byte of a handshake or a greeting
   ])("closes a connection whose client %s, after `handshakeTimeoutMs`", async (_, text) => {
     useFakeTimers();
-    const createServer = jest.spyOn(nodeTls, "createServer");
-    const a = await start("a", { handshakeTimeoutMs: 20 });
+    const a = await start("a", { handshakeTimeoutMs: 60_000 });
     const [accepted, client] = await Promise.all([nextAccepted(), dialRaw(a.address)]);
     client.write(text);
-    // Node.js times a TLS handshake on a clock that no test can move, and its default would end the handshake later.
-    if (protocol === "TLS")
-      expect(createServer).toHaveBeenCalledWith(expect.objectContaining({ handshakeTimeout: 20 }));
-    else await expectAfter(20, () => accepted.destroyed);
+    await expectAfter(60_000, () => accepted.destroyed);
     if (!accepted.closed) await once(accepted, "close");
     client.destroy();
   });

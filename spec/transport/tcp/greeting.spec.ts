@@ -126,6 +126,7 @@ describe("a peer that speaks another version of the protocol", () => {
       peer: "b",
       up: false,
       error: "protocol version 7; this build speaks 5; upgrade rxraft on the node with the lower number",
+      remoteAddress: "127.0.0.1",
     });
     await server.close();
   });
@@ -164,7 +165,7 @@ describe("the history id in the greeting", () => {
     a.setPeers(new Map([["b", defined(b.address)]]));
     expect(await reports).toEqual([
       { from: "b", reason: ANOTHER_CLUSTER },
-      { from: "a", reason: ANOTHER_CLUSTER },
+      { from: "a", reason: ANOTHER_CLUSTER, remoteAddress: "127.0.0.1" },
       { peer: "b", up: false, error: expect.stringContaining(ANOTHER_CLUSTER) },
     ]);
   });

@@ -3,11 +3,11 @@ import { Duplex, Writable } from "node:stream";
 import { Subject } from "rxjs";
 import type { ConnectionChange, Inbound, Rejection } from "../../../lib/base/ports.js";
 import { wirePacker } from "../../../lib/codec/index.js";
-import { plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { FRAME_TYPE, PIECE_BYTES } from "../../../lib/transport/tcp/frames.js";
 import { Link } from "../../../lib/transport/tcp/link.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
 import { SendQueue } from "../../../lib/transport/tcp/send-queue.js";
+import { plainSockets } from "../../../lib/transport/tcp/sockets.js";
 import { frame } from "./raw-peer.js";
 
 /** Opens a link. Its peer reads only when `read` is called. */

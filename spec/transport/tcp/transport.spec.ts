@@ -177,7 +177,7 @@ describe("a TCP transport", () => {
     const down = first(a.connections, isDown);
     a.setPeers(new Map([["b", c.address ?? ""]]));
     expect((await down).error).toBe("refused by the peer: meant for another node");
-    expect(await rejection).toEqual({ from: "a", reason: "meant for another node" });
+    expect(await rejection).toEqual({ from: "a", reason: "meant for another node", remoteAddress: "127.0.0.1" });
 
     const { address } = await serve("impostor", (socket) => {
       socket.resume();
