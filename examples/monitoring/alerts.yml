@@ -51,6 +51,13 @@ groups:
         annotations:
           summary: "Proposals keep failing on {{ $labels.node_id }}"
           description: The events ProposalRejected and ProposalsDropped have the reasons.
+      - alert: RxraftPortExposed
+        expr: rxraft_port_exposed == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Anybody who reaches the Raft port of {{ $labels.node_id }} can read and change all data"
+          description: Give all nodes a secret, and remove any "none" from it.
       - alert: RxraftDiskFull
         expr: rxraft_storage_full == 1
         labels: { severity: critical }

@@ -52,7 +52,10 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
 }
 
 /** @throws {CliError} when `RXRAFT_SECRET` is set to something that can't be a secret, or beside certificates. */
-export function secretOfEnvironment({ tlsCa }: ServeFlags, { RXRAFT_SECRET: text }: NodeJS.ProcessEnv): string | undefined {
+export function secretOfEnvironment(
+  { tlsCa }: ServeFlags,
+  { RXRAFT_SECRET: text }: NodeJS.ProcessEnv,
+): string | undefined {
   try {
     if (text !== undefined && tlsCa !== undefined) throw new Error("a secret can't be used with --tls-ca; unset it");
     return text === undefined ? undefined : checkedSecret(text);

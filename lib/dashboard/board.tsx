@@ -117,7 +117,10 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
   // summary goes below the slider.
   return (
     <>
-      <OpenPorts cluster={cluster} metrics={metrics} />
+      <OpenPorts
+        cluster={frames.at(-1) ?? NO_CLUSTER}
+        metrics={cursor === null ? metrics : history.metricsAt(endOf(endMs))}
+      />
       {Stage ? <Stage timeMs={timeMs} isLive={isLive} metrics={metrics} /> : summary}
       <section class="panel travel" aria-label="History">
         <header class="row">
@@ -183,6 +186,7 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
   );
 }
 
+/** Shows the latest state even while the visitor views the past, or the slider below would move during a drag. */
 function OpenPorts({ cluster, metrics }: { cluster: ClusterView; metrics: StageProps["metrics"] }): VNode | null {
   const exposed = [...cluster.nodes].filter(
     ([id, { isWitness }]) => isWitness && (metrics.get(id)?.exposedAddress ?? null) !== null,

@@ -32,7 +32,7 @@ export function describeEvent(event: RaftEvent): string {
 
 /** What an open Raft port means, and what to do. */
 export const EXPOSURE_ADVICE =
-  "anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file) that does not list none";
+  'anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it';
 
 /** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */
 export function describeUnfit(reason: string): string {

@@ -85,6 +85,16 @@ describeInBrowser("the page", (openTab) => {
     expect(await page.textContent("[data-node=a]")).toContain("May be paused, overloaded or cut off.");
   });
 
+  it("names the nodes whose Raft port is open", async () => {
+    const page = await visit();
+    expect(await page.getByLabel("Open ports").count()).toBe(0);
+    const cluster = new ScriptedCluster();
+    for (const id of ["a", "b", "c"]) cluster.emit(id, "ExposureChanged", { exposedAddress: "0.0.0.0:7101" });
+    cluster.emit("b", "ExposureChanged", { exposedAddress: null });
+    await open(page, cluster.lines);
+    await sees(page, ".problem", "The Raft port is open on a and c:");
+  });
+
   it("names broken input, and shows hostile text as text", async () => {
     const page = await visit();
     await open(page, "<html>");

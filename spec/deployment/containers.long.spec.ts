@@ -78,7 +78,7 @@ const NAME_SERVER = `
       expect(await probe(plan, plan.readiness)).toBe(503);
     }
     const ready = Promise.all(plans.map(publishAndAwaitReady));
-    expect(await (isCompose ? runOutside(["init"], addressOf(first)) : run(first, ["init"])).ended).toBe(0);
+    expect(await run(first, ["init", ...(isCompose ? ["--endpoint", "raft_a:8101"] : [])]).ended).toBe(0);
     await ready;
   });
 
@@ -140,7 +140,9 @@ const NAME_SERVER = `
     const page = await visit(first, "/", { Accept: "text/html" });
     expect(page.status).toBe(200);
     for (const plan of plans) expect(page.headers["content-security-policy"]).toContain(`http://${addressOf(plan)}`);
-    expect((await visit(first, "/discovery.json")).status).toBe(200);
+    const shortNames = isCompose ? ["localhost"] : ["rxraft", "rxraft.default", "rxraft-0.rxraft-peers", "127.0.0.1"];
+    for (const name of [...shortNames, first.host])
+      expect((await visit(first, "/discovery.json", { Host: `${name}:8101` })).status).toBe(200);
 
     await start(last); // its name still has the old IP address
     const Origin = `http://${addressOf(first)}`;
@@ -173,9 +175,9 @@ const NAME_SERVER = `
   }
 
   /** Runs the command on the Compose host, or in another namespace. */
-  function runOutside(args: readonly string[], endpoint = plans.map(addressOf).join(",")): RunningCommand {
+  function runOutside(args: readonly string[]): RunningCommand {
     const otherNamespace = { RXRAFT_ENDPOINT: "http://rxraft.default:8101", SEARCH: ",.shop.svc,.svc" };
-    return spawnCommand(args, isCompose ? { RXRAFT_ENDPOINT: endpoint } : otherNamespace);
+    return spawnCommand(args, isCompose ? { RXRAFT_ENDPOINT: plans.map(addressOf).join(",") } : otherNamespace);
   }
 
   function spawnCommand(args: readonly string[], place: NodeJS.ProcessEnv): RunningCommand {
@@ -195,7 +197,11 @@ const NAME_SERVER = `
     const volume = join(directory, plan.host);
     mkdirSync(volume, { recursive: true });
     const args = plan.args.map((arg) =>
-      arg.replaceAll(/(?<=127\.0\.0\.1:)\d+/g, (port) => String(published.get(port))).replace("0.0.0.0", ip).replace(`=${plan.volume}`, `=${volume}`).replace(`=${plan.secrets}`, `=${directory}`),
+      arg
+        .replaceAll(/(?<=127\.0\.0\.1:)\d+/g, (port) => String(published.get(port)))
+        .replace("0.0.0.0", ip)
+        .replace(`=${plan.volume}`, `=${volume}`)
+        .replace(`=${plan.secrets}`, `=${directory}`),
     );
     const command = run(plan, args);
     containers.set(plan, { ip, command });

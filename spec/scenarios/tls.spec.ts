@@ -212,7 +212,11 @@ describe("S77 an incoming connection", () => {
     await expect(dialTls(a.address, { ...authority.node(CLUSTER, "c"), maxVersion: "TLSv1.2" })).rejects.toThrow(
       /protocol version/,
     );
-    expect(await rejection).toEqual({ from: null, reason: "the TLS handshake failed: unsupported protocol", remoteAddress });
+    expect(await rejection).toEqual({
+      from: null,
+      reason: "the TLS handshake failed: unsupported protocol",
+      remoteAddress,
+    });
   });
 
   it("is refused when it sends garbage", async () => {
@@ -293,7 +297,11 @@ describe("S77 an outgoing connection", () => {
     const rejection = first(plain.rejections);
     const a = await startNode("a");
     expect(await failureOf(a, "b", plain.address)).toMatch(/before secure TLS connection was established|ECONNRESET/);
-    expect(await rejection).toEqual({ from: null, reason: "a TLS connection; this node has neither a secret nor certificates", remoteAddress });
+    expect(await rejection).toEqual({
+      from: null,
+      reason: "a TLS connection; this node has neither a secret nor certificates",
+      remoteAddress,
+    });
   });
 
   it("says that it was refused if a peer with two IP addresses is down", async () => {

@@ -59,7 +59,11 @@ describe("S79 a second connection with the same node id", () => {
     for (let attempt = 1; attempt <= 5; attempt += 1) {
       const rejection = first(a.rejections);
       const impostor = await greetRaw(a.address, { from: "b" });
-      expect(await rejection).toEqual({ from: "b", reason: "another connection under this id is alive", remoteAddress: "127.0.0.1" });
+      expect(await rejection).toEqual({
+        from: "b",
+        reason: "another connection under this id is alive",
+        remoteAddress: "127.0.0.1",
+      });
       impostor.destroy();
     }
     const arrival = first(a.messages);
