@@ -11,14 +11,8 @@ import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
 import { ConfigError, StoppedError, StorageError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
-import {
-  type Clock,
-  type Committed,
-  encodeToBytes,
-  type ExportedSnapshot,
-  prepareCommand,
-  systemClock,
-} from "../base/ports.js";
+import { type Clock, type Committed, type ExportedSnapshot, prepareCommand, systemClock } from "../base/ports.js";
+import { encodeCommand } from "../codec/index.js";
 import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
@@ -27,13 +21,13 @@ import type { SnapshotMeta } from "../core/messages.js";
 import { FORMAT } from "../core/versions.js";
 import type { Backend } from "../engine/backend.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/admin-calls.js";
-import { checkCommandSize } from "../engine/calls/proposals.js";
+import type { Caller } from "../engine/calls/command-batch.js";
 import { NO_QUERY, READ_OPTIONS, readTimeoutOf } from "../engine/calls/reads.js";
 import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
 import { committedEntries } from "../events/committed.js";
 import { guarded } from "../events/guard.js";
-import { attachInternals, type Restart } from "../events/internals.js";
+import { attachInternals, type EncodedProposals, type Restart } from "../events/internals.js";
 import { LeaseWatch } from "../events/leadership.js";
 import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMetrics } from "../events/metrics.js";
 import { type Pace, UNPACED } from "../events/pace.js";
@@ -113,7 +107,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     this.id = resolved.core.id;
     this.resolved = resolved;
     this.clock = clock;
-    this.pending = new PendingCalls(resolved.limits, clock);
+    this.pending = new PendingCalls(resolved.limits, clock, (batch) => this.checked().propose(batch));
 
     const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
     const backend = placement.backendFor(stream);
@@ -126,7 +120,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     };
     const { electionTimeoutMaxMs } = resolved.core;
     const restart = (): Restart => ({ recall: backend.recall, electionTimeoutMaxMs });
-    attachInternals(stream.metrics, { clock, lease, failures: stream.failures, hasSessions, whenAgreed, restart });
+    const { failures } = stream;
+    const encoded = this.encodedProposals();
+    attachInternals(stream.metrics, { clock, lease, failures, hasSessions, whenAgreed, encoded, restart });
     this.stream = stream;
     this.backend = backend;
     this.events = stream.events;
@@ -152,6 +148,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   stop(): Promise<void> {
+    this.pending.flush();
     this.stopping ??= this.finish();
     return this.stopping;
   }
@@ -166,11 +163,10 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       const { limits } = this.resolved;
       const { commandCodec, stateMachine } = this.options;
       const timeoutMs = timeoutOf(options, limits.requestTimeoutMs);
-      const payload = encodeToBytes(commandCodec, prepareCommand(stateMachine, command));
-      checkCommandSize(payload, limits);
+      const payload = encodeCommand(commandCodec, prepareCommand(stateMachine, command), limits.maxCommandBytes);
       // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
       const decoded = commandCodec.decode(payload);
-      this.running(options);
+      this.checked(options);
       const needed = this.unagreedVersions(command);
       if (needed === null) return this.submit(payload, decoded, timeoutMs, options);
       const call = limitsOf("propose", options, timeoutMs, this.clock);
@@ -280,11 +276,30 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   private submit(payload: Uint8Array, decoded: C, timeoutMs: number, options: CallOptions): Promise<Applied<R>> {
-    const backend = this.running(options);
-    const proposal = this.pending.propose(payload, timeoutMs);
-    proposal.traceparent = options.traceparent ?? null;
-    backend.propose(proposal, options.signal, decoded);
-    return proposal.promise as Promise<Applied<R>>; // the state machine returns results of type `R`
+    this.checked(options);
+    return new Promise((resolve, reject) =>
+      this.pending.propose(
+        payload,
+        decoded,
+        { resolve, reject } as Caller,
+        timeoutMs,
+        options.signal,
+        options.traceparent ?? null,
+      ),
+    );
+  }
+
+  private encodedProposals(): EncodedProposals {
+    return {
+      maxCommandBytes: this.resolved.limits.maxCommandBytes,
+      isAllowed: () => this.propose === Node.prototype.propose,
+      prepare: (command) => prepareCommand(this.options.stateMachine, command as C),
+      propose: (payload, command, _startedAt, timeoutMs, signal, listener) => {
+        this.checked();
+        signal?.throwIfAborted();
+        this.pending.propose(payload, command, listener, timeoutMs, signal, null);
+      },
+    };
   }
 
   /** The versions that a command needs; null if the cluster has agreed on them. */
@@ -318,8 +333,14 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     return this.starting === null ? "not started" : "starting";
   }
 
-  /** @throws {StoppedError} if the node is not running, or the reason of the call's signal if it has aborted. */
+  /** The backend for a call that follows all earlier proposals. Throws like `checked`. */
   private running(options?: CallOptions): Backend {
+    this.pending.flush();
+    return this.checked(options);
+  }
+
+  /** @throws {StoppedError} if the node is not running, or the reason of the call's signal if it has aborted. */
+  private checked(options?: CallOptions): Backend {
     const { state } = this;
     if (state !== "running") throw new StoppedError(state);
     options?.signal?.throwIfAborted();

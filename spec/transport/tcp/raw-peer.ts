@@ -3,11 +3,11 @@ import { once } from "node:events";
 import { crc32 } from "node:zlib";
 import { filter, firstValueFrom, type Observable } from "rxjs";
 import type { PeerMessage } from "../../../lib/base/ports.js";
-import { wirePacker } from "../../../lib/codec/index.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, FrameReader, sealFrame } from "../../../lib/transport/tcp/frames.js";
 import { encodeGreeting, type Greeting, readGreeting } from "../../../lib/transport/tcp/greeting.js";
 import { parseAddress } from "../../../lib/transport/tcp/options.js";
-import { decodeMessage, WireEncoder } from "../../../lib/transport/wire.js";
+import { decodeMessage } from "../../../lib/transport/wire-decoder.js";
+import { WireEncoder } from "../../../lib/transport/wire-encoder.js";
 import net from "node:net";
 
 /** Resolves with the first value for which the condition is true. */
@@ -84,7 +84,7 @@ export function frame(body: Uint8Array, announcedBytes = body.length, type: numb
 }
 
 export function messageFrame(message: PeerMessage): Buffer {
-  return frame(Buffer.concat(new WireEncoder(wirePacker(), 0).encode(message)));
+  return frame(Buffer.concat(new WireEncoder(0).encode(message)));
 }
 
 /** A server that answers greetings as the node `id`, and then leaves the connection to the test. */
@@ -121,14 +121,13 @@ export class RawServer {
   /** Reads the frames of a greeted socket, answers pings and requests for receipts, and calls `onMessage` after each message. */
   serve(socket: net.Socket, onMessage: () => void = () => undefined): void {
     const reader = new FrameReader(1 << 30);
-    const packer = wirePacker();
     socket.on("data", (chunk) => {
       reader.push(chunk);
       while (reader.next()) {
         if (reader.type === FRAME_TYPE.ping) socket.write(frame(new Uint8Array(), 0, FRAME_TYPE.pong));
         if (reader.type === FRAME_TYPE.receiptRequest) socket.write(frame(new Uint8Array(), 0, FRAME_TYPE.receipt));
         if (reader.type !== FRAME_TYPE.message) continue;
-        this.received.push(decodeMessage(packer, reader.body, reader.isOwned));
+        this.received.push(decodeMessage(reader.body, reader.isOwned));
         onMessage();
       }
     });
