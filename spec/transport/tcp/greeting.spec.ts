@@ -126,7 +126,6 @@ describe("a peer that speaks another version of the protocol", () => {
       peer: "b",
       up: false,
       error: "protocol version 7; this build speaks 5; upgrade rxraft on the node with the lower number",
-      remoteAddress: "127.0.0.1",
     });
     await server.close();
   });
@@ -140,6 +139,7 @@ describe("a peer that speaks another version of the protocol", () => {
     expect(((await answer) as Buffer[])[0]?.toString("latin1")).toBe("RXRF\x05\0\0");
     expect(await rejection).toEqual({
       from: null,
+      remoteAddress: "127.0.0.1",
       reason: "protocol version 7; this build speaks 5; upgrade rxraft on the node with the lower number",
     });
     await closed;
