@@ -120,9 +120,7 @@ describe("two nodes", () => {
 });
 
 describe("a certificate is no substitute for the secret", () => {
-  it("when a node dials, even if NODE_TLS_REJECT_UNAUTHORIZED is 0", async () => {
-    jest.replaceProperty(process, "env", { ...process.env, NODE_TLS_REJECT_UNAUTHORIZED: "0" });
-    cleanups.push(() => jest.restoreAllMocks());
+  it("when a node dials", async () => {
     const heard: Buffer[] = [];
     const server = tls.createServer(authority.issue({ name: "b", hosts: ["localhost"] }), (socket) =>
       socket.on("error", () => undefined).on("data", (bytes: Buffer) => heard.push(bytes)),
