@@ -125,7 +125,10 @@ export class ClusterClient {
     const node = (await this.#membersAt(endpoint, this.#deadline()))?.node ?? id;
     if (node === id) return;
     const message = `${id} answers at none of the endpoints, and its HTTP address ${endpoint} leads to ${node} from here`;
-    throw new CliError(`${message}; check that ${id} runs, and give its address with --endpoint`, EXIT.unavailable);
+    throw new CliError(
+      printable(`${message}; check that ${id} runs, and give its address with --endpoint`),
+      EXIT.unavailable,
+    );
   }
 
   /** Gets the members as the leader reports them. If no leader answers, returns the report of another node. */

@@ -5,6 +5,9 @@ import type { AcceptOutcome, VerifyName } from "./sockets.js";
 
 const CLOSED_IN_HANDSHAKE = "closed during the TLS handshake";
 
+/** The secured socket, the reason of a failure, or null for a connection that does not begin with TLS. */
+type Result = TLSSocket | string | null;
+
 /** Says who may use a connection. */
 interface Verifiers {
   secure(socket: TLSSocket): VerifyName;
@@ -20,7 +23,7 @@ interface Verifiers {
  */
 export class Handshakes {
   /** The handshakes in progress, by remote address and port. Each value is the function that settles the handshake. */
-  readonly #pending = new Map<string, (result: Socket | string) => void>();
+  readonly #pending = new Map<string, (result: Result) => void>();
 
   constructor(
     private readonly server: Server,
@@ -47,7 +50,7 @@ export class Handshakes {
     // Fail the older handshake now: once its entry is overwritten, nothing could settle it.
     this.#pending.get(end)?.(CLOSED_IN_HANDSHAKE);
     let isSilent = true;
-    const settle = (result: Socket | string): void => {
+    const settle = (result: Result): void => {
       if (this.#pending.get(end) !== settle) return;
       this.#pending.delete(end);
       clearTimeout(timer);
@@ -55,14 +58,15 @@ export class Handshakes {
       if (typeof result === "string") {
         raw.destroy();
         outcome.failed(result, isSilent);
-      } else outcome.ready(result, result === raw ? this.verifiers.plain : this.verifiers.secure(result as TLSSocket));
+      } else if (result === null) outcome.ready(raw, this.verifiers.plain);
+      else outcome.ready(result, this.verifiers.secure(result));
     };
     const onClose = (): void => settle(CLOSED_IN_HANDSHAKE);
     const onFirstBytes = (bytes: Buffer): void => {
       isSilent = false;
       raw.pause().unshift(bytes);
       if (bytes[0] === TLS_HANDSHAKE) return void this.server.emit("connection", raw);
-      settle(raw);
+      settle(null);
       raw.resume();
     };
     const timer = setTimeout(settle, this.timeoutMs, `no TLS handshake within ${this.timeoutMs} ms`);
