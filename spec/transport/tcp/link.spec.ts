@@ -2,11 +2,11 @@ import type { Socket } from "node:net";
 import { Duplex, Writable } from "node:stream";
 import { Subject } from "rxjs";
 import type { ConnectionChange, Inbound, Rejection } from "../../../lib/base/ports.js";
-import { plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { FRAME_TYPE, PIECE_BYTES } from "../../../lib/transport/tcp/frames.js";
 import { Link } from "../../../lib/transport/tcp/link.js";
 import { tcpSettings } from "../../../lib/transport/tcp/options.js";
 import { SendQueue } from "../../../lib/transport/tcp/send-queue.js";
+import { plainSockets } from "../../../lib/transport/tcp/sockets.js";
 import { frame } from "./raw-peer.js";
 
 /** Opens a link. Its peer reads only when `read` is called. */
