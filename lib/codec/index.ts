@@ -1,7 +1,7 @@
 import type { Codec } from "../base/ports.js";
 import { Decoder, type MsgpackRules } from "./decoder.js";
 import { Encoder } from "./encoder.js";
-import { kindOf, MAX_DEPTH } from "./plain-data.js";
+import { type kindOf, kindOfCopied, MAX_DEPTH } from "./plain-data.js";
 
 export type { MsgpackRules };
 
@@ -32,7 +32,7 @@ const SLICE_BYTES = 32 << 10;
  * codec.decode(codec.encode({ add: 1 })); // { add: 1 }
  */
 export function msgpackCodec<T>(): Codec<T> {
-  return codecOf(kindOf);
+  return codecOf(kindOfCopied);
 }
 
 /**
@@ -40,7 +40,7 @@ export function msgpackCodec<T>(): Codec<T> {
  * class as its fields. That is safe for a command, because every node applies the decoded copy, even the proposer.
  */
 export function defaultCommandCodec<T>(): Codec<T> {
-  return codecOf((value) => kindOf(value) ?? (hasOnlyFields(value) ? "object" : null));
+  return codecOf((value) => kindOfCopied(value) ?? (hasOnlyFields(value) ? "object" : null));
 }
 
 /** False for a `Map`, an `Error` and the like, and for an instance whose content is all private. */

@@ -27,6 +27,29 @@ export function kindOf(value: unknown): "primitive" | "array" | "object" | "byte
   return name === "Date" && Number.isFinite(Number(value)) ? "date" : null;
 }
 
+/**
+ * Like `kindOf`, for a value that every node sees only as its decoded copy. Such a value is judged by what it holds,
+ * whatever its constructor is called. States keep the stricter `kindOf`: nodes of all releases must refuse the same ones.
+ */
+export function kindOfCopied(value: unknown): ReturnType<typeof kindOf> {
+  const kind = kindOf(value);
+  if (kind !== null || typeof value !== "object" || value === null) return kind;
+  if (ArrayBuffer.isView(value)) return tagOf(value) === "Uint8Array" ? "bytes" : null;
+  return inheritsNothing(value) ? "object" : null;
+}
+
+/** True for an object whose prototypes are all empty, such as Fastify's `request.params` and `request.query`. */
+function inheritsNothing(value: object): boolean {
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  if (prototype === null || Object.hasOwn(prototype, "isPrototypeOf")) return tagOf(value) === "Object";
+  return tagOf(value) === "Object" && Reflect.ownKeys(prototype).length === 0 && inheritsNothing(prototype);
+}
+
+/** The built-in type of an object, such as `Date`, also for an instance of a subclass. */
+function tagOf(value: object): string {
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
+}
+
 export function isBuffer(value: unknown): boolean {
   return ArrayBuffer.isView(value) && classOf(value) === "Buffer";
 }
@@ -35,8 +58,10 @@ export function isBuffer(value: unknown): boolean {
 export function problemOf(value: unknown): string {
   if (typeof value === "bigint") return "is a bigint of more than 64 bits";
   if (typeof value !== "object" || value === null) return `is a ${typeof value}`;
-  const name = classOf(value);
-  return name === "Date" ? "is an invalid Date" : `is an instance of ${name}`;
+  if (inheritsNothing(value)) return "is an object with an empty prototype (copy it with { ...value })";
+  return tagOf(value) === "Date" && Number.isNaN(Number(value))
+    ? "is an invalid Date"
+    : `is an instance of ${classOf(value)}`;
 }
 
 function classOf(value: object): string {

@@ -1,3 +1,4 @@
+import { EncodingError } from "../../lib/base/errors.js";
 import { runInThisContext } from "node:vm";
 import fc from "fast-check";
 import { Packr } from "msgpackr";
@@ -124,14 +125,14 @@ describe("msgpackCodec", () => {
     expect(codec.decode(codec.encode(value))).toEqual({ a: 1, b: 6 });
   });
 
-  it("returns a value or throws an Error for random bytes, and no value has a foreign prototype", () => {
+  it("returns a value or throws an EncodingError for random bytes, and no value has a foreign prototype", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         let decoded: unknown;
         try {
           decoded = codec.decode(bytes);
         } catch (error) {
-          expect(error).toBeInstanceOf(Error);
+          expect(error).toBeInstanceOf(EncodingError);
           return;
         }
         if (typeof decoded === "object" && decoded !== null) {
@@ -144,7 +145,7 @@ describe("msgpackCodec", () => {
     );
   });
 
-  it("returns a value or throws an Error for damaged bytes", () => {
+  it("returns a value or throws an EncodingError for damaged bytes", () => {
     fc.assert(
       fc.property(values, fc.nat(), fc.integer({ min: 0, max: 255 }), fc.nat(), (value, at, byte, cut) => {
         const bytes = codec.encode(value);
@@ -152,7 +153,7 @@ describe("msgpackCodec", () => {
         try {
           codec.decode(bytes.subarray(0, bytes.length - (cut % 3)));
         } catch (error) {
-          expect(error).toBeInstanceOf(Error);
+          expect(error).toBeInstanceOf(EncodingError);
         }
       }),
       { numRuns: 2000 },
