@@ -88,7 +88,8 @@ const OPTIONS = {
  * A slot runs again if its job throws, or if the leader fails before recording the slot as finished. If the job returns
  * normally, the slot counts as finished, even if the signal has aborted. To leave the slot unfinished, the job must
  * throw, for example by calling `signal.throwIfAborted()`. `onError` receives the errors of the job, and a `JobError`
- * when slots are skipped or given up, or when a run has kept the next slot waiting for a minute.
+ * when slots are skipped or given up, when a run has kept the next slot waiting for a minute, or when the time zone is
+ * ambiguous or the expression has no time in the future.
  *
  * A run lasts until the promise, Observable, generator or Subscription that the job returns has ended. If the job returns
  * a function, the slot is finished at once, and the function is called before the next run or when the leadership ends.
@@ -104,7 +105,7 @@ export function onSchedule(
   job: (context: SlotContext) => unknown,
   options: ScheduleOptions = {},
 ): Job {
-  const { name = expression, timeZone = "UTC" } = options;
+  const { name = expression, timeZone = "UTC" } = options ?? {}; // `checked` refuses null
   const slots = new Slots(expression, timeZone);
   const problems = jobProblems(source, job);
   if (!isScheduleName(name))
@@ -115,6 +116,9 @@ export function onSchedule(
   const settings = { ...given, ...jobSettings(`the schedule "${name}"`, given), name };
   const schedule = new Schedule(node, slots, job, settings);
   const runner = new JobRunner(node, (context) => schedule.lead(context), settings);
+  // Reported after this call has returned, so that `onError` can stop the job.
+  for (const doubt of slots.doubts(settings.clock.wallTime()))
+    queueMicrotask(() => settings.report(new JobError("doubtful", `the schedule "${name}" ${doubt}`)));
   let stopped: Promise<void> | undefined;
   return { stop: () => (stopped ??= runner.stop().then(releaseName)) };
 }

@@ -1,12 +1,18 @@
 import { Cron } from "croner";
 import { ConfigError } from "../../base/errors.js";
 
+/** Other abbreviations mislead: `BST` is Bangladesh, `AST` is Alaska, and `EST` has no daylight saving time. */
+const CLEAR_ABBREVIATIONS = ["UTC", "UCT", "GMT", "WET", "CET", "MET", "EET", "HST", "JST", "PRC", "ROC", "ROK"];
+
 /** The times ("slots") that match a cron expression. All times are in ms since 1970. */
 export class Slots {
   private readonly cron: Cron;
 
   /** @throws {ConfigError} if the time zone is unknown, or the expression is wrong or names no time at all. */
-  constructor(expression: string, timeZone: string) {
+  constructor(
+    expression: string,
+    private readonly timeZone: string,
+  ) {
     try {
       new Intl.DateTimeFormat("en", { timeZone });
     } catch {
@@ -21,6 +27,20 @@ export class Slots {
       const allowed = `a cron expression such as "0 3 * * *" (${(error as Error).message})`;
       throw new ConfigError([{ option: "expression", value: expression, allowed }]);
     }
+  }
+
+  /** Says why the slots are probably not what the user has meant. Each text follows the name of the schedule. */
+  doubts(now: number): string[] {
+    const doubts: string[] = [];
+    if (this.after(now) === Infinity) doubts.push("has no time in the future; correct the year in its expression");
+    if (/^[a-z]{3}$/i.test(this.timeZone) && !CLEAR_ABBREVIATIONS.includes(this.timeZone.toUpperCase())) {
+      const format = new Intl.DateTimeFormat("en", { timeZone: this.timeZone, timeZoneName: "shortOffset" });
+      const offset = format.formatToParts(now).find(({ type }) => type === "timeZoneName")?.value ?? "";
+      doubts.push(
+        `takes the ambiguous time zone "${this.timeZone}" for ${format.resolvedOptions().timeZone} (now ${offset}); write a name such as "Europe/London" or "America/New_York"`,
+      );
+    }
+    return doubts;
   }
 
   /** Returns the first slot after `time`, or Infinity if there is none. */
