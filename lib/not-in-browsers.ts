@@ -9,7 +9,6 @@ function refuse(): never {
 }
 
 export {
-  refuse as addressProblems,
   refuse as tcpSettings,
   refuse as FileStorage,
   refuse as createIsolatedNode,
@@ -17,4 +16,5 @@ export {
   refuse as openIfOld,
   refuse as realClock,
   refuse as TcpTransport,
+  refuse as userPath,
 };

@@ -7,7 +7,7 @@ import { internalsOf } from "./events/internals.js";
 import type { ObservedNode } from "./events/operators.js";
 import { createNode, type ReadWrapper } from "./node/node.js";
 import type { RaftNode } from "./node/raft-node.js";
-import { checkCreateOptions, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
+import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
 import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { catchUp } from "./store/catch-up.js";
 import { type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
@@ -65,6 +65,7 @@ export interface OpenNodeOptions<C, R, Q = never, A = never> extends Omit<
   readonly tls?: TlsSource;
   /**
    * The directory for the node's log, hard state and snapshots. No other node may use it. Created if it does not exist.
+   * A leading `~` means the home directory.
    */
   readonly dataDir: string;
   /**
@@ -87,6 +88,7 @@ export async function openRaftNode<C, R, Q = never, A = never>(
   options: OpenNodeOptions<C, R, Q, A>,
   onCreated?: (node: RaftNode<C, R, Q, A>) => void,
 ): Promise<RaftNode<C, R, Q, A>> {
+  checkOnCreated(onCreated);
   return started(await durableNode(options), onCreated);
 }
 
@@ -113,13 +115,15 @@ async function durableNode<C, R, Q, A>(
   wrapRead?: ReadWrapper<C, R, Q, A>,
 ): Promise<RaftNode<C, R, Q, A>> {
   await checkOpenOptions(options);
-  const { isolate = options.clock === undefined && options.turnObserver === undefined, dataDir, tls } = options;
+  const { userPath } = await import("./storage/user-path.js");
+  const dataDir = userPath("dataDir", options.dataDir);
+  const { isolate = options.clock === undefined && options.turnObserver === undefined, tls } = options;
   const { commandCodec = defaultCommandCodec<C>(), listen = addressOf(options.peers?.[options.id]) } = options;
   const migration = migrationFor({ ...options, commandCodec });
   if (isolate) {
     const { createIsolatedNode } = await import("./isolate/node-thread.js");
-    await migrateBeforeThread(options, migration);
-    return createIsolatedNode({ ...options, ...migration, commandCodec, listen, wrapRead });
+    await migrateBeforeThread({ ...options, dataDir }, migration);
+    return createIsolatedNode({ ...options, ...migration, commandCodec, dataDir, listen, wrapRead });
   }
   const [{ FileStorage }, { TcpTransport }, { realClock }] = await Promise.all([
     import("./storage/file.js"),
@@ -194,6 +198,7 @@ export async function openReplicated<S, A, R = never>(
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R>> {
   checkStoreOptions(options);
+  checkOnCreated(onCreated);
   const { version = 0, versionOf } = options;
   const reduced = storeMachine(options);
   const machine = withSessions(reduced, {

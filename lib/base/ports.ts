@@ -416,6 +416,11 @@ export interface Transport {
    */
   readonly maxPayloadBytes?: number;
   /**
+   * True if every address must be `host:port`. Other transports give their addresses any form.
+   * @internal
+   */
+  readonly hasSocketAddresses?: boolean;
+  /**
    * Begins to listen and to deliver messages.
    * @throws {Error} if the transport can't listen on its address.
    */

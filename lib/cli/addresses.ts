@@ -1,37 +1,28 @@
+import { type Address, addressFault, formatAddress, parseAddress as splitAddress } from "../base/address.js";
 import { isValidId } from "../core/entry.js";
 import { isHostPattern } from "../ops/access.js";
 
 // Addresses, ids and numbers in command-line arguments. Each parser throws an `Error` whose message the user sees.
 
-export interface Address {
-  readonly host: string;
-  readonly port: number;
-}
+export type { Address };
 
-/** Parses `host:port`, `[ipv6]:port` or `:port`. The default host is 127.0.0.1. */
-export function parseAddress(text: string): Address {
-  const match = /^(?:\[([0-9a-fA-F:]+)\]|([A-Za-z0-9._-]*)):(\d{1,5})$/.exec(text);
-  const port = Number(match?.[3]);
-  if (match === null || port > 65_535)
-    throw new Error(`${JSON.stringify(text)} is not an address; write host:port, such as 127.0.0.1:8101`);
-  const host = match[1] ?? match[2] ?? "";
-  return { host: host === "" ? "127.0.0.1" : host, port };
+/** Parses an address to listen on: `host:port`, `[ipv6]:port` or `:port`. The default host is 127.0.0.1. */
+export function parseAddress(text: string, allowsAnyPort = true): Address {
+  const complete = text.replace(/^(?=:\d+$)/, "127.0.0.1");
+  const address = splitAddress(complete);
+  const fault = addressFault(complete, { allowsAnyPort });
+  if (address !== null && fault === null) return address;
+  throw new Error(`${JSON.stringify(text)} is not an address; write host:port, such as 127.0.0.1:8101; ${fault}`);
 }
 
 /** Formats an address as `host:port` or `[ipv6]:port`. */
 export function addressText({ host, port }: Address): string {
-  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+  return formatAddress(host, port);
 }
 
-/**
- * Parses an address that other programs connect to, and normalizes it with `addressText`. Rejects port 0, which only
- * makes sense for listening.
- */
+/** Parses an address that other programs connect to, and normalizes it with `addressText`. */
 export function parseKnownAddress(text: string): string {
-  const address = parseAddress(text);
-  if (address.port === 0)
-    throw new Error(`${JSON.stringify(text)} has port 0; write the port at which the server listens`);
-  return addressText(address);
+  return addressText(parseAddress(text, false));
 }
 
 /** Parses a list of HTTP addresses, such as `host:port,https://host/raft`. */
@@ -41,7 +32,8 @@ export function parseEndpoints(text: string): string[] {
 
 /** Parses an HTTP address: `host:port`, or a URL with an optional path. Shortens `http://host:port` to `host:port`. */
 export function parseEndpoint(text: string): string {
-  if (!text.includes("/")) return parseKnownAddress(text);
+  const address = text.includes("/") ? null : parseKnownAddress(text);
+  if (address !== null && URL.canParse(endpointUrl(address))) return address;
   const url = /^https?:\/\//i.test(text) && URL.canParse(text) ? new URL(text) : null;
   if (url === null)
     throw new Error(
@@ -50,6 +42,7 @@ export function parseEndpoint(text: string): string {
   if (url.href !== url.origin + url.pathname)
     throw new Error("the URL has a user name, a query or a fragment; leave them out, and give a token in RXRAFT_TOKEN");
   const path = url.pathname.replace(/\/+$/, "");
+  if (url.port === "0") throw new Error(`${JSON.stringify(text)} has port 0; write the port at which the node listens`);
   return url.protocol === "http:" && path === "" ? `${url.hostname}:${url.port || 80}` : url.origin + path;
 }
 

@@ -1,10 +1,10 @@
-import { readFileSync } from "node:fs";
 import { stripVTControlCharacters } from "node:util";
 import { isEventType } from "../events/text.js";
 import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";
-import { CliError, EXIT, messageOf, type Style, type Terminal } from "./terminal.js";
+import { CliError, EXIT, type Style, type Terminal } from "./terminal.js";
+import { readTextFile } from "./text-file.js";
 
 /** A command that talks to a running cluster. */
 export interface ClientCommand {
@@ -104,14 +104,16 @@ export const DEFAULT_INTERVAL_MS = 1000;
  * the token itself, because other users of the machine can see a command line.
  * @throws {CliError} with exit code 2.
  */
-export function credentialsOf(
+export async function credentialsOf(
   { ca, tokenFile, endpoint = DEFAULT_ENDPOINTS }: ClientFlags,
   env: NodeJS.ProcessEnv,
-): ClientCredentials {
-  const authority = ca === undefined ? {} : { ca: readOption("--ca", ca) };
+): Promise<ClientCredentials> {
+  const authority = ca === undefined ? {} : { ca: await readTextFile("--ca", ca) };
   if (authority.ca?.includes("CERTIFICATE-----") === false)
     throw new CliError("the --ca file has no certificate; give a PEM file", EXIT.usage);
-  const secret = (tokenFile === undefined ? (env["RXRAFT_TOKEN"] ?? "") : readOption("--token-file", tokenFile)).trim();
+  const secret = (
+    tokenFile === undefined ? (env["RXRAFT_TOKEN"] ?? "") : await readTextFile("--token-file", tokenFile)
+  ).trim();
   if (secret === "" && tokenFile === undefined) return authority;
   if (!/^[!-~]+$/.test(secret))
     throw new CliError(
@@ -119,14 +121,6 @@ export function credentialsOf(
       EXIT.usage,
     );
   return { ...authority, token: { secret, urls: endpoint.map((each) => endpointUrl(each)) } };
-}
-
-function readOption(option: string, file: string): string {
-  try {
-    return readFileSync(file, "utf8");
-  } catch (error) {
-    throw new CliError(`${option}: ${messageOf(error)}`, EXIT.usage);
-  }
 }
 
 export interface OptionSpec {

@@ -35,6 +35,7 @@ export interface CommandContext {
   readonly interrupt: AbortSignal;
 }
 
+const KILL_COMMAND = process.platform === "win32" ? "taskkill /f /pid" : "kill -9";
 const LEADER_TIMEOUT_MS = 30_000;
 /** How long a node gets to finish its requests and stop, before it is killed. */
 const STOP_TIMEOUT_MS = 15_000;
@@ -117,7 +118,7 @@ async function introduce(
   for (const [call, why] of examples) terminal.line(`  ${call.padEnd(width)}   ${style("dim", `# ${why}`)}`);
   terminal.line();
   terminal.line(
-    `Kill a node with kill -9 <pid>, and watch what the others do. ${style("dim", "Ctrl-C stops all three; the data stays.")}`,
+    `Kill a node with ${KILL_COMMAND} <pid>, and watch what the others do. ${style("dim", "Ctrl-C stops all three; the data stays.")}`,
   );
   terminal.line();
 }

@@ -252,7 +252,7 @@ export class NodeProcess {
   ) {
     const log = openLog(member.logFile);
     const [file = process.execPath, ...args] = [...(member.launcher ?? []), process.execPath, script, ...member.args];
-    this.#child = spawn(file, args, { stdio: ["ignore", log, log, "ipc"], detached: true });
+    this.#child = spawn(file, args, { stdio: ["ignore", log, log, "ipc"], detached: true, windowsHide: true });
     closeSync(log);
     this.exited = new Promise((resolve) => {
       const end = (exit: Exit): void => {
@@ -303,9 +303,12 @@ export class NodeProcess {
     if (this.#exit === null) this.#child.kill(signal);
   }
 
-  /** Sends SIGTERM, and SIGKILL if the process still runs after `deadlineMs`. */
+  /**
+   * Asks the process to stop by closing its IPC channel, and kills it if it still runs after `deadlineMs`. SIGTERM would
+   * not do: on Windows, it ends a process at once.
+   */
   async stop(deadlineMs: number): Promise<Exit & { readonly wasKilled: boolean }> {
-    this.signal("SIGTERM");
+    if (this.#child.connected) this.#child.disconnect();
     let wasKilled = false;
     const timer = setTimeout(() => {
       wasKilled = true;
@@ -345,7 +348,7 @@ function openLog(file: string): number {
 }
 
 /** Creates a folder and its parents. `recursive: true` would loop for ever in a file system such as /proc. */
-function makeFolder(folder: string): void {
+export function makeFolder(folder: string): void {
   if (existsSync(folder)) return;
   if (dirname(folder) !== folder) makeFolder(dirname(folder));
   try {

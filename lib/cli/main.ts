@@ -74,11 +74,15 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   const log = createLog(process.stdout, flags.logFormat ?? (process.stdout.isTTY ? "text" : "json"), () => Date.now());
   process.stderr.on("error", () => undefined); // stderr may share the log's broken pipe; keep running
   const reloads = new Subject<void>();
-  process.on("SIGHUP", () => reloads.next());
-  const interrupt = abortOn(["SIGINT", "SIGTERM"]).signal;
+  // On Windows, SIGHUP says that the console is closing, and that the process has a few seconds left.
+  const isWindows = process.platform === "win32";
+  if (!isWindows) process.on("SIGHUP", () => reloads.next());
+  const interrupt = abortOn(isWindows ? ["SIGINT", "SIGBREAK", "SIGHUP"] : ["SIGINT", "SIGTERM"]).signal;
   const stopped = new Promise<string>((resolve) => {
     interrupt.addEventListener("abort", () => resolve(String(interrupt.reason)));
-    process.once("disconnect", () => resolve("the parent process has ended"));
+    const leave = (): void => resolve("the parent process has ended or disconnected");
+    if (process.send !== undefined && !process.connected) leave();
+    process.once("disconnect", leave);
   });
   process.on("uncaughtException", (error) => {
     log.error("uncaught exception", { error: error.stack ?? error.message });
@@ -91,7 +95,8 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   };
   const killLater = (): void => void setTimeout(kill, Math.max(flags.stopTimeoutMs, MIN_KILL_MS));
   void stopped.then(killLater);
-  const exitCode = await serve(flags, log, (message) => void process.send?.(message), stopped, reloads, killLater);
+  const tellParent = (message: object): void => void process.send?.(message, () => undefined); // see `disconnect`
+  const exitCode = await serve(flags, log, tellParent, stopped, reloads, killLater);
   await Promise.race([new Promise((resolve) => process.stdout.write("", resolve)), sleep(LOG_FLUSH_MS)]);
   process.exit(exitCode);
 }

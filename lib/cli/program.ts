@@ -35,6 +35,7 @@ import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-
 import type { ServeFlags } from "./serve.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
+import { pathOf } from "./text-file.js";
 import { upgradeCommand } from "./upgrade-command.js";
 
 /** The functions behind the commands. Each resolves with the exit code. */
@@ -212,7 +213,12 @@ function serveCommand(): Command {
 function clusterCommand(): Command {
   return new Command("cluster")
     .description("Run a cluster of three nodes on this machine and show their events.")
-    .option("--data <directory>", "directory for the data and the logs of the nodes", ".rxraft")
+    .option(
+      "--data <directory>",
+      "directory for the data and the logs of the nodes",
+      (path) => pathOf("--data", path),
+      ".rxraft",
+    )
     .option("--raft-port <first>", "first of three consecutive ports for Raft", integer(1, 65_533), 7101)
     .option("--http-port <first>", "first of three consecutive ports for HTTP", integer(1, 65_533), 8101)
     .option("--cluster-id <id>", "name of the cluster", parsed(parseId), "rxraft-local")
@@ -395,7 +401,7 @@ export async function runClient(
   env: NodeJS.ProcessEnv = process.env,
 ): Promise<number> {
   const timeoutMs = (flags.timeoutS ?? (flags.wait === true ? DEFAULT_WAIT_S : DEFAULT_TIMEOUT_S)) * 1000;
-  const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs + REPLY_MARGIN_MS, credentialsOf(flags, env));
+  const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs + REPLY_MARGIN_MS, await credentialsOf(flags, env));
   try {
     const endpoints = flags.endpoint ?? DEFAULT_ENDPOINTS;
     const cluster = new ClusterClient({ http, endpoints, timeoutMs, now: () => processContext.now() });

@@ -6,6 +6,7 @@ import type { Peer } from "./addresses.js";
 import { type ClientCommand, print, type ProcessContext } from "./client-command.js";
 import { nodesOf } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
+import { pathOf } from "./text-file.js";
 
 /** The options of `rxraft recover`. */
 export interface RecoverFlags {
@@ -61,7 +62,7 @@ export const backupCommand: ClientCommand = {
   ],
   async run(context) {
     const { args, flags, cluster, notes } = context;
-    const [file = ""] = args;
+    const file = pathOf("<file>", args[0] ?? "");
     const { consistency = "linearizable", yes } = flags;
     if (existsSync(file)) await asking(context, yes).confirm(`${file} exists. The backup will overwrite it.`);
     const { node } = await cluster.members();

@@ -1,5 +1,5 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { readFile, stat } from "node:fs/promises";
+import { stat } from "node:fs/promises";
 import { createSecureContext } from "node:tls";
 import { type AccessRole, type Authorize, bearerTokens, ROLES, TOKEN_PATTERN, TOKEN_RULE } from "../ops/access.js";
 import type { KeyPair } from "../server/http.js";
@@ -7,6 +7,7 @@ import { checkNodeTls, type TlsOptions } from "../transport/tcp/tls.js";
 import type { Log } from "./serve-log.js";
 import type { ServeFlags } from "./serve.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
+import { pathOf, readTextFile } from "./text-file.js";
 
 const HOUR_MS = 3_600_000;
 /**
@@ -80,9 +81,10 @@ class Credential<T> {
     parse: (texts: readonly string[]) => Parsed<T>,
   ): Promise<Credential<T> | null> {
     if (Object.values(files).every((path) => path === undefined)) return null;
-    const texts = await readAll(files);
+    const paths = Object.fromEntries(Object.entries(files).map(([name, path]) => [name, path && pathOf(name, path)]));
+    const texts = await readAll(paths);
     try {
-      return new Credential(files, log, parse, texts, parse(texts));
+      return new Credential(paths, log, parse, texts, parse(texts));
     } catch (error) {
       throw new CliError(`${optionsOf(files)}: ${messageOf(error)}`, EXIT.usage);
     }
@@ -145,12 +147,8 @@ async function readAll(files: Files, previous: readonly string[] = []): Promise<
   const texts: string[] = [];
   for (const [option, path] of Object.entries(files)) {
     if (path === undefined) throw new CliError(`${option} is missing; TLS needs ${optionsOf(files)}`, EXIT.usage);
-    try {
-      const kept = previous[texts.length];
-      texts.push(kept === undefined || (await stat(path)).isFile() ? await readFile(path, "utf8") : kept);
-    } catch (error) {
-      throw new CliError(`${option}: ${messageOf(error)}`, EXIT.usage);
-    }
+    const kept = previous[texts.length];
+    texts.push(kept === undefined || (await stat(path)).isFile() ? await readTextFile(option, path) : kept);
   }
   return texts;
 }

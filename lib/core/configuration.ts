@@ -122,6 +122,9 @@ export function configurationOf(addresses: Readonly<Record<NodeId, string>>): Co
   return { voters, votersOutgoing: [], learners: [], nodes };
 }
 
+/** The greatest size of an encoded configuration. Every chunk of a snapshot carries one. */
+export const MAX_CONFIGURATION_BYTES = 1 << 20;
+
 /** The payload of a configuration entry: JSON with sorted members, so that equal configurations have equal bytes. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   const nodes = membersOf(configuration).map((id) => {

@@ -1,6 +1,8 @@
 import {
   type Configuration,
+  encodeConfiguration,
   isJoint,
+  MAX_CONFIGURATION_BYTES,
   type Membership,
   membersOf,
   NO_CONFIGURATION,
@@ -50,7 +52,7 @@ export function planChange(current: Configuration, change: MembershipChange): Pl
   if (shapeFault !== null) return { refusal: shapeFault };
   const plan = isWhole(change) ? planWhole(current, change) : planSteps(current, change);
   if ("refusal" in plan) return plan;
-  const refusal = faultOf(plan.target);
+  const refusal = faultOf(plan.target) ?? sizeFault(current, plan.target);
   return refusal === null ? plan : { refusal };
 }
 
@@ -127,7 +129,7 @@ function planSteps(current: Configuration, change: MembershipSteps): Plan {
   };
 }
 
-function infoOf(node: NewNode = ""): NodeInfo {
+export function infoOf(node: NewNode = ""): NodeInfo {
   return typeof node === "string" ? { address: node } : node;
 }
 
@@ -157,6 +159,35 @@ function nodeFaultOf({ address, metadata = {}, autoPromote = false, priority = 0
     isRecord(metadata) &&
     Object.entries(metadata).every(([key, value]) => key !== "__proto__" && typeof value === "string");
   return isText ? null : "metadata must be an object with strings as values";
+}
+
+/**
+ * Refuses a change that needs a configuration which no server could receive. If `current` is too large already, a change
+ * that adds nothing to its size passes, so that it can be repaired.
+ * @param maxPayloadBytes the limit of the transport.
+ */
+export function sizeFault(current: Configuration, target: Configuration, maxPayloadBytes = Infinity): string | null {
+  const limit = Math.min(MAX_CONFIGURATION_BYTES, maxPayloadBytes);
+  const bytes = peakBytes(current, target);
+  if (bytes <= limit || bytes <= peakBytes(current, current)) return null;
+  return `the configuration would take up to ${bytes} bytes, but the limit is ${limit} bytes; shorten the metadata`;
+}
+
+/** No configuration on the way from `current` to `target` is larger, whatever the leader adds to it. */
+function peakBytes(current: Configuration, target: Configuration): number {
+  const nodes: Record<NodeId, NodeInfo> = {};
+  const bytesOf = (id: NodeId, info: NodeInfo): number =>
+    encodeConfiguration({ ...NO_CONFIGURATION, learners: [id], nodes: { [id]: info } }).length;
+  for (const configuration of [current, target])
+    for (const id of membersOf(configuration)) {
+      const info = { ...infoOf(configuration.nodes[id]), autoPromote: false };
+      if (!Object.hasOwn(nodes, id) || bytesOf(id, info) > bytesOf(id, infoOf(nodes[id]))) nodes[id] = info;
+    }
+  const ids = Object.keys(nodes);
+  const most = Number.MAX_SAFE_INTEGER;
+  const identity = { history: most, incarnations: Object.fromEntries(ids.map((id) => [id, most])), moves: most };
+  const versions = { machine: most, format: most };
+  return encodeConfiguration({ voters: ids, votersOutgoing: ids, learners: [], nodes, identity, versions }).length;
 }
 
 /**

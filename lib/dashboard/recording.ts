@@ -2,6 +2,7 @@
  * A recording is a file of JSON lines: a header, then one line for each fact (an event or another item of the history).
  * A line also includes the node's metrics if they can't be computed from the earlier lines.
  */
+import { encodingOf } from "../base/text.js";
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../index.js";
 import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
 import { History, MAX_ITEM_CHARACTERS } from "./history.js";
@@ -144,7 +145,7 @@ function nameSkew(history: History): void {
 }
 
 async function* slicesOf(file: Blob, onProgress?: (share: number) => void): AsyncIterable<string[]> {
-  const decoder = new TextDecoder();
+  const decoder = new TextDecoder(encodingOf(new Uint8Array(await file.slice(0, 2).arrayBuffer())));
   let rest = "";
   for (let offset = 0; offset < file.size; offset += SLICE_BYTES) {
     const bytes = await file.slice(offset, offset + SLICE_BYTES).arrayBuffer();

@@ -8,7 +8,7 @@ export interface NodeContext {
   readonly core: RaftCore;
   readonly clock: Clock;
   readonly storage: Storage;
-  readonly transport: Pick<Transport, "send" | "flush" | "maxPayloadBytes">;
+  readonly transport: Pick<Transport, "send" | "flush" | "maxPayloadBytes" | "hasSocketAddresses">;
   readonly stateMachine: StateMachine<unknown, unknown, unknown, unknown>;
   readonly commandCodec: Codec<unknown>;
   readonly limits: NodeLimits;

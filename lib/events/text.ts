@@ -1,3 +1,4 @@
+import { refuseWithout } from "../base/check.js";
 import { type Configuration, isJoint } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
 
@@ -40,7 +41,9 @@ export function isEventType(text: string): text is EventType {
   return Object.hasOwn(KINDS, text);
 }
 
-function kindOf({ type }: RaftEvent): Kind<RaftEvent> | undefined {
+function kindOf(event: RaftEvent): Kind<RaftEvent> | undefined {
+  refuseWithout("type", "event", event, "an event of a node");
+  const { type } = event;
   return isEventType(type) ? (KINDS[type] as Kind<RaftEvent>) : undefined;
 }
 

@@ -7,7 +7,7 @@ import type { RaftNode } from "../node/raft-node.js";
 import { FileStorage } from "../storage/file.js";
 import { SnapshotReaders } from "../storage/file/snapshots.js";
 import { TcpTransport } from "../transport/tcp.js";
-import { type Pem, readTls, type TlsOptions, type TlsSource } from "../transport/tcp/tls.js";
+import { pemText, readTls, type TlsOptions, type TlsSource } from "../transport/tcp/tls.js";
 import { type BacklogBounds, backlogBounds, type WorkerSetup } from "./messages.js";
 import { realClock } from "./real-clock.js";
 import { createThreadedNode, type NodeThread } from "./thread-backend.js";
@@ -116,11 +116,10 @@ function followTls(source: () => TlsOptions, port: MessagePort): () => void {
 
 /** Converts each `Buffer` to text, because a `Buffer` arrives in another thread as a `Uint8Array`. */
 function plainTls({ ca, cert, key, passphrase }: TlsOptions): TlsOptions {
-  const text = (pem: Pem): string => pem.toString();
   return {
-    ca: typeof ca === "string" || Buffer.isBuffer(ca) ? text(ca) : ca.map(text),
-    cert: text(cert),
-    key: text(key),
+    ca: typeof ca === "string" || Buffer.isBuffer(ca) ? pemText(ca) : ca.map(pemText),
+    cert: pemText(cert),
+    key: pemText(key),
     ...(passphrase === undefined ? {} : { passphrase }),
   };
 }

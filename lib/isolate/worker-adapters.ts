@@ -137,6 +137,10 @@ export class BackpressureTransport implements Transport {
     return this.options.inner.maxPayloadBytes ?? Infinity;
   }
 
+  get hasSocketAddresses(): boolean {
+    return this.options.inner.hasSocketAddresses ?? false;
+  }
+
   start(identity: TransportIdentity): Promise<void> {
     return this.options.inner.start(identity);
   }

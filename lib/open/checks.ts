@@ -2,6 +2,7 @@
  * Checks the options of the functions in open.ts, before anything is opened. Types are checked too, because the caller
  * may be plain JavaScript. Each exported function throws a ConfigError that lists the problems.
  */
+import { addressProblems } from "../base/address.js";
 import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { isRecord } from "../core/membership.js";
@@ -80,6 +81,11 @@ export async function checkOpenOptions(options: unknown): Promise<void> {
   refuse([...problems, ...valueProblems({ ...options, storage: {}, transport: {} })]);
 }
 
+/** Checks the second argument of `openRaftNode` and `openReplicated`. */
+export function checkOnCreated(onCreated: unknown): void {
+  refuse(typeProblems({ onCreated: onCreated ?? undefined }));
+}
+
 /** Checks the options of `openReplicated`. The values inside `node` are checked when the node is created. */
 export function checkStoreOptions(options: unknown): void {
   const nodeNames = [...DURABLE_OPTIONS, ...NODE_OPTIONS.filter((name) => name !== "stateMachine")];
@@ -107,12 +113,12 @@ export function checkStoreOptions(options: unknown): void {
 }
 
 async function networkProblems({ peers, listen, tls }: Unchecked): Promise<ConfigProblem[]> {
-  const { addressProblems, tcpSettings } = await import("../transport/tcp/options.js");
+  const { tcpSettings } = await import("../transport/tcp/options.js");
   const addresses = Object.entries(isRecord(peers) ? peers : {}).flatMap(([id, peer]) => {
     const address = isRecord(peer) ? peer["address"] : peer;
     return typeof address === "string" ? [[id, address] as const] : [];
   });
-  const problems = addressProblems(addresses);
+  const problems = addressProblems("peers", addresses, { allowsAnyPort: true });
   if (peers === undefined && listen === undefined) {
     const allowed =
       'the nodes of a new cluster, such as { a: "127.0.0.1:7101" }; to join a cluster, pass `listen` instead';

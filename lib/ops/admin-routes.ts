@@ -1,4 +1,5 @@
 import { pipeline } from "node:stream/promises";
+import { addressFault } from "../base/address.js";
 import {
   ConfigError,
   MembershipChangeError,
@@ -7,6 +8,7 @@ import {
   TimeoutError,
   TransferError,
 } from "../base/errors.js";
+import { encodingOf } from "../base/text.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
@@ -233,7 +235,7 @@ function parseBody(bytes: Uint8Array): Fields {
   if (bytes.length === 0) return {};
   let value: unknown;
   try {
-    value = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes));
+    value = JSON.parse(new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes));
   } catch (error) {
     const reason = messageOf(error);
     throw new HttpProblem(400, "invalid_json", `the body is not JSON: ${reason}`);
@@ -317,11 +319,7 @@ const nodeId = allow("a node id", (value) => typeof value === "string" && isVali
 const flag = allow("true or false", (value) => typeof value === "boolean");
 const finite = allow("a number", (value) => typeof value === "number");
 const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
-const address = allow("host:port", (value) => {
-  const match = /^(\[[0-9a-fA-F:]+\]|[A-Za-z0-9._-]+):(\d{1,5})$/.exec(typeof value === "string" ? value : "");
-  const port = Number(match?.[2]);
-  return port >= 1 && port <= 65_535;
-});
+const address = allow("host:port", (value) => typeof value === "string" && addressFault(value) === null);
 const labels = allow(
   "an object whose values are strings",
   (value) =>

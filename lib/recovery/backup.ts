@@ -7,10 +7,12 @@ import { listen, type ReadOptions } from "../base/call.js";
 import { nodeOf, type NodeOrStore } from "../base/check.js";
 import { messageOf, OutdatedError, StorageError, TimeoutError } from "../base/errors.js";
 import { type CallSignal, type ExportedSnapshot, systemClock } from "../base/ports.js";
+import { decodeText } from "../base/text.js";
 import type { LogId } from "../core/entry.js";
 import { readTimeoutOf } from "../engine/calls/reads.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { syncDirectory } from "../storage/file/directory.js";
+import { userPath } from "../storage/user-path.js";
 
 /*
  * A backup is one file:
@@ -20,6 +22,7 @@ import { syncDirectory } from "../storage/file/directory.js";
  *   checksum  SHA-256 of header and state
  */
 const FORMAT = "rxraft backup";
+const SIGNATURE = `{"format":"${FORMAT}"`;
 const VERSION = 1;
 const MAX_HEADER_BYTES = 1024;
 const CHECKSUM_BYTES = 32;
@@ -51,6 +54,7 @@ export async function saveBackup(
   options: ReadOptions = {},
 ): Promise<BackupInfo> {
   const node = nodeOf(source, "exportSnapshot");
+  const path = userPath("file", file);
   const timeoutMs = readTimeoutOf(options, Infinity);
   const { signal } = options;
   signal?.throwIfAborted();
@@ -59,9 +63,9 @@ export async function saveBackup(
   const timeOut = (): void => limit.abort(new TimeoutError("saveBackup", timeoutMs));
   const cancelTimer = timeoutMs === Infinity ? undefined : systemClock.schedule(timeoutMs, timeOut);
   try {
-    return await writeBackup(file, async () => encodeBackup(await node.exportSnapshot(options)), limit.signal);
+    return await writeBackup(path, async () => encodeBackup(await node.exportSnapshot(options)), limit.signal);
   } catch (error) {
-    throw fileError(error, `can't write ${file}; check its directory, the permissions and the free space`);
+    throw fileError(error, `can't write ${path}; check its directory, the permissions and the free space`);
   } finally {
     cancelTimer?.();
     stopListening();
@@ -159,7 +163,7 @@ function unlessAbandoned<T>(work: Promise<T>, signal: CallSignal | undefined): P
  * @throws {StorageError} if the file can't be read, is not a backup, or is damaged.
  */
 export async function checkBackup(file: string): Promise<BackupInfo> {
-  return (await openBackup(file)).info;
+  return (await openBackup(userPath("file", file))).info;
 }
 
 /**
@@ -174,13 +178,24 @@ export async function openBackup(
     throw fileError(error, `can't read ${file}; check the path and the permissions`);
   });
   const header = start.subarray(0, start.indexOf("\n") + 1);
+  refuseIfRewritten(file, start, header);
   const info = parseHeader(file, header.toString());
   for await (const _ of readState(file, header, info.bytes)) signal?.throwIfAborted();
   return { info, state: readState(file, header, info.bytes) };
 }
 
+/** A tool that takes a backup for text changes its encoding or its line ends, and so destroys the state. */
+function refuseIfRewritten(file: string, start: Buffer, header: Buffer): void {
+  if (!decodeText(start).startsWith(SIGNATURE)) return;
+  if (start.toString().startsWith(SIGNATURE) && !header.includes("\r\n")) return;
+  throw new StorageError(
+    "backup",
+    `${file} was rewritten as text, which destroys a backup; copy it as a binary file, and download it with rxraft backup or curl -o, not with PowerShell's >`,
+  );
+}
+
 function parseHeader(file: string, line: string): BackupInfo {
-  if (!line.startsWith(`{"format":"${FORMAT}"`))
+  if (!line.startsWith(SIGNATURE))
     throw new StorageError("backup", `${file} is not a backup; use a file that rxraft backup has written`);
   let header: Partial<BackupInfo> & { readonly version?: unknown };
   try {

@@ -7,6 +7,8 @@ const INDEXES_PER_MS = 1000;
 const MARGIN_MS = 1000;
 /** Leaves room below 2⁵³ for 7 × 10¹⁴ entries. A clock reaches it in 2283. Terms are then far below the log's 2⁴⁸. */
 const MAX_START_INDEX = 8.3e15;
+/** No cluster gets above this, and the log could not store much more. */
+const MAX_KNOWN: LogId = { index: 9e15, term: 2 ** 47 };
 
 /**
  * Chooses the term and the index after which a new history begins. Users compare terms (fencing tokens) and indexes
@@ -16,9 +18,14 @@ const MAX_START_INDEX = 8.3e15;
  * So both numbers come from the clock: the milliseconds and the microseconds since 2020. No history overtakes the clock
  * as long as it averages less than one election per ms and one entry per µs. A margin is added only if the clock is
  * wrong: it puts this history ahead of the clock, where a later restore of an older backup would not look.
- * @throws {StorageError} if the clock is centuries ahead.
+ * @throws {StorageError} if the clock is centuries ahead, or if `known` leaves no room.
  */
 export function historyStart(known: LogId, wallTime: number): LogId {
+  if (known.index > MAX_KNOWN.index || known.term > MAX_KNOWN.term)
+    throw new StorageError(
+      "recover",
+      `the data ends with entry ${known.index} of term ${known.term}, which leaves no room for a new history; use other data`,
+    );
   const ms = Math.floor(wallTime - EPOCH_MS);
   const above = (used: number, perMs: number): number => (ms * perMs > used ? ms * perMs : used + MARGIN_MS * perMs);
   const start = { index: above(known.index, INDEXES_PER_MS), term: above(known.term, 1) };

@@ -1,5 +1,6 @@
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
+import { addressProblems } from "../base/address.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, StorageError } from "../base/errors.js";
 import type { IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
@@ -15,13 +16,13 @@ import {
 } from "../core/configuration.js";
 import { type Incarnation, isValidId, type NodeId, type Term } from "../core/entry.js";
 import { jumpMarker } from "../core/index-jump.js";
-import { type NewNode, planChange } from "../core/membership.js";
+import { isRecord, type NewNode, planChange, sizeFault } from "../core/membership.js";
 import { withMove } from "../core/move.js";
 import { versionsOf, withVersions } from "../core/versions.js";
 import { FileStorage } from "../storage/file.js";
 import { IDENTITY_FILE, randomIncarnation, readIdentity, writeMove } from "../storage/file/directory.js";
 import { prepareReplacement } from "../storage/file/replacement.js";
-import { parseAddress } from "../transport/tcp/options.js";
+import { userPath } from "../storage/user-path.js";
 import { openBackup } from "./backup.js";
 import { historyStart } from "./history-start.js";
 
@@ -49,8 +50,9 @@ export async function recoverAddresses(
   options: RecoveryOptions = {},
 ): Promise<boolean> {
   refuseUnknownOptions(options, ["confirm"]);
-  const { confirm = () => true } = options;
+  const confirm = confirmOf(options);
   const given = checkedNodes("addresses", addresses);
+  dataDir = userPath("dataDir", dataDir);
   const identity = await ownerOf(dataDir);
   return withStorage(dataDir, identity, async (_, state) => {
     const stored = lastConfiguration(dataDir, state);
@@ -73,6 +75,9 @@ export async function recoverAddresses(
       ),
     );
     const after = withMove(stored, { number: moves + 1, nodes });
+    const tooLarge = sizeFault(stored, after);
+    if (tooLarge !== null)
+      throw new ConfigError([{ option: "addresses", value: addresses, allowed: `less, because ${tooLarge}` }]);
     const statement = [
       `Node ${identity.nodeId} in ${dataDir} gets these addresses:`,
       ...members.map((id) => `  ${id}  ${addressChange(before.nodes[id], after.nodes[id])}`),
@@ -110,7 +115,8 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  */
 export async function recoverLostMajority(dataDir: string, options: RecoveryOptions = {}): Promise<boolean> {
   refuseUnknownOptions(options, ["confirm"]);
-  const { confirm = () => true } = options;
+  const confirm = confirmOf(options);
+  dataDir = userPath("dataDir", dataDir);
   const identity = await ownerOf(dataDir);
   const { nodeId: id } = identity;
   const isConfirmed = await withStorage(dataDir, identity, async (storage, state) => {
@@ -188,14 +194,17 @@ export interface RestoreOptions extends RecoveryOptions {
  */
 export async function restoreBackup(file: string, options: RestoreOptions): Promise<boolean> {
   refuseUnknownOptions(options, ["id", "peers", "dataDir", "clusterId", "confirm"]);
-  const { id, peers, dataDir, clusterId = "rxraft", confirm = () => true } = options;
+  const { id, peers, clusterId = "rxraft" } = options;
+  const confirm = confirmOf(options);
+  const dataDir = userPath("dataDir", options.dataDir);
+  file = userPath("file", file);
   const nodes = checkedNodes("peers", peers);
   const [first = "", ...others] = Object.keys(nodes).sort();
   if (id !== first) {
     const allowed = `"${first}", the id that sorts first among the peers. Restore the backup only there, and start the other nodes with empty directories`;
     throw new ConfigError([{ option: "id", value: id, allowed }]);
   }
-  if (!isValidId(clusterId))
+  if (typeof clusterId !== "string" || !isValidId(clusterId))
     throw new ConfigError([{ option: "clusterId", value: clusterId, allowed: "1–64 of A–Z a–z 0–9 . _ -" }]);
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
@@ -251,17 +260,18 @@ function setTerm(storage: Storage, { hardState }: RecoveredState, term: Term): P
   return storage.append({ id: 0, hardState: { ...hardState, term, votedFor: null }, truncateAfter: null, entries: [] });
 }
 
+function confirmOf({ confirm = () => true }: RecoveryOptions): Required<RecoveryOptions>["confirm"] {
+  if (typeof confirm === "function") return confirm;
+  throw new ConfigError([{ option: "confirm", value: confirm, allowed: "a function" }]);
+}
+
 /** @throws {ConfigError} if a node's id, settings or TCP address is invalid, or if two nodes share an address. */
 function checkedNodes(option: string, given: Readonly<Record<NodeId, NewNode>>): Configuration["nodes"] {
-  const plan = planChange(NO_CONFIGURATION, { voters: Object.keys(given), nodes: given });
+  const plan = planChange(NO_CONFIGURATION, { voters: Object.keys(isRecord(given) ? given : {}), nodes: given });
   if ("refusal" in plan)
     throw new ConfigError([{ option, value: given, allowed: `ids with their addresses (${plan.refusal})` }]);
-  const nodes = Object.entries(plan.target.nodes);
-  const allowed = "a host:port that no other node has";
-  const problems = nodes.flatMap(([id, { address }]) => {
-    const isShared = nodes.some(([other, node]) => other !== id && node.address === address);
-    return isShared || parseAddress(address) === null ? [{ option: `${option}.${id}`, value: address, allowed }] : [];
-  });
+  const addresses = Object.entries(plan.target.nodes).map(([id, { address }]) => [id, address] as const);
+  const problems = addressProblems(option, addresses, { allowsAnyPort: true });
   if (problems.length > 0) throw new ConfigError(problems);
   return plan.target.nodes;
 }

@@ -13,6 +13,7 @@ import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
 import { isOutOfSpace } from "./file/shortages.js";
 import { type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
+import { userPath } from "./user-path.js";
 
 export interface FileStorageOptions {
   /**
@@ -108,7 +109,7 @@ export class FileStorage implements Storage {
     refuseUnknownOptions(options, ["path", "aroundWrite", "aroundCommit"]);
     if (typeof options.path !== "string" || options.path === "")
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
-    this.#directory = resolve(options.path);
+    this.#directory = resolve(userPath("path", options.path));
     this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
   }
 

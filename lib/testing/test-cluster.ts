@@ -1,8 +1,9 @@
-import { unknownOptions } from "../base/check.js";
+import { refuseUnknownOptions, unknownOptions } from "../base/check.js";
 import { ConfigError, NotLeaderError, StoppedError, TimeoutError } from "../base/errors.js";
 import type { Clock, StateMachine } from "../base/ports.js";
 import { isMember, voteResult } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
+import { isRecord } from "../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -84,7 +85,7 @@ export interface TestCluster<M> extends AsyncDisposable {
 export async function openTestNodes<C, R, Q = never, A = never>(
   options: TestNodesOptions<C, R, Q, A>,
 ): Promise<TestCluster<RaftNode<C, R, Q, A>>> {
-  const { stateMachine } = options;
+  const { stateMachine } = options ?? {}; // `unknownOptions` refuses a missing object
   const problems = unknownOptions(options, ["ids", "node", "stateMachine"]);
   if (typeof stateMachine !== "function")
     problems.push({ option: "stateMachine", value: stateMachine, allowed: "a function that creates a state machine" });
@@ -106,6 +107,7 @@ export async function openTestNodes<C, R, Q = never, A = never>(
 export async function openTestStores<S, A, R = never>(
   options: TestStoresOptions<S, A, R>,
 ): Promise<TestCluster<ReplicatedStore<S, A, R>>> {
+  if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node"]);
   const { ids: _ids, node, ...store } = options;
   return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
 }

@@ -64,6 +64,9 @@ export class TcpTransport implements Transport {
   readonly rejections: Observable<Rejection> = this.#rejections.asObservable();
   readonly drops: Observable<number> = this.#drops.asObservable();
 
+  /** @internal */
+  readonly hasSocketAddresses: boolean = true;
+
   #state: State = { type: "new" };
   #stopping: Promise<void> | null = null;
   #addresses: ReadonlyMap<NodeId, string> = new Map();

@@ -6,7 +6,7 @@ import {
   type PeerMessage,
 } from "../base/ports.js";
 import type { MsgpackRules, WirePacker } from "../codec/index.js";
-import { decodeConfiguration, encodeConfiguration } from "../core/configuration.js";
+import { decodeConfiguration, encodeConfiguration, MAX_CONFIGURATION_BYTES } from "../core/configuration.js";
 import {
   EMPTY_PAYLOAD,
   type Entry,
@@ -111,7 +111,6 @@ const FORWARD_ERROR_CODES: readonly ForwardErrorCode[] = Object.freeze([
 
 /** Upper limits on the contents of one message. */
 const MAX_ENTRIES = 1 << 20;
-const MAX_CONFIGURATION_BYTES = 1 << 20;
 const MAX_ERROR_TEXT_LENGTH = 1024;
 
 /** The most bytes that the encoding adds to a single command, in an append or in a `forwardRequest`. */

@@ -133,7 +133,9 @@ export class ChaosCluster {
   /** Sends SIGTERM. Resolves with null if the process stopped without an error, or else with a sentence. */
   async stop(member: ChaosMember, deadlineMs: number): Promise<string | null> {
     this.#mayExit.add(member.id);
-    const { wasKilled, ...exit } = await this.#processes.processOf(member.id).stop(deadlineMs);
+    const process = this.#processes.processOf(member.id);
+    process.signal("SIGTERM");
+    const { wasKilled, ...exit } = await process.stop(deadlineMs);
     if (wasKilled) return `node ${member.id} did not stop within ${deadlineMs} ms of SIGTERM`;
     return exit.code === 0 ? null : `node ${member.id} ${exitText(exit)} after SIGTERM`;
   }

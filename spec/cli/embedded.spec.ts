@@ -55,7 +55,7 @@ describe.each([true, false])("commands at a follower's HTTPS URL (members have U
     token = TOKENS.admin,
   ): Promise<CommandResult> {
     const { endpoint = [urlOf("b")] } = flags;
-    const fixture = new ClientFixture(credentialsOf({ ca, endpoint, ...flags }, { RXRAFT_TOKEN: token }));
+    const fixture = new ClientFixture(await credentialsOf({ ca, endpoint, ...flags }, { RXRAFT_TOKEN: token }));
     const result = fixture.run(name, args, endpoint, flags).finally(() => fixture.close());
     while (!fixture.interrupt.signal.aborted) await clock.advance(1);
     return await result;
@@ -140,7 +140,7 @@ describe.each([true, false])("commands at a follower's HTTPS URL (members have U
 
   it("a write to a server of an unknown authority has had no effect, and the error names --ca", async () => {
     const flags = { ca: fileWith("other.pem", new Authority("another").pem) };
-    const client = new HttpClient(1, 600_000, credentialsOf(flags, {}));
+    const client = new HttpClient(1, 600_000, await credentialsOf(flags, {}));
     const sent = client.send("POST", `${urlOf("b")}/transfer`);
     await expect(sent).rejects.toThrow(UnsentError);
     await expect(sent).rejects.toThrow("--ca <file>");
@@ -155,12 +155,12 @@ describe("a token", () => {
     ["localhost:1", "http://127.0.0.1:1", "ECONNREFUSED"],
     ["a:1", "https://127.0.0.1:1", "ECONNREFUSED"],
   ])("for %s never takes a less private way: %s fails with %j", async (chosen, learned, reason) => {
-    const client = new HttpClient(1, 600_000, credentialsOf({ endpoint: [chosen] }, { RXRAFT_TOKEN: "secret" }));
+    const client = new HttpClient(1, 600_000, await credentialsOf({ endpoint: [chosen] }, { RXRAFT_TOKEN: "secret" }));
     await expect(client.send("GET", learned)).rejects.toThrow(reason);
   });
 
-  it("is not quoted when it is malformed", () => {
-    expect(() => credentialsOf({}, { RXRAFT_TOKEN: "admin secret" })).toThrow(
+  it("is not quoted when it is malformed", async () => {
+    await expect(credentialsOf({}, { RXRAFT_TOKEN: "admin secret" })).rejects.toThrow(
       /^RXRAFT_TOKEN must hold one token(?!.*secret)/,
     );
   });

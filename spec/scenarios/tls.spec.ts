@@ -4,7 +4,7 @@ import tls from "node:tls";
 import type { Rejection } from "../../lib/base/ports.js";
 import { TcpTransport, type TcpTransportOptions, type TlsOptions, type TlsSource } from "../../lib/transport/tcp.js";
 import { encodeGreeting, readGreeting } from "../../lib/transport/tcp/greeting.js";
-import { parseAddress } from "../../lib/transport/tcp/options.js";
+import { parseAddress } from "../../lib/base/address.js";
 import { Authority, type TlsCredentials } from "../support/certificates.js";
 import { defined } from "../support/defined.js";
 import { dialRaw, first, frame, heartbeat, messageFrame } from "../transport/tcp/raw-peer.js";

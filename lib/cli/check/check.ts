@@ -66,12 +66,12 @@ export class Check {
     await this.#drainEvents();
   }
 
-  /** Stops every process with SIGTERM. Checks that each exits with 0, and that its events end with `NodeStopped`. */
+  /** Stops every process. Checks that each exits with 0, and that its events end with `NodeStopped`. */
   async stopInOrder(deadlineMs: number): Promise<void> {
     const { cluster, signal } = this.#parts;
     const exits = await cluster.stop(deadlineMs);
     for (const { id, wasKilled, ...exit } of exits) {
-      if (wasKilled) throw new Error(`node ${id} did not stop within ${deadlineMs} ms of SIGTERM`);
+      if (wasKilled) throw new Error(`node ${id} did not stop within ${deadlineMs} ms`);
       if (exit.code !== 0) throw new Error(`node ${id} ${exitText(exit)} at the end`);
     }
     const seesEnds = async (): Promise<true | null> =>

@@ -1,7 +1,7 @@
-import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { CommandContext } from "../cluster-command.js";
-import { findFree, LocalCluster, planCluster, planJoiner, tailOf } from "../cluster.js";
+import { findFree, LocalCluster, makeFolder, planCluster, planJoiner, tailOf } from "../cluster.js";
 import { HttpClient } from "../http-client.js";
 import { EXIT, messageOf } from "../terminal.js";
 import { Check } from "./check.js";
@@ -26,7 +26,7 @@ export async function runCheck(
   { data, keys, deadlineS }: CheckFlags,
   { script, terminal, interrupt }: CommandContext,
 ): Promise<number> {
-  mkdirSync(data, { recursive: true });
+  makeFolder(data);
   const directory = mkdtempSync(join(data, "check-"));
   const ports = await findFree(8);
   const extraArgs = [

@@ -1,8 +1,5 @@
 import { CALL_OPTIONS, PendingCall } from "../../base/call.js";
-import { unknownOptions } from "../../base/check.js";
 import {
-  type ConfigProblem,
-  describeProblem,
   MembershipChangeError,
   ProposalIndeterminateError,
   ProposalRejectedError,
@@ -22,7 +19,7 @@ import type {
   TurnOutput,
 } from "../../core/turn.js";
 import type { NodeContext } from "../context.js";
-import { MEMBER_OPTIONS } from "../options.js";
+import { changeFault } from "./change-faults.js";
 import type { ClientCalls } from "./client-calls.js";
 import { ForwardedAdminCall, notLeaderError } from "./forwarding.js";
 
@@ -61,7 +58,7 @@ export class AdminCalls {
   >();
 
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "core" | "loop">,
+    private readonly node: Pick<NodeContext, "clock" | "core" | "loop" | "transport">,
     private readonly clientCalls: ClientCalls,
   ) {}
 
@@ -113,9 +110,8 @@ export class AdminCalls {
 
   private ask(request: AdminRequest, signal?: CallSignal): Promise<AdminAnswer> {
     const { clock, core, loop } = this.node;
-    const misspelt = request.type === "changeMembership" ? unknownFields(request.change) : [];
-    if (misspelt[0] !== undefined)
-      return Promise.resolve(this.failure(request, "refused", describeProblem(misspelt[0])));
+    const fault = request.type === "changeMembership" ? changeFault(request.change, this.node) : null;
+    if (fault !== null) return Promise.resolve(this.failure(request, "refused", fault));
     const id = this.nextId++;
     const call = new PendingCall<AdminAnswer>(clock.now(), request.timeoutMs + ANSWER_DELAY_MS);
     const cancelTimer = clock.schedule(call.timeoutMs, () =>
@@ -168,15 +164,6 @@ export class AdminCalls {
     if (request.type === "transfer") return { outcome, to: request.to, reason };
     return { index: 0, configuration: this.node.core.configuration, refusal: reason, hasBegun: outcome !== "refused" };
   }
-}
-
-/** Finds misspelt field names, which the core would silently ignore. The core does check the values of known fields. */
-function unknownFields(change: unknown): ConfigProblem[] {
-  const { add, nodes } = (change ?? {}) as { readonly add?: object; readonly nodes?: object };
-  return [
-    ...unknownOptions(change, ["add", "promote", "demote", "remove", "setAddress", "voters", "learners", "nodes"]),
-    ...Object.entries({ ...add, ...nodes }).flatMap(([id, member]) => unknownOptions(member, MEMBER_OPTIONS, id)),
-  ].filter(({ isUnknown }) => isUnknown === true);
 }
 
 function encodeRequest(request: AdminRequest): Uint8Array {

@@ -1,5 +1,5 @@
 import { type Observable, Subject } from "rxjs";
-import { refuseUnknownOptions } from "../../base/check.js";
+import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
 import { lendPrepare } from "../../base/deprecated.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
@@ -94,6 +94,7 @@ export function withSessions<C, R, Q = never, A = never>(
   machine: StateMachine<C, R, Q, A>,
   options: SessionMachineOptions<R, C>,
 ): SessionMachine<C, R, Q, A> {
+  refuseWithout("apply", "machine", machine, "a state machine");
   refuseUnknownOptions(options, ["resultCodec", "version", "versionOf", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
   const { resultCodec, version = 0 } = options;
   if (!isCount(version))

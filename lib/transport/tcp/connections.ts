@@ -1,6 +1,7 @@
 import dns from "node:dns";
 import net, { createServer, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Subject } from "rxjs";
+import { formatAddress, parseAddress } from "../../base/address.js";
 import { TransportError } from "../../base/errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../base/ports.js";
 import type { WirePacker } from "../../codec/index.js";
@@ -8,7 +9,7 @@ import type { NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
 import { awaitGreeting, CLOSED_EARLY, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
 import { Link } from "./link.js";
-import { formatAddress, parseAddress, type TcpSettings } from "./options.js";
+import type { TcpSettings } from "./options.js";
 import { SendQueue } from "./send-queue.js";
 
 /** The settings and objects that all connections of a transport share. */

@@ -1,3 +1,4 @@
+import { parseAddress } from "../../base/address.js";
 import { refuseUnknownOptions, unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, messageOf } from "../../base/errors.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
@@ -134,37 +135,4 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
       },
     ];
   }
-}
-
-/** Returns a problem for each address in `peers` that is malformed or used twice. */
-export function addressProblems(peers: readonly (readonly [id: string, address: string])[]): ConfigProblem[] {
-  const owners = new Map<string, string>();
-  return peers.flatMap(([id, value]) => {
-    const option = `peers.${id}`;
-    const address = parseAddress(value);
-    if (address === null) {
-      const advice = value.includes("://")
-        ? "nodes use plain TCP, so leave out the scheme"
-        : "each node needs a TCP port";
-      return [{ option, value, allowed: `host:port or [ipv6]:port, such as "127.0.0.1:7101"; ${advice}` }];
-    }
-    const key = formatAddress(address.host.toLowerCase().replace(/^localhost$/, "127.0.0.1"), address.port);
-    const owner = owners.get(key);
-    owners.set(key, owner ?? id);
-    if (owner === undefined || address.port === 0) return [];
-    return [{ option, value, allowed: `an address of its own; ${owner} has the same address, so choose another port` }];
-  });
-}
-
-/** Splits `host:port` or `[ipv6]:port`. Returns null if the text has neither form or the port is too high. */
-export function parseAddress(text: string): { readonly host: string; readonly port: number } | null {
-  const match = /^(?:\[([0-9A-Fa-f:.]+(?:%\w+)?)\]|([^:\s[\]]+)):(\d{1,5})$/.exec(text);
-  const host = match?.[1] ?? match?.[2];
-  const port = Number(match?.[3]);
-  return host === undefined || port > 65_535 ? null : { host, port };
-}
-
-/** The inverse of `parseAddress`. */
-export function formatAddress(host: string, port: number): string {
-  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }

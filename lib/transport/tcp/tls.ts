@@ -3,6 +3,7 @@ import { Socket } from "node:net";
 import { createSecureContext, type SecureContextOptions } from "node:tls";
 import { messageOf, TransportError } from "../../base/errors.js";
 import type { TransportIdentity } from "../../base/ports.js";
+import { decodeText } from "../../base/text.js";
 import type { NodeId } from "../../core/entry.js";
 import type { AcceptOutcome, DialTarget, Sockets, VerifyName } from "./connections.js";
 import tls from "node:tls";
@@ -192,9 +193,9 @@ export function readTls(source: TlsSource): TlsOptions {
  */
 function contextOptions({ ca, cert, key, passphrase }: TlsOptions): SecureContextOptions {
   return {
-    ca: authorities(ca),
-    cert,
-    key,
+    ca: authorities(ca).map(pemText),
+    cert: pemText(cert),
+    key: pemText(key),
     minVersion: "TLSv1.3",
     secureOptions: constants.SSL_OP_NO_TICKET,
     ...(passphrase === undefined ? {} : { passphrase }),
@@ -236,6 +237,11 @@ export function checkNodeTls(
   if (problem !== "") throw new TransportError(`the TLS options are not those of this node: ${problem}`);
 }
 
+/** Decodes the bytes of a PEM file, which may be UTF-16. */
+export function pemText(pem: Pem): string {
+  return ArrayBuffer.isView(pem) ? decodeText(pem) : pem;
+}
+
 function authorities(ca: TlsOptions["ca"]): Pem[] {
   return typeof ca === "string" || Buffer.isBuffer(ca) ? [ca] : [...ca];
 }
@@ -243,7 +249,7 @@ function authorities(ca: TlsOptions["ca"]): Pem[] {
 /** Returns the first certificate in a PEM text. Throws if there is none; `node:tls` would not report this. */
 function certificateIn(name: string, pem: Pem): X509Certificate {
   try {
-    return new X509Certificate(pem);
+    return new X509Certificate(pemText(pem));
   } catch (error) {
     throw new Error(`${name} is not a certificate in PEM`, { cause: error });
   }

@@ -1,6 +1,6 @@
 import { ConfigError } from "../../../lib/base/errors.js";
 import { DEFAULT_TCP_OPTIONS, TcpTransport } from "../../../lib/transport/tcp.js";
-import { formatAddress, parseAddress } from "../../../lib/transport/tcp/options.js";
+import { formatAddress, parseAddress } from "../../../lib/base/address.js";
 
 describe("TCP options", () => {
   it.each([

@@ -6,7 +6,7 @@ import type { PeerMessage } from "../../../lib/base/ports.js";
 import { wirePacker } from "../../../lib/codec/index.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, FrameReader, sealFrame } from "../../../lib/transport/tcp/frames.js";
 import { encodeGreeting, type Greeting, readGreeting } from "../../../lib/transport/tcp/greeting.js";
-import { parseAddress } from "../../../lib/transport/tcp/options.js";
+import { parseAddress } from "../../../lib/base/address.js";
 import { decodeMessage, WireEncoder } from "../../../lib/transport/wire.js";
 import net from "node:net";
 

@@ -1,0 +1,39 @@
+import { createReadStream } from "node:fs";
+import { buffer } from "node:stream/consumers";
+import { decodeText } from "../base/text.js";
+import { userPath } from "../storage/user-path.js";
+import { CliError, EXIT, messageOf } from "./terminal.js";
+
+/** Far more than any list of tokens or certificates needs. */
+const MAX_BYTES = 16 << 20;
+
+/**
+ * Reads the text file or the pipe that `option` names, in UTF-8 or UTF-16.
+ * @throws {CliError} with exit code 2.
+ */
+export async function readTextFile(option: string, path: string): Promise<string> {
+  const file = pathOf(option, path);
+  const bytes = await buffer(createReadStream(file, { end: MAX_BYTES })).catch((error: unknown) => {
+    throw new CliError(`${option}: can't read ${file} (${messageOf(error)})`, EXIT.usage);
+  });
+  if (bytes.length > MAX_BYTES)
+    throw new CliError(`${option}: ${file} has more than ${MAX_BYTES >> 20} MiB; check the path`, EXIT.usage);
+  const text = decodeText(bytes);
+  if (text.includes("\0"))
+    throw new CliError(`${option}: ${file} is not text in UTF-8 or UTF-16; ${adviceFor(bytes)}`, EXIT.usage);
+  return text;
+}
+
+/** Like `userPath`. @throws {CliError} with exit code 2. */
+export function pathOf(option: string, path: string): string {
+  try {
+    return userPath(option, path);
+  } catch (error) {
+    throw new CliError(messageOf(error), EXIT.usage);
+  }
+}
+
+/** DER and PKCS #12, as in `.cer` and `.pfx` files, begin with a sequence of more than 255 bytes. */
+function adviceFor(bytes: Uint8Array): string {
+  return bytes[0] === 0x30 && bytes[1] === 0x82 ? "convert it to PEM with openssl" : "save it as UTF-8";
+}
