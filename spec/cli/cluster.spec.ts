@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type HttpCall, HttpClient, type HttpReply } from "../../lib/cli/http-client.js";
 import { findFree, tryListen } from "../../lib/cli/cluster.js";
+import { itOnPosix } from "../support/platform.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
 
 describe("rxraft cluster", () => {
@@ -33,7 +34,7 @@ describe("rxraft cluster", () => {
     expect(help.output).toBe("");
   });
 
-  it("shows events while a node is killed, stops all nodes on Ctrl-C, and keeps the data", async () => {
+  itOnPosix("shows events while a node is killed, stops all nodes on Ctrl-C, and keeps the data", async () => {
     const first = start();
     await first.printed(/curl -i -X PUT --data 'hello' http:\/\/127\.0\.0\.1:\d+\/kv\/greeting/);
     expect(first.output).toMatch(/^Dashboard: http:\/\/127\.0\.0\.1:\d+\/\n/);
@@ -93,7 +94,7 @@ describe("rxraft cluster", () => {
     server.close();
   });
 
-  it("shows the end of the log of a node that can't start", async () => {
+  itOnPosix("shows the end of the log of a node that can't start", async () => {
     const [raft = 0, http = 0] = await findFree(2);
     const blocker = command.run(
       "serve",

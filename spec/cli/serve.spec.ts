@@ -20,6 +20,7 @@ import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually, RawClient } from "../support/http-fixture.js";
 import { ask, begin } from "../support/http-request.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
+import { describeOnPosix, itOnPosix } from "../support/platform.js";
 
 const DAY_MS = 86_400_000;
 const [READ, WRITE, ADMIN] = ["read-0123456789abcdef", "write-0123456789abcdef", "admin-0123456789abcdef"] as const;
@@ -37,7 +38,7 @@ function save(files: Partial<TlsCredentials & { tokens: string }>): void {
   for (const [name, text] of Object.entries(files)) writeFileSync(file(name), text);
 }
 
-describe("the process of rxraft serve", () => {
+describeOnPosix("the process of rxraft serve", () => {
   let rxraft: RxraftCommand;
   beforeAll(() => (rxraft = new RxraftCommand()));
   afterAll(() => rxraft.dispose());
@@ -210,7 +211,7 @@ describe("credentials and log", () => {
     },
   );
 
-  it("tokens from a pipe are read once, and stay", async () => {
+  itOnPosix("tokens from a pipe are read once, and stay", async () => {
     execFileSync("mkfifo", [file("pipe")]);
     const [{ tokens }] = await Promise.all([load({ tokens: file("pipe") }), writeFile(file("pipe"), `admin ${ADMIN}`)]);
     await tokens?.refresh(Date.now());

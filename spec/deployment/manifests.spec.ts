@@ -43,7 +43,11 @@ it("docker-compose.yml fits the schema of Compose, and a misspelt copy does not"
   ] as const;
   try {
     writeFileSync(files[1], readFileSync(files[0], "utf8").replace("read_only", "readonly"));
-    const { stdout } = spawnSync("node_modules/.bin/dclint", ["--formatter", "json", ...files], { encoding: "utf8" });
+    const { stdout } = spawnSync(
+      process.execPath,
+      ["node_modules/dclint/bin/dclint.cjs", "--formatter", "json", ...files],
+      { encoding: "utf8" },
+    );
     const results = JSON.parse(stdout) as { messages: { rule: string }[] }[];
     // The other rules of this linter are about style.
     const faults = results.map(({ messages }) => messages.filter(({ rule }) => /^(invalid|unknown)-/.test(rule)));

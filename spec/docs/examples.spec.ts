@@ -7,6 +7,7 @@ import { followGettingStarted } from "./getting-started.js";
 import { ROOT, patternOf, programsOf, readDocuments, type Program } from "./markdown.js";
 import { Terminal } from "./terminal.js";
 import { openUserProject, type UserProject } from "./user-project.js";
+import { describeOnPosix } from "../support/platform.js";
 
 const documents = readDocuments().map((document) => ({
   path: document.path,
@@ -32,7 +33,7 @@ const LOCAL_CLUSTER = ["a", "b", "c"].map(
   (id, i) => `npx rxraft serve --id ${id} --peers ${PEERS} --http 127.0.0.1:${8101 + i} --data ./data/${id}`,
 );
 
-describe("the examples of the documentation", () => {
+describeOnPosix("the examples of the documentation", () => {
   let project: UserProject;
   let outputs: ReadonlyMap<Program, Promise<readonly string[]>>;
   beforeAll(async () => {

@@ -9,6 +9,7 @@ import { Disk, POOL } from "../../lib/storage/file/disk.js";
 import { assertEntries, bytesOf, commands, Store } from "../../lib/testing/storage-fixture.js";
 import { fileFixture } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
+import { itOnPosix } from "../support/platform.js";
 
 let fixture: ReturnType<typeof fileFixture>;
 let store: Store;
@@ -40,30 +41,33 @@ async function append(from: number, to: number): Promise<void> {
 
 const hasSegment = (number: number): boolean => existsSync(join(fixture.path, `log-000000000${number}`));
 
-it("S105 the storage opens, appends, saves a snapshot, compacts, reads and closes while Node's pool is blocked", async () => {
-  const release = hangAt("fifo");
-  const length = Number(process.env["UV_THREADPOOL_SIZE"] ?? 4);
-  const blockers = Array.from({ length }, () => open(join(fixture.path, "fifo"), "r"));
-  const onPoolAnswer = jest.fn();
-  const probe = access(fixture.path).then(onPoolAnswer);
-  try {
-    await store.open();
-    await append(1, 8);
-    await store.save(4, 1, bytesOf(300_000, 1));
-    await store.storage.compact(4);
-    expect([1, 2, 3].map(hasSegment)).toEqual([false, true, true]);
-    await store.reopen();
-    assertEntries(await store.readAll(5, 8), commands(5, 8, 1, 100_000));
-    expect(Buffer.compare(await store.snapshotBytes(), bytesOf(300_000, 1))).toBe(0);
-    expect(onPoolAnswer).not.toHaveBeenCalled();
-  } finally {
-    release();
-    await probe;
-    for (const blocker of blockers) await (await blocker).close();
-  }
-});
+itOnPosix(
+  "S105 the storage opens, appends, saves a snapshot, compacts, reads and closes while Node's pool is blocked",
+  async () => {
+    const release = hangAt("fifo");
+    const length = Number(process.env["UV_THREADPOOL_SIZE"] ?? 4);
+    const blockers = Array.from({ length }, () => open(join(fixture.path, "fifo"), "r"));
+    const onPoolAnswer = jest.fn();
+    const probe = access(fixture.path).then(onPoolAnswer);
+    try {
+      await store.open();
+      await append(1, 8);
+      await store.save(4, 1, bytesOf(300_000, 1));
+      await store.storage.compact(4);
+      expect([1, 2, 3].map(hasSegment)).toEqual([false, true, true]);
+      await store.reopen();
+      assertEntries(await store.readAll(5, 8), commands(5, 8, 1, 100_000));
+      expect(Buffer.compare(await store.snapshotBytes(), bytesOf(300_000, 1))).toBe(0);
+      expect(onPoolAnswer).not.toHaveBeenCalled();
+    } finally {
+      release();
+      await probe;
+      for (const blocker of blockers) await (await blocker).close();
+    }
+  },
+);
 
-it("S106 appends, new segments and truncations go on while a read hangs", async () => {
+itOnPosix("S106 appends, new segments and truncations go on while a read hangs", async () => {
   await store.open();
   await append(1, 3);
   const release = hangAt("log-0000000001");

@@ -9,6 +9,7 @@ import { Child } from "../support/child.js";
 import { fileFixture, temporaryDirectory } from "../support/file-fixture.js";
 import { flipBit } from "../support/flip-bit.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
+import { itOnPosix } from "../support/platform.js";
 
 const FILL_DISK = "spec/storage/children/fill-disk.ts";
 let scripts: Transpiled;
@@ -181,18 +182,21 @@ describe("full disks", () => {
     await write(2);
   });
 
-  it("S65 an append to a log file that can't grow fails without ending the process, and a restart with more space has lost nothing", async () => {
-    const path = directory();
-    // Limits each file to 2 MiB: `ulimit -f` counts blocks of 512 bytes. Unlike a full file system, this needs no root.
-    const filling = new Child("sh", [
-      "-c",
-      'ulimit -f 4096; exec "$0" "$@"',
-      process.execPath,
-      scripts.file(FILL_DISK),
-      path,
-    ]);
-    await expectFilled(await filling.ended, path);
-  });
+  itOnPosix(
+    "S65 an append to a log file that can't grow fails without ending the process, and a restart with more space has lost nothing",
+    async () => {
+      const path = directory();
+      // Limits each file to 2 MiB: `ulimit -f` counts blocks of 512 bytes. Unlike a full file system, this needs no root.
+      const filling = new Child("sh", [
+        "-c",
+        'ulimit -f 4096; exec "$0" "$@"',
+        process.execPath,
+        scripts.file(FILL_DISK),
+        path,
+      ]);
+      await expectFilled(await filling.ended, path);
+    },
+  );
 
   it("S65 an append on a full file system waits until the storage is closed, and a restart with more space has lost nothing", async () => {
     const path = directory();

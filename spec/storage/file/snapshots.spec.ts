@@ -11,6 +11,7 @@ import { POOL } from "../../../lib/storage/file/disk.js";
 import { bytesOf, chunked, metaOf } from "../../../lib/testing/storage-fixture.js";
 import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
+import { itOnPosix } from "../../support/platform.js";
 
 describe("the snapshot file", () => {
   let directory: string;
@@ -85,7 +86,7 @@ describe("the snapshot file", () => {
     expect((await rest(await opened())).equals(older)).toBe(true);
   });
 
-  it("gives a StorageError if it can't be opened", async () => {
+  itOnPosix("gives a StorageError if it can't be opened", async () => {
     const storage = new FileStorage({ path: directory });
     await storage.open({ clusterId: "shop", nodeId: "a" });
     symlinkSync("snapshot", `${directory}/snapshot`); // a link to itself

@@ -8,6 +8,7 @@ import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
 import { transpile } from "../../support/transpile.js";
 import { dialRaw, first, nextAccepted } from "./raw-peer.js";
 import nodeTls from "node:tls";
+import { itOnPosix } from "../../support/platform.js";
 
 const WITHOUT_DESCRIPTORS = "spec/transport/tcp/children/without-descriptors.ts";
 const authority = new Authority("the cluster");
@@ -75,7 +76,7 @@ describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
     client.destroy();
   });
 
-  it("connects again after a time without file descriptors", async () => {
+  itOnPosix("connects again after a time without file descriptors", async () => {
     const script = transpile([WITHOUT_DESCRIPTORS]).file(WITHOUT_DESCRIPTORS);
     const child = new Child("sh", ["-c", 'ulimit -n 128; exec "$@"', "sh", process.execPath, script, protocol]);
     expect(await child.ended).toMatchObject({
