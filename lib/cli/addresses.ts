@@ -7,10 +7,10 @@ import { isHostPattern } from "../ops/access.js";
 export type { Address };
 
 /** Parses an address to listen on: `host:port`, `[ipv6]:port` or `:port`. The default host is 127.0.0.1. */
-export function parseAddress(text: string, allowsAnyPort = true): Address {
+export function parseAddress(text: string): Address {
   const complete = text.replace(/^(?=:\d+$)/, "127.0.0.1");
   const address = splitAddress(complete);
-  const fault = addressFault(complete, { allowsAnyPort });
+  const fault = addressFault(complete, { allowsAnyPort: true });
   if (address !== null && fault === null) return address;
   throw new Error(`${JSON.stringify(text)} is not an address; write host:port, such as 127.0.0.1:8101; ${fault}`);
 }
@@ -22,7 +22,13 @@ export function addressText({ host, port }: Address): string {
 
 /** Parses an address that other programs connect to, and normalizes it with `addressText`. */
 export function parseKnownAddress(text: string): string {
-  return addressText(parseAddress(text, false));
+  const address = parseAddress(text);
+  if (address.port === 0) throw portZeroError(text);
+  return addressText(address);
+}
+
+function portZeroError(text: string): Error {
+  return new Error(`${JSON.stringify(text)} has port 0; write the port at which the server listens`);
 }
 
 /** Parses a list of HTTP addresses, such as `host:port,https://host/raft`. */
@@ -42,7 +48,7 @@ export function parseEndpoint(text: string): string {
   if (url.href !== url.origin + url.pathname)
     throw new Error("the URL has a user name, a query or a fragment; leave them out, and give a token in RXRAFT_TOKEN");
   const path = url.pathname.replace(/\/+$/, "");
-  if (url.port === "0") throw new Error(`${JSON.stringify(text)} has port 0; write the port at which the node listens`);
+  if (url.port === "0") throw portZeroError(text);
   return url.protocol === "http:" && path === "" ? `${url.hostname}:${url.port || 80}` : url.origin + path;
 }
 

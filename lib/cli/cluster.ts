@@ -354,6 +354,7 @@ export function makeFolder(folder: string): void {
   try {
     mkdirSync(folder, { mode: 0o700 });
   } catch (error) {
-    if (!existsSync(folder)) throw error; // another process may have created it meanwhile
+    if (existsSync(folder)) return; // another process has created it meanwhile
+    throw new CliError(`can't create ${folder} (${messageOf(error)}); choose another directory with --data`);
   }
 }

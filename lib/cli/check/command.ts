@@ -51,7 +51,7 @@ export async function runCheck(
     await check.run();
     await check.stopInOrder(STOP_TIMEOUT_MS);
     terminal.progress("");
-    rmSync(directory, { recursive: true, force: true });
+    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
     terminal.line(`${terminal.style("good", "ok")} in ${((performance.now() - startedAt) / 1000).toFixed(1)} s`);
     return EXIT.ok;
   } catch (error) {
