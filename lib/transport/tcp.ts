@@ -1,11 +1,12 @@
 import { BehaviorSubject, distinctUntilChanged, type Observable, Subject } from "rxjs";
+import { parseAddress } from "../base/address.js";
 import { TransportError } from "../base/errors.js";
 import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../base/ports.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import { Dialer, Listener, type TransportContext } from "./tcp/connections.js";
 import { FRAME_HEADER_BYTES, FRAME_TYPE, PIECE_BYTES, sealFrame, splitIntoPieces } from "./tcp/frames.js";
 import type { Link } from "./tcp/link.js";
-import { isLoopback, parseAddress, type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
+import { isLoopback, type TcpSettings, tcpSettings, type TcpTransportOptions } from "./tcp/options.js";
 import { SecretSockets } from "./tcp/secret.js";
 import type { SendQueue } from "./tcp/send-queue.js";
 import { plainSockets, type Sockets } from "./tcp/sockets.js";
@@ -67,6 +68,9 @@ export class TcpTransport implements Transport {
   readonly rejections: Observable<Rejection> = this.#rejections.asObservable();
   readonly drops: Observable<number> = this.#drops.asObservable();
   readonly exposure: Observable<string | null> = this.#exposure.pipe(distinctUntilChanged());
+
+  /** @internal */
+  readonly hasSocketAddresses: boolean = true;
 
   #state: State = { type: "new" };
   #stopping: Promise<void> | null = null;

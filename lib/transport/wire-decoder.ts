@@ -1,5 +1,5 @@
 import { type ForwardReply, type ForwardRequest, isTraceparent, type PeerMessage } from "../base/ports.js";
-import { decodeConfiguration } from "../core/configuration.js";
+import { decodeConfiguration, MAX_CONFIGURATION_BYTES } from "../core/configuration.js";
 import { Entries, withEntries } from "../core/entries.js";
 import type { EntryKind, LogIndex } from "../core/entry.js";
 import type { InstallSnapshot } from "../core/messages.js";
@@ -10,7 +10,6 @@ import {
   ENTRY_KINDS,
   FORWARD_ERROR_CODES,
   FORWARD_OPERATIONS,
-  MAX_CONFIGURATION_BYTES,
   MAX_ENTRIES,
   MAX_ERROR_TEXT_LENGTH,
   WIRE_KIND,

@@ -42,7 +42,11 @@ export const WIRE_KIND = Object.freeze({
 
 /** A value from one of these lists is sent as its position in the list. So new values must be added at the end. */
 export const ENTRY_KINDS: readonly EntryKind[] = Object.freeze(["command", "noop", "configuration"]);
-export const FORWARD_OPERATIONS: readonly ForwardRequest["operation"][] = Object.freeze(["propose", "readIndex", "admin"]);
+export const FORWARD_OPERATIONS: readonly ForwardRequest["operation"][] = Object.freeze([
+  "propose",
+  "readIndex",
+  "admin",
+]);
 export const FORWARD_ERROR_CODES: readonly ForwardErrorCode[] = Object.freeze([
   "notLeader",
   "indeterminate",
@@ -56,7 +60,6 @@ export const FORWARD_ERROR_CODES: readonly ForwardErrorCode[] = Object.freeze([
 
 /** Upper limits on the contents of one message. */
 export const MAX_ENTRIES = 1 << 20;
-export const MAX_CONFIGURATION_BYTES = 1 << 20;
 export const MAX_ERROR_TEXT_LENGTH = 1024;
 
 /** The most bytes that the encoding adds to a single command, in an append or in a `forwardRequest`. */

@@ -1,6 +1,7 @@
 import { runInThisContext } from "node:vm";
 import fc from "fast-check";
 import { Packr } from "msgpackr";
+import { EncodingError } from "../../lib/base/errors.js";
 import { decodeFrozen, encodeCommand, encodeInSlices, msgpackCodec, wirePacker } from "../../lib/codec/index.js";
 import { recordOf } from "../support/codec-record.js";
 
@@ -136,14 +137,14 @@ describe("msgpackCodec", () => {
     expect(codec.decode(codec.encode(value))).toEqual({ a: 1, b: 6 });
   });
 
-  it("returns a value or throws an Error for random bytes, and no value has a foreign prototype", () => {
+  it("returns a value or throws an EncodingError for random bytes, and no value has a foreign prototype", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         let decoded: unknown;
         try {
           decoded = codec.decode(bytes);
         } catch (error) {
-          expect(error).toBeInstanceOf(Error);
+          expect(error).toBeInstanceOf(EncodingError);
           return;
         }
         if (typeof decoded === "object" && decoded !== null) {
@@ -156,7 +157,7 @@ describe("msgpackCodec", () => {
     );
   });
 
-  it("returns a value or throws an Error for damaged bytes", () => {
+  it("returns a value or throws an EncodingError for damaged bytes", () => {
     fc.assert(
       fc.property(values, fc.nat(), fc.integer({ min: 0, max: 255 }), fc.nat(), (value, at, byte, cut) => {
         const bytes = codec.encode(value);
@@ -164,7 +165,7 @@ describe("msgpackCodec", () => {
         try {
           codec.decode(bytes.subarray(0, bytes.length - (cut % 3)));
         } catch (error) {
-          expect(error).toBeInstanceOf(Error);
+          expect(error).toBeInstanceOf(EncodingError);
         }
       }),
       { numRuns: 2000 },

@@ -1,13 +1,14 @@
 import dns from "node:dns";
 import { createServer, type LookupFunction, type Server, type Socket } from "node:net";
 import type { Subject } from "rxjs";
+import { formatAddress, parseAddress } from "../../base/address.js";
 import { messageOf, TransportError } from "../../base/errors.js";
 import type { ConnectionChange, Inbound, Rejection, TransportIdentity } from "../../base/ports.js";
 import type { NodeId } from "../../core/entry.js";
 import { ANOTHER_CLUSTER } from "../../core/identity.js";
 import { awaitGreeting, encodeGreeting, type Greeting, greetingTo, refusalOf } from "./greeting.js";
 import { Link } from "./link.js";
-import { formatAddress, parseAddress, type TcpSettings } from "./options.js";
+import type { TcpSettings } from "./options.js";
 import { SendQueue } from "./send-queue.js";
 import type { Dial, DialTarget, Sockets, VerifyName } from "./sockets.js";
 

@@ -5,6 +5,7 @@ import { TcpTransport, type TcpTransportOptions } from "../../../lib/transport/t
 import { Authority } from "../../support/certificates.js";
 import { Child } from "../../support/child.js";
 import { expectAfter, useFakeTimers } from "../../support/fake-timers.js";
+import { itOnPosix } from "../../support/platform.js";
 import { transpile } from "../../support/transpile.js";
 import { dialRaw, first, nextAccepted } from "./raw-peer.js";
 
@@ -70,7 +71,7 @@ describe.each(["TCP", "TLS"])("a %s port", (protocol) => {
     client.destroy();
   });
 
-  it("connects again after a time without file descriptors", async () => {
+  itOnPosix("connects again after a time without file descriptors", async () => {
     const script = transpile([WITHOUT_DESCRIPTORS]).file(WITHOUT_DESCRIPTORS);
     const child = new Child("sh", ["-c", 'ulimit -n 128; exec "$@"', "sh", process.execPath, script, protocol]);
     expect(await child.ended).toMatchObject({
