@@ -236,6 +236,22 @@ export interface StoredCommit {
 /** What the stores of rxraft recover. */
 export type IdentifiedState = RecoveredState & { readonly incarnation: Incarnation };
 
+/** See the event `StorageMeasured`. */
+export type StorageUsage = EventBodies["StorageMeasured"];
+
+/**
+ * What a store knows about the space that it takes.
+ * @internal
+ */
+export interface StorageSpace {
+  /** A new subscriber gets the current value. Never errors. */
+  readonly usage: Observable<StorageUsage>;
+  /** The free space of the disk, as last measured; Infinity if it is unknown. */
+  readonly freeBytes: number;
+  /** About how much of the disk the durable entries after `index` take, with all overhead. */
+  logBytesAfter(index: LogIndex): number;
+}
+
 /**
  * A store for the durable state of one node: its log, its hard state and its snapshots.
  *
@@ -256,6 +272,9 @@ export interface Storage {
    * fail, which stops the node.
    */
   readonly full?: Observable<string | null>;
+
+  /** @internal */
+  readonly space?: StorageSpace;
 
   /**
    * Opens or creates the store and recovers its state.

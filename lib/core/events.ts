@@ -392,6 +392,15 @@ export interface EventBodies {
   StorageFull: { readonly error: string };
   /** The disk has space again after `StorageFull`. */
   StorageFreed: object;
+  /** The files in the data directory have a new size. Only `FileStorage`, which `dataDir` uses, measures itself. */
+  StorageMeasured: {
+    /** The files of the log, with the space that they have allocated in advance. */
+    readonly logBytes: number;
+    /** The latest snapshot, and a new one while it is saved or received. */
+    readonly snapshotBytes: number;
+    /** The encoded state, as of the latest snapshot; 0 before the first. */
+    readonly stateBytes: number;
+  };
   /**
    * The node has migrated its data directory from an older format, with `entries` entries of the log. The old files are
    * in the folder `keptIn`. Comes before `NodeStarted`.

@@ -166,6 +166,9 @@ export class Engine {
       ),
     );
     this.subscriptions.add(storage.full?.subscribe((error) => this.enqueue({ type: "storageSpace", error })));
+    this.subscriptions.add(
+      storage.space?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),
+    );
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
     if (founders !== null) {

@@ -47,7 +47,7 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
   readonly founding?: "auto" | "manual";
   /**
    * Decides when the node takes snapshots by itself. If the policy is null, only `takeSnapshot()` takes snapshots.
-   * Default `DEFAULT_SNAPSHOT_POLICY`.
+   * By default, the data directory holds at most three times the state plus 192 MiB.
    */
   readonly snapshotPolicy?: Partial<SnapshotPolicy> | null;
   /**
@@ -136,7 +136,8 @@ export interface NodeLimits {
 export interface ResolvedOptions {
   readonly core: CoreOptions;
   readonly limits: NodeLimits;
-  readonly snapshotPolicy: SnapshotPolicy | null;
+  /** Only what the user has set, because the defaults depend on the size of the state. */
+  readonly snapshotPolicy: Partial<SnapshotPolicy> | null;
   readonly founding: "auto" | "manual";
   readonly clusterId: string;
   readonly runId: string;
@@ -246,7 +247,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   return {
     core: { ...numbers, id: options.id, seed, versions },
     limits: numbers,
-    snapshotPolicy: options.snapshotPolicy === null ? null : policyOf(options.snapshotPolicy ?? {}),
+    snapshotPolicy: options.snapshotPolicy === null ? null : { ...options.snapshotPolicy },
     founding: options.founding ?? "auto",
     clusterId: options.clusterId ?? "rxraft",
     runId: options.runId ?? randomUuid(),
@@ -259,18 +260,8 @@ function randomUuid(): string {
   return digits.join("").replace(/(.{8})(.{4})(.{3})(.{3})/, "$1-$2-4$3-8$4-");
 }
 
-/** Fills in the defaults. An option that is `undefined` counts as missing. */
-function policyOf({
-  entries = DEFAULT_SNAPSHOT_POLICY.entries,
-  bytes = DEFAULT_SNAPSHOT_POLICY.bytes,
-  keepEntries = DEFAULT_SNAPSHOT_POLICY.keepEntries,
-  catchUpBytes = DEFAULT_SNAPSHOT_POLICY.catchUpBytes,
-}: Partial<SnapshotPolicy>): SnapshotPolicy {
-  return { entries, bytes, keepEntries, catchUpBytes };
-}
-
 function checkPolicy(policy: Partial<SnapshotPolicy>, problems: ConfigProblem[]): void {
-  problems.push(...unknownOptions(policy, Object.keys(DEFAULT_SNAPSHOT_POLICY), "snapshotPolicy"));
+  problems.push(...unknownOptions(policy, [...Object.keys(DEFAULT_SNAPSHOT_POLICY), "catchUpBytes"], "snapshotPolicy"));
   for (const [name, low] of [
     ["entries", 1],
     ["bytes", 1],
@@ -396,7 +387,10 @@ function isObject(value: unknown): boolean {
   return typeof value === "object" && value !== null;
 }
 
-/** Decides when a node takes a snapshot by itself, and how much of the log it keeps. */
+/**
+ * Decides when a node takes a snapshot by itself, and how much of the log it keeps. If neither `entries` nor `bytes` is
+ * set, a snapshot also waits until the log has grown by the size of the previous snapshot.
+ */
 export interface SnapshotPolicy {
   /** Take a snapshot after this many applied entries. Default 100 000. */
   readonly entries: number;
@@ -408,20 +402,20 @@ export interface SnapshotPolicy {
   /**
    * How many entries to keep when the log is compacted after a snapshot, so that a slightly lagging peer can still
    * catch up from the log. For example, with 100 and a snapshot at index 500, the log begins at index 401.
-   * Default 10 000.
+   * Default 10 000, or as many as fit into 32 MiB.
    */
   readonly keepEntries: number;
   /**
    * A peer that receives a snapshot also needs the entries after that snapshot. The leader keeps these entries as long
    * as their total size is at most roughly this many bytes. If they outgrow this limit, the leader compacts them anyway
-   * and sends the peer a newer snapshot. Default 1 GiB.
+   * and sends the peer a newer snapshot. Default: 128 MiB plus four times the size of the snapshot.
    */
   readonly catchUpBytes: number;
 }
 
-export const DEFAULT_SNAPSHOT_POLICY: SnapshotPolicy = Object.freeze({
+/** The defaults that are plain numbers. `snapshots/policy.ts` has the others. */
+export const DEFAULT_SNAPSHOT_POLICY: Omit<SnapshotPolicy, "catchUpBytes"> = Object.freeze({
   entries: 100_000,
   bytes: 64 << 20,
   keepEntries: 10_000,
-  catchUpBytes: 1 << 30,
 });

@@ -75,6 +75,9 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   StorageFreed(draft) {
     draft.isStorageFull = false;
   },
+  StorageMeasured(draft, { logBytes, snapshotBytes, stateBytes }) {
+    draft.storage = Object.freeze({ logBytes, snapshotBytes, stateBytes });
+  },
   StorageStalled(draft) {
     draft.counters.storageStalls += 1;
   },

@@ -1,7 +1,7 @@
 import type { Observable } from "rxjs";
 import { type Configuration, NO_CONFIGURATION, type Versions } from "../core/configuration.js";
 import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../core/entry.js";
-import type { ReplicationState, Role, UnfitReason } from "../core/events.js";
+import type { EventBodies, ReplicationState, Role, UnfitReason } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
 
 /**
@@ -35,6 +35,11 @@ export interface RaftMetrics {
   readonly isOutdated: boolean;
   /** True from `StorageFull` until `StorageFreed`. The node refuses commands meanwhile. */
   readonly isStorageFull: boolean;
+  /**
+   * The sizes of the log, the snapshots and the state. Null unless the node has a data directory. Missing only in
+   * metrics that an older version of rxraft has produced.
+   */
+  readonly storage?: EventBodies["StorageMeasured"] | null;
   /**
    * Why the node is unfit, from `NodeUnfit` until `NodeFit`; null while it is fit. Missing only in metrics that an older
    * version of rxraft has produced.
@@ -193,6 +198,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     electionsPaused: false,
     isOutdated: false,
     isStorageFull: false,
+    storage: null,
     unfitReason: null,
     leadership: null,
     lastLog: ORIGIN,

@@ -254,6 +254,10 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     (e, node) => `${node} refuses commands, because its disk is full (${e.error}); free space or enlarge the volume`,
   ],
   StorageFreed: ["info", (_, node) => `${node} has disk space again`],
+  StorageMeasured: [
+    "debug",
+    (e, node) => `${node} has ${e.logBytes} bytes of log and ${e.snapshotBytes} bytes of snapshots on its disk`,
+  ],
   DataMigrated: [
     "info",
     (e, node) =>

@@ -30,7 +30,7 @@ interface KvServerOptions {
   readonly electionTimeoutMs?: number;
   /** The longest election timeout. Default: twice `electionTimeoutMs`. */
   readonly electionTimeoutMaxMs?: number;
-  /** When to take snapshots, and how much log to keep. Default `DEFAULT_SNAPSHOT_POLICY`. */
+  /** When to take snapshots, and how much log to keep. By default, both follow the size of the state. */
   readonly snapshotPolicy?: Partial<SnapshotPolicy>;
   /**
    * Runs the node in its own thread, where application code can't block it. Default false, because this server runs no

@@ -2,7 +2,13 @@ import { resolve } from "node:path";
 import type { Observable } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../base/errors.js";
-import { type IdentifiedState, migrationOf, type Storage, type StorageIdentity } from "../base/ports.js";
+import {
+  type IdentifiedState,
+  migrationOf,
+  type Storage,
+  type StorageIdentity,
+  type StorageSpace,
+} from "../base/ports.js";
 import type { Entry, LogId, LogIndex } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
@@ -13,6 +19,7 @@ import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
 import { isOutOfSpace } from "./file/shortages.js";
 import { type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
+import { Space } from "./file/space.js";
 
 export interface FileStorageOptions {
   /**
@@ -94,6 +101,7 @@ export class FileStorage implements Storage {
   readonly #aroundWrite: AroundWrite;
   readonly #disk = new Disk();
   readonly full: Observable<string | null> = this.#disk.shortages.full;
+  readonly #space: Space;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
   /**
@@ -110,6 +118,12 @@ export class FileStorage implements Storage {
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
     this.#directory = resolve(options.path);
     this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
+    this.#space = new Space(this.#directory);
+  }
+
+  /** @internal */
+  get space(): StorageSpace {
+    return this.#space;
   }
 
   async open(identity: StorageIdentity): Promise<IdentifiedState> {
@@ -179,7 +193,9 @@ export class FileStorage implements Storage {
     this.#store("saveSnapshot");
     const { shortages } = this.#disk;
     try {
-      const prepared = await prepareSnapshot(this.#directory, meta, chunks, this.#disk.thread("background"));
+      const prepared = await this.#space.whileSaving(chunks, (counted) =>
+        prepareSnapshot(this.#directory, meta, counted, this.#disk.thread("background")),
+      );
       const published = this.#publishing.then(() => this.#publish(prepared, options.replaceLog));
       this.#publishing = published.catch(() => undefined);
       const saved = await published;
@@ -225,6 +241,8 @@ export class FileStorage implements Storage {
       });
       this.#state = { type: "open", store, lock, commits };
       this.#disk.shortages.open();
+      this.#space.follow(store.segments);
+      this.#space.setState(store.snapshot?.bytes ?? 0);
       return commit === null ? state : { ...state, commit };
     } catch (error) {
       this.#state = { type: "closed" };
@@ -287,6 +305,7 @@ export class FileStorage implements Storage {
       throw store.writer.fail(toRaftError("saveSnapshot", error));
     }
     store.snapshot = prepared.meta;
+    this.#space.setState(prepared.meta.bytes);
     if (replaceLog) {
       // The reset empties the log. A crash before the reset is safe: if the log lacks the snapshot's last entry, the
       // next `open` empties the log.

@@ -1,4 +1,5 @@
 import type { Subscription } from "rxjs";
+import type { StorageUsage } from "../base/ports.js";
 import { membersOf, type Versions } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
@@ -13,7 +14,7 @@ export type Instrument = Reading | Histogram;
 interface Named {
   /** The OpenTelemetry name, without the prefix `rxraft.`. `prometheusName` converts it. */
   readonly name: string;
-  /** The unit in UCUM notation: `s` for seconds, or a count such as `{entry}`. Empty for flags, terms and indexes. */
+  /** The unit in UCUM notation: `s` for seconds, `By` for bytes, or a count such as `{entry}`. Empty for flags, terms and indexes. */
   readonly unit: string;
   readonly help: string;
 }
@@ -69,6 +70,9 @@ export const READINGS: readonly Reading[] = [
   gauge("log.applied_index", "", "The last entry that the state machine has applied.", (m) => m.applied.index),
   gauge("log.snapshot_index", "", "The last entry in the latest snapshot.", (m) => m.snapshot.index),
   gauge("log.entries", "{entry}", "Entries that the log keeps.", (m) => m.lastLog.index - m.compacted.index),
+  size("log.size", "The files of the log.", "logBytes"),
+  size("snapshot.size", "The latest snapshot, and a new one while it is saved.", "snapshotBytes"),
+  size("state.size", "The encoded state, as of the latest snapshot.", "stateBytes"),
   gauge("proposals.pending", "{proposal}", "Accepted proposals without a result yet.", (m) => m.pendingProposals),
   gaugeBy("peer", "peer.unreachable", "", "1 if the connection to the peer has failed.", (m) =>
     membersOf(m.membership.effective)
@@ -167,7 +171,8 @@ export function recordDurations(
 
 /** The instrument's name by the conventions of Prometheus. */
 export function prometheusName({ name, unit, type }: Instrument): string {
-  return `rxraft_${name.replaceAll(".", "_")}${unit === "s" ? "_seconds" : ""}${type === "counter" ? "_total" : ""}`;
+  const suffix = { s: "_seconds", By: "_bytes" }[unit] ?? "";
+  return `rxraft_${name.replaceAll(".", "_")}${suffix}${type === "counter" ? "_total" : ""}`;
 }
 
 /** Returns the Prometheus labels and the current value for each series of a gauge or counter. */
@@ -180,6 +185,11 @@ export function prometheusSeries({ label, read }: Reading, node: MeasuredNode): 
 
 function gauge(name: string, unit: string, help: string, read: (metrics: RaftMetrics) => number | boolean): Reading {
   return { type: "gauge", name, unit, help, read: (metrics) => [[Number(read(metrics))]] };
+}
+
+/** A gauge without a value, unless the node has a data directory. */
+function size(name: string, help: string, field: keyof StorageUsage): Reading {
+  return { type: "gauge", name, unit: "By", help, read: ({ storage }) => (storage ? [[storage[field]]] : []) };
 }
 
 function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {

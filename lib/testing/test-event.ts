@@ -151,6 +151,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   StorageFull: { error: "ENOSPC" },
   NodeUnfit: { reason: "storageStalled" },
   NodeFit: {},
+  StorageMeasured: { logBytes: 262_144, snapshotBytes: 0, stateBytes: 0 },
   StorageFreed: {},
   DataMigrated: { fromFormat: 2, entries: 9, keptIn: "data/a/before-migration" },
   VersionsChanged: { agreed: { machine: 1, format: 1 }, heldBackBy: ["c"] },

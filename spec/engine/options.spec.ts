@@ -55,7 +55,7 @@ describe("resolveOptions", () => {
         drainTimeoutMs: 2_000,
         stallThresholdMs: 100,
       }),
-      snapshotPolicy: { entries: 100_000, bytes: 64 << 20, keepEntries: 10_000, catchUpBytes: 1 << 30 },
+      snapshotPolicy: {},
     });
   });
 
@@ -77,14 +77,8 @@ describe("resolveOptions", () => {
     ]);
   });
 
-  test("a partial snapshot policy is completed with the defaults, and null switches it off", () => {
-    expect(resolve({ snapshotPolicy: { entries: 5 } }).snapshotPolicy).toEqual({
-      entries: 5,
-      bytes: 64 << 20,
-      keepEntries: 10_000,
-      catchUpBytes: 1 << 30,
-    });
-    expect(resolve({ snapshotPolicy: { keepEntries: undefined as never } }).snapshotPolicy?.keepEntries).toBe(10_000);
+  test("a partial snapshot policy stays partial, because its defaults follow the state, and null switches it off", () => {
+    expect(resolve({ snapshotPolicy: { entries: 5 } }).snapshotPolicy).toEqual({ entries: 5 });
     expect(resolve({ snapshotPolicy: null }).snapshotPolicy).toBeNull();
   });
 

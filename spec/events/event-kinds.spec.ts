@@ -2,8 +2,8 @@ import type { EventType, RaftEvent } from "../../lib/core/events.js";
 import { EVENT_SCENARIOS, type EventScenario } from "../support/event-scenarios.js";
 import { EVENT_TYPES } from "../support/events.js";
 
-/** Needs files and real time, so spec/migration/directories.spec.ts checks it. */
-type OnFiles = "DataMigrated";
+/** These need files, so spec/migration/directories.spec.ts and spec/node/disk-use.spec.ts check them. */
+type OnFiles = "DataMigrated" | "StorageMeasured";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
 const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles>, EventScenario>> = {

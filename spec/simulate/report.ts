@@ -117,7 +117,14 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
-        !["ApplyingStopped", "DataMigrated", "StorageFull", "StorageFreed", "TracedProposalAnswered"].includes(type),
+        ![
+          "ApplyingStopped",
+          "DataMigrated",
+          "StorageFull",
+          "StorageFreed",
+          "StorageMeasured",
+          "TracedProposalAnswered",
+        ].includes(type),
     ).map((type) => ({
       family: "events" as const,
       name: type,

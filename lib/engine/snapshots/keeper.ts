@@ -5,6 +5,7 @@ import type { SnapshotMeta } from "../../core/messages.js";
 import type { Applier } from "../applier.js";
 import { checkStorage, type NodeContext } from "../context.js";
 import type { SnapshotPolicy } from "../options.js";
+import { Policy } from "./policy.js";
 
 /** The polling interval while a snapshot waits for the state machine or the disk. */
 const RETRY_MS = 1;
@@ -24,14 +25,8 @@ export class SnapshotKeeper {
   outdated: OutdatedError | null = null;
   /** The last entry that the state machine has applied. */
   private applied: LogId;
-  /** The number and the size of the entries that were applied since the last snapshot began. */
-  private entries = 0;
-  private bytes = 0;
-  /**
-   * For each snapshot: its last index, and the size of the entries that were applied since the snapshot before it.
-   * `compactionIndex` uses these sizes to estimate how much log a lagging peer still needs.
-   */
-  private spans: { readonly through: LogIndex; readonly bytes: number }[] = [];
+  /** Null if only `takeSnapshot()` takes snapshots. */
+  private readonly policy: Policy | null;
   /** Starts the requested snapshot. Set only while a snapshot is waiting to start. */
   private begin: (() => void) | null = null;
   private taking: Promise<SnapshotMeta> | null = null;
@@ -41,13 +36,13 @@ export class SnapshotKeeper {
   /** Rejects the promise of the current snapshot. */
   private giveUp: () => void = () => undefined;
 
-  /** @param policy null if only `takeSnapshot()` takes snapshots. */
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop" | "stateMachine" | "storage">,
     private readonly applier: Pick<Applier, "isIdle">,
-    private readonly policy: SnapshotPolicy | null,
+    policy: Partial<SnapshotPolicy> | null,
   ) {
     this.applied = node.core.snapshot?.last ?? { index: 0, term: 0 };
+    this.policy = policy === null ? null : new Policy(policy, node.core, node.storage.space);
   }
 
   /**
@@ -64,12 +59,10 @@ export class SnapshotKeeper {
     const last = entries[entries.length - 1];
     if (last === undefined) return;
     this.applied = { index: last.index, term: last.term };
-    this.entries += entries.length;
-    this.bytes += entriesBytes(entries);
-    const { policy } = this;
-    const isDue = policy !== null && (this.entries >= policy.entries || this.bytes >= policy.bytes);
+    this.policy?.noteApplied(last.index, entriesBytes(entries));
     // An error needs no handling here, because a `SnapshotFailed` event reports it.
-    if (isDue && this.taking === null && this.isTakeable) this.take("policy").catch(() => undefined);
+    if (this.taking === null && this.policy?.isDue === true && this.isTakeable)
+      this.take("policy").catch(() => undefined);
     // Start a waiting snapshot now. Under steady load, an asynchronous state machine is idle only at this moment,
     // between two batches, so the polling in `beginWhenIdle` would never find it idle.
     if (this.isTakeable) this.begin?.();
@@ -77,16 +70,16 @@ export class SnapshotKeeper {
 
   /** Records that the entries through `last`, of this size, were applied before the engine began. */
   noteReplayed(last: LogId, bytes: number): void {
-    this.entries = last.index - this.applied.index;
-    this.bytes = bytes;
     this.applied = last;
+    this.policy?.noteApplied(last.index, bytes);
+    const through = this.policy?.leftoverIndex(this.node.core.snapshot?.last.index ?? 0) ?? null;
+    if (through !== null) this.node.loop.enqueue({ type: "compact", through });
   }
 
   /** Records that the state machine was restored from a snapshot whose last entry is `last`. */
   noteRestored(last: LogId): void {
     this.applied = { index: last.index, term: last.term };
-    this.entries = 0;
-    this.bytes = 0;
+    this.policy?.noteRestored(last.index);
   }
 
   /** Called when the node ends. Rejects the promise of any snapshot in progress. */
@@ -154,10 +147,7 @@ export class SnapshotKeeper {
     if (core.snapshot?.last.index === last.index) return core.snapshot;
     const startedAt = clock.now();
     const { index, configuration } = core.committedMembership;
-    this.spans = this.spans.filter(({ through }) => through > core.compactedIndex);
-    if (policy !== null) this.spans.push({ through: last.index, bytes: this.bytes });
-    this.entries = 0;
-    this.bytes = 0;
+    policy?.noteBegun();
     loop.report({ type: "SnapshotStarted", term: core.term, trigger, last });
     let chunks: AsyncGenerator<Uint8Array, void> | undefined;
     try {
@@ -168,7 +158,8 @@ export class SnapshotKeeper {
       // tells the core about that snapshot.
       if (saved.last.index !== last.index) return saved;
       loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms: clock.now() - startedAt });
-      if (policy !== null) loop.enqueue({ type: "compact", through: this.compactionIndex(last.index, policy) });
+      policy?.noteSaved();
+      if (policy !== null) loop.enqueue({ type: "compact", through: policy.compactionIndex(last.index) });
       return saved;
     } catch (error) {
       // Close the stream, because storage may have failed before it read a chunk. If the state machine runs in another
@@ -191,16 +182,5 @@ export class SnapshotKeeper {
   private async *untilDurable(chunks: AsyncIterable<Uint8Array>, index: LogIndex): AsyncGenerator<Uint8Array> {
     yield* chunks;
     while (this.node.core.persistedIndex < index) await this.pause();
-  }
-
-  /**
-   * Returns the index through which to compact the log after a snapshot at `last`. Keeps `keepEntries` entries. Also
-   * keeps the entries that peers still need to catch up from an earlier snapshot, if these entries fit in
-   * `catchUpBytes`.
-   */
-  private compactionIndex(last: LogIndex, { keepEntries, catchUpBytes }: SnapshotPolicy): LogIndex {
-    const { catchUpIndex } = this.node.core;
-    const neededBytes = this.spans.reduce((sum, { through, bytes }) => sum + (through > catchUpIndex ? bytes : 0), 0);
-    return Math.min(Math.max(0, last - keepEntries), neededBytes <= catchUpBytes ? catchUpIndex : Infinity);
   }
 }

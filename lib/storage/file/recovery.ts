@@ -192,9 +192,11 @@ async function openLog(
   const files = disk.thread("log");
   const [oldest = 1] = numbers;
   const log = new LogScan();
+  const lengths = new Map<number, number>();
   for (const [i, number] of numbers.entries()) {
     if (number !== oldest + i) throw segmentIsMissing(directory, oldest + i);
     const { header, bytes } = await readSegment(directory, number, files);
+    lengths.set(number, header.length);
     await log.add(bytes, header, join(directory, segmentName(number)));
   }
   const { end, extents, state, latest, lastWrite, ahead, endsWithEntries } = log;
@@ -211,7 +213,7 @@ async function openLog(
   return {
     segments: new Segments(
       directory,
-      { oldest, active, ahead, latest, position: end.position, sequence, extents, endsWithEntries },
+      { oldest, active, lengths, ahead, latest, position: end.position, sequence, extents, endsWithEntries },
       disk,
     ),
     state,

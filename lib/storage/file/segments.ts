@@ -1,4 +1,5 @@
 import { join } from "node:path";
+import { BehaviorSubject, type Observable } from "rxjs";
 import { StorageError } from "../../base/errors.js";
 import type { LogIndex } from "../../core/entry.js";
 import { doAll, syncDirectory } from "./directory.js";
@@ -33,6 +34,8 @@ interface LogEnd {
   /** Number of the oldest segment. */
   readonly oldest: number;
   readonly active: Segment;
+  /** The length of each segment by its number, in ascending order. */
+  readonly lengths: ReadonlyMap<number, number>;
   /** The next segment, if an earlier run has created it. */
   readonly ahead?: SegmentHeader | null;
   /** Number of the segment that holds the last record; null when there is no record. */
@@ -64,6 +67,11 @@ interface LogEnd {
 export class Segments {
   /** Maps the index of each entry to its place in the segments. */
   readonly extents: Extents;
+  readonly #fileBytes = new BehaviorSubject(0);
+  /** The total length of the segments. A new subscriber gets the current value. */
+  readonly fileBytes: Observable<number> = this.#fileBytes.asObservable();
+  /** The bytes that each segment would occupy if all were one file, by the segment's number. */
+  readonly #ranges = new Map<number, { readonly start: number; readonly length: number }>();
   #oldest: number;
   #active: Segment;
   #latest: number | null;
@@ -84,7 +92,7 @@ export class Segments {
 
   constructor(
     private readonly directory: string,
-    { oldest, active, ahead = null, latest, position, sequence, extents, endsWithEntries = false }: LogEnd,
+    { oldest, active, lengths, ahead = null, latest, position, sequence, extents, endsWithEntries = false }: LogEnd,
     private readonly disk: Disk,
   ) {
     this.#oldest = oldest;
@@ -94,6 +102,7 @@ export class Segments {
     this.#sequence = sequence;
     this.#needsClosingRecord = endsWithEntries;
     this.extents = extents;
+    for (const [number, length] of lengths) this.#noteFile(number, length);
     if (ahead !== null) this.#next = Segment.open(directory, ahead, disk.thread("log"));
     this.#next?.catch(() => undefined); // the append that needs the segment gets the error
   }
@@ -102,7 +111,14 @@ export class Segments {
   static async create(directory: string, disk: Disk): Promise<Segments> {
     const active = await Segment.create(directory, 1, MIN_SEGMENT_BYTES, disk.thread("log"));
     const end = { oldest: 1, active, latest: null, position: SECTOR_BYTES, sequence: 0, extents: new Extents() };
-    return new Segments(directory, end, disk);
+    return new Segments(directory, { ...end, lengths: new Map([[1, active.length]]) }, disk);
+  }
+
+  /** The distance from the extent that holds the entry after `index` to the end of the log, in bytes. */
+  bytesAfter(index: LogIndex): number {
+    const extent = this.extents.get(this.extents.positionOf(index + 1));
+    if (extent === undefined) return 0;
+    return this.#startOf(this.#active.number) + this.#position - this.#startOf(extent.segment) - extent.offset;
   }
 
   /**
@@ -215,8 +231,21 @@ export class Segments {
           { cause: error },
         );
       }
-      this.#oldest++;
+      this.#noteFile(this.#oldest++, null);
     }
+  }
+
+  /** @param length null if the segment was removed. */
+  #noteFile(number: number, length: number | null): void {
+    const previous = this.#ranges.get(number - 1);
+    const growth = (length ?? 0) - (this.#ranges.get(number)?.length ?? 0);
+    if (length === null) this.#ranges.delete(number);
+    else this.#ranges.set(number, { start: previous === undefined ? 0 : previous.start + previous.length, length });
+    this.#fileBytes.next(this.#fileBytes.value + growth);
+  }
+
+  #startOf(segment: number): number {
+    return this.#ranges.get(segment)?.start ?? 0;
   }
 
   /**
@@ -271,6 +300,7 @@ export class Segments {
   async #createNext(length: number, files: Files): Promise<Segment> {
     const { directory, disk } = this;
     const segment = await Segment.create(directory, this.#active.number + 1, length, files, disk.thread("log"));
+    this.#noteFile(segment.number, length);
     disk.shortages.noteSpace("nextSegment");
     return segment;
   }

@@ -71,6 +71,7 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   StorageFull: { isStorageFull: true },
   NodeUnfit: { unfitReason: "storageStalled" },
   NodeFit: { unfitReason: null },
+  StorageMeasured: { storage: { logBytes: 262_144, snapshotBytes: 0, stateBytes: 0 } },
   StorageFreed: { isStorageFull: false },
   VersionsChanged: {
     versions: { own: { machine: 0, format: 0 }, agreed: { machine: 1, format: 1 }, heldBackBy: ["c"] },
