@@ -224,6 +224,11 @@ export interface RecoveredState {
   readonly commit?: StoredCommit;
   /** Describes the incomplete write that `open` has dropped, if there was one. The node publishes it as a warning. */
   readonly discarded?: string;
+  /**
+   * The damage that `open` has repaired, if there was any. The node publishes it.
+   * @internal
+   */
+  readonly repaired?: EventBodies["DataRepaired"];
 }
 
 /** The arguments of `Storage.saveCommit`. */
@@ -261,7 +266,7 @@ export interface StorageSpace {
  *   all earlier writes survive.
  * - After an `append` has failed, every later call except `close` rejects with `StorageError`, too.
  * - The store verifies a checksum for every record that it reads. If the checksum does not match, the call rejects with
- *   `CorruptLogError`. The store never skips a damaged record.
+ *   `CorruptLogError`. The store never skips a damaged record, unless the snapshot or the log replaces it.
  * - No call blocks the thread for longer than a few milliseconds.
  */
 export interface Storage {
@@ -310,9 +315,10 @@ export interface Storage {
   /**
    * Deletes the entries up to and including `through`. May delete them in steps: after a crash, some of these entries
    * may still exist.
+   * @param term the term of that entry, if the caller knows it. The store then need not read an entry that may be damaged.
    * @throws {StorageError} if no durable snapshot covers these entries.
    */
-  compact(through: LogIndex): Promise<void>;
+  compact(through: LogIndex, term?: Term): Promise<void>;
 
   /**
    * Saves a snapshot. When the promise resolves, the snapshot is durable and `readSnapshot` returns it. If `chunks`

@@ -291,7 +291,7 @@ export interface EventBodies {
 
   // — Snapshots —
   /** This node has begun a snapshot of its state, up to the entry `last`. */
-  SnapshotStarted: { readonly trigger: "policy" | "manual"; readonly last: LogId };
+  SnapshotStarted: { readonly trigger: "policy" | "manual" | "repair"; readonly last: LogId };
   /** This node could not save a snapshot, either its own or the leader's. The previous snapshot remains the latest. */
   SnapshotFailed: { readonly error: string };
   /** A snapshot up to the entry `last` is on disk. */
@@ -419,6 +419,15 @@ export interface EventBodies {
   };
   /** Stored or received data is damaged. `action` says what the node has done about it. */
   CorruptionDetected: { readonly where: string; readonly action: "refusedToStart" | "stopped" | "discarded" };
+  /** The node has found damage on its disk, and has replaced the damaged part with its own good copy. No data is lost. */
+  DataRepaired: {
+    /** A damaged log is deleted up to the snapshot's last entry. */
+    readonly damaged: "log" | "snapshot";
+    /** The damaged entry, or the last entry of the damaged snapshot; null if that is unknown. */
+    readonly index: LogIndex | null;
+    /** The good copy. */
+    readonly from: "memory" | "snapshot" | "log";
+  };
   /**
    * The transport lost its connection to a member, or could not make one. Not reported again before `PeerRecovered`,
    * unless the member is removed and added again.

@@ -1,4 +1,4 @@
-import type { CallSignal, ExportedSnapshot } from "../base/ports.js";
+import type { CallSignal } from "../base/ports.js";
 import type { Term } from "../core/entry.js";
 import type { CampaignInput, CompactInput, PauseElectionsInput, StepDownInput } from "../core/turn.js";
 import type { AppliedLog } from "../events/committed.js";
@@ -9,6 +9,7 @@ import type { FoundRequest } from "./calls/found-calls.js";
 import type { Proposal } from "./calls/proposals.js";
 import type { PendingRead } from "./calls/reads.js";
 import type { UpgradeRequest } from "./calls/upgrades.js";
+import type { ExportStep } from "./snapshots/exports.js";
 
 /**
  * Runs the engine for a node: in this thread (`LocalBackend`), or in another (`lib/isolate`). The node has checked
@@ -32,15 +33,19 @@ export interface Backend {
   tell(order: Order): void;
 
   readonly log: AppliedLog;
-  /** Opens the latest snapshot; null if there is none. */
-  readSnapshot(): Promise<ExportedSnapshot | null>;
   /** See `RaftNode.stalenessMs`. */
   readonly stalenessMs: number;
   /** When the lease of `term` ends, in monotonic ms, as of now; -Infinity if this node holds no such lease. */
   leaseDeadline(term: Term): number;
 }
 
-export type BackendRequest = AdminRequest | FoundRequest | UpgradeRequest | { readonly type: "snapshot" };
+export type BackendRequest = AdminRequest | FoundRequest | UpgradeRequest | SnapshotRequest;
+
+/** Takes a snapshot or, with `step`, a step of an export. */
+interface SnapshotRequest {
+  readonly type: "snapshot";
+  readonly step?: ExportStep;
+}
 
 /** An input of the core that has no answer. */
 export type Order = StepDownInput | CampaignInput | PauseElectionsInput | CompactInput;

@@ -1,6 +1,6 @@
 import { type Observable, Subject, Subscription } from "rxjs";
-import { OutdatedError, StorageError } from "../base/errors.js";
-import type { Inbound, Transport } from "../base/ports.js";
+import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
+import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
 import type { Entry, LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
@@ -18,8 +18,10 @@ import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
 import type { NodeContext } from "./context.js";
 import type { ResolvedOptions } from "./options.js";
 import type { Replay } from "./replay.js";
+import { SnapshotExports } from "./snapshots/exports.js";
 import { SnapshotKeeper } from "./snapshots/keeper.js";
 import { SnapshotReceiver } from "./snapshots/receiver.js";
+import { Repairs } from "./snapshots/repairs.js";
 import { SnapshotSender } from "./snapshots/sender.js";
 import { TurnLoop, type TurnObserver } from "./turn-loop.js";
 
@@ -64,7 +66,8 @@ export class Engine {
   readonly admin: AdminCalls;
   readonly upgrades: Upgrades;
   readonly foundCalls: FoundCalls;
-  readonly snapshots: SnapshotKeeper;
+  readonly repairs: Repairs;
+  readonly exports: SnapshotExports;
   /**
    * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
    * changes, because each of these may end pending calls. Timeouts and aborts go to `calls.interrupted` instead. Also
@@ -78,6 +81,7 @@ export class Engine {
   private readonly loop: TurnLoop;
   private readonly applier: Applier;
   private readonly writes: WriteWatch;
+  private readonly snapshots: SnapshotKeeper;
   private readonly sender: SnapshotSender;
   private readonly receiver: SnapshotReceiver;
   private readonly subscriptions = new Subscription();
@@ -136,16 +140,17 @@ export class Engine {
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
     this.applier = new Applier(node, resolved.core.maxApplyBytes, (range, applyMs) => this.onApplied(range, applyMs));
     this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
-    this.sender = new SnapshotSender(node, resolved.core.electionTimeoutMaxMs);
+    this.repairs = new Repairs(node, this.snapshots);
+    this.exports = new SnapshotExports(node, this.snapshots, this.repairs);
+    this.sender = new SnapshotSender(node, this.repairs, resolved.core.electionTimeoutMaxMs);
     this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots);
   }
 
   /**
    * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
-   * @param discarded see `RecoveredState.discarded`.
    */
-  begin({ applied, bytes, outdated }: Replay, discarded: string | undefined): void {
+  begin({ applied, bytes, outdated, damage }: Replay, { discarded, repaired }: RecoveredState): void {
     const { core, founders, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
@@ -165,7 +170,8 @@ export class Engine {
         report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
       ),
     );
-    this.subscriptions.add(storage.full?.subscribe((error) => this.enqueue({ type: "storageSpace", error })));
+    this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
+    this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
     this.subscriptions.add(
       storage.space?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),
     );
@@ -180,11 +186,14 @@ export class Engine {
       });
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
     }
-    this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
+    this.snapshots.dropLeftoverLog();
     if (discarded !== undefined)
       report({ type: "CorruptionDetected", term: core.term, where: discarded, action: "discarded" });
+    if (repaired !== undefined) report({ type: "DataRepaired", term: core.term, ...repaired });
     if (outdated !== null) this.stopApplying(outdated);
     this.loop.run();
+    if (damage !== null)
+      this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
   }
 
   /** Queues an input such as `stepDown`. The core gets it after all earlier proposals, and before all later ones. */
@@ -223,7 +232,13 @@ export class Engine {
       );
     // A state machine in another thread may have applied `from` before the core knows it.
     const to = Math.max(from, core.appliedIndex);
-    return core.entries(from, to, maxBytes) ?? readEntries(storage, from, to, maxBytes);
+    try {
+      return core.entries(from, to, maxBytes) ?? (await readEntries(storage, from, to, maxBytes));
+    } catch (error) {
+      // The caller gets the error either way, because no repair brings the entries back.
+      if (error instanceof CorruptLogError) this.repairs.repairLog(error, from).catch(() => undefined);
+      throw error;
+    }
   }
 
   /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */
@@ -312,28 +327,35 @@ export class Engine {
     );
   }
 
+  private handleSpace(error: string | null): void {
+    this.enqueue({ type: "storageSpace", error });
+    if (error !== null) this.snapshots.freeSpace().catch(() => undefined); // `SnapshotFailed` reports the error
+  }
+
   /** Reads old entries from storage, because the leader must send them to a peer that is behind. */
   private readLog({ peer, from, to, maxBytes }: LogRead): void {
     const { core, storage } = this.options;
     readEntries(storage, from, to, maxBytes).then(
       (entries) => this.loop.enqueue({ type: "entriesRead", peer, entries }),
       (error: unknown) => {
-        // If the log was compacted during the read, an empty result tells the core to send a snapshot instead.
-        if (from <= core.compactedIndex) this.loop.enqueue({ type: "entriesRead", peer, entries: [] });
-        else this.fail("read", error);
+        // If the log is compacted by now, an empty result tells the core to send a snapshot instead.
+        const sendSnapshot = (): void => this.loop.enqueue({ type: "entriesRead", peer, entries: [] });
+        const fail = (): void => this.fail("read", error);
+        if (from <= core.compactedIndex) sendSnapshot();
+        else if (error instanceof CorruptLogError) this.repairs.repairLog(error, from).then(sendSnapshot, fail);
+        else fail();
       },
     );
   }
 
   private transferSnapshots(output: TurnOutput, now: number): void {
-    const { core, storage } = this.options;
+    const { core } = this.options;
     if (!core.isLeader) this.sender.cancelAll();
     for (const { peer } of output.snapshotSends) this.sender.send(peer);
     for (const chunk of output.snapshotChunks) this.receiver.handleChunk(chunk);
     this.receiver.afterTurn();
     this.calls.setInstalling(now - this.receiver.startedAt > PATIENCE_MS);
-    if (output.compactThrough !== null)
-      storage.compact(output.compactThrough).catch((error: unknown) => this.fail("compact", error));
+    if (output.compactThrough !== null) this.snapshots.noteCompacted(output.compactThrough);
   }
 
   private onApplied(range: AppliedRange, applyMs: number): void {

@@ -1,5 +1,5 @@
 import { CorruptLogError, FatalError, messageOf, StoppedError } from "../base/errors.js";
-import { type CallSignal, type Clock, type ExportedSnapshot, withMigration } from "../base/ports.js";
+import { type CallSignal, type Clock, withMigration } from "../base/ports.js";
 import type { Configuration } from "../core/configuration.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
@@ -65,7 +65,7 @@ export class LocalBackend implements Backend {
         publish: (turn) => this.sink.publish(turn),
         onFault: (operation, error) => this.fail(operation, error),
       });
-      this.engine.begin(replay, state.discarded);
+      this.engine.begin(replay, state);
     } catch (error) {
       this.fail("start", error);
       await this.failing;
@@ -107,9 +107,9 @@ export class LocalBackend implements Backend {
   }
 
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown> {
-    const { admin, foundCalls, snapshots, upgrades } = this.running();
+    const { admin, exports, foundCalls, repairs, upgrades } = this.running();
     if (request.type === "found") return foundCalls.found(request.timeoutMs, signal);
-    if (request.type === "snapshot") return snapshots.take("manual");
+    if (request.type === "snapshot") return request.step ? exports.take(request.step) : repairs.takeIntact();
     if (request.type === "upgrade") return upgrades.agreeOn(request, signal);
     if (request.type === "transfer") return admin.transferLeadership(request.to, request.timeoutMs, signal);
     return admin.changeMembership(request.change, request, signal);
@@ -122,10 +122,6 @@ export class LocalBackend implements Backend {
   /** After the node has stopped, only entries in memory can be read. */
   get log(): AppliedLog {
     return this.engine ?? this.running();
-  }
-
-  readSnapshot(): Promise<ExportedSnapshot | null> {
-    return this.parts.storage.readSnapshot();
   }
 
   get stalenessMs(): number {

@@ -1,6 +1,7 @@
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import { CorruptLogError, OutdatedError } from "../base/errors.js";
 import type { RecoveredState } from "../base/ports.js";
+import { findSnapshotDamage } from "../base/snapshot-damage.js";
 import { holdsEntry } from "../base/stored-commit.js";
 import { entriesBytes, type Entry, type LogIndex } from "../core/entry.js";
 import { dueJump } from "../core/index-jump.js";
@@ -22,6 +23,9 @@ export class Replay {
   /** Null unless the snapshot or an entry needs a newer version of the state machine. */
   outdated: OutdatedError | null = null;
 
+  /** Null unless the snapshot is damaged, and the log has taken its place. */
+  damage: CorruptLogError | null = null;
+
   private isInterrupted = false;
   private endApplying = (): void => undefined;
 
@@ -32,19 +36,18 @@ export class Replay {
 
   /** @throws {CorruptLogError} if the log lacks the stored commit. Also throws the errors of storage and machine. */
   async run(state: RecoveredState): Promise<Recall> {
-    const { clock, stateMachine, storage } = this.node;
+    const { stateMachine, storage } = this.node;
     requireCommittedEntry(state);
     this.applied = Math.max(state.snapshot?.last.index ?? 0, state.compacted.index);
     const known = dueJump(state) === null ? state.commit?.last : state.lastLog;
     this.committed = Math.max(this.applied, known?.index ?? 0);
     await stateMachine.reset();
-    const snapshot = state.snapshot === null ? null : await storage.readSnapshot();
-    if (snapshot !== null)
-      this.outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES));
+    if (state.snapshot !== null) await this.restore(state);
     if (this.outdated === null && this.applied < this.committed) {
       if (!this.isInterrupted) await this.applyLog();
       if (this.isInterrupted) return "interrupted";
     }
+    if (this.damage !== null && this.outdated !== null) throw this.damage;
     // Entry 1 is the first configuration, which leaves the state as it is.
     const goesOn = state.lastLog.index > Math.max(1, this.committed);
     return goesOn && storage.saveCommit !== undefined && state.commit?.isFinal !== true ? "uncertain" : "complete";
@@ -72,6 +75,22 @@ export class Replay {
   interrupt(): void {
     this.isInterrupted = true;
     this.endApplying();
+  }
+
+  /** Restores the snapshot. If it is damaged and the log is still whole, goes back to the beginning of the log. */
+  private async restore({ compacted }: RecoveredState): Promise<void> {
+    const { clock, stateMachine, storage } = this.node;
+    try {
+      const snapshot = await storage.readSnapshot();
+      if (snapshot !== null)
+        this.outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES));
+    } catch (error) {
+      // The state machine may have wrapped the error of storage, so ask storage itself.
+      if (compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
+      if (this.damage === null) throw error;
+      this.applied = 0;
+      await stateMachine.reset();
+    }
   }
 
   private applyLog(): Promise<void> {

@@ -83,6 +83,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   },
   /** If the corruption makes the node fail, `FatalErrorRaised` follows and changes the metrics. */
   CorruptionDetected: changesNothing,
+  DataRepaired: changesNothing,
 
   MembershipAppended(draft, event) {
     draft.membership = deepFrozen({ ...draft.membership, effective: event.configuration, effectiveIndex: event.index });

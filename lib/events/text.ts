@@ -274,6 +274,11 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     (e) => (e.action === "discarded" ? "warn" : "error"),
     (e, node) => `${node} found damaged data and ${CORRUPTION_ACTIONS[e.action]}: ${e.where}`,
   ],
+  DataRepaired: [
+    "warn",
+    (e, node) =>
+      `${node} found damage in its ${e.damaged}${e.index === null ? "" : ` at entry ${e.index}`}, and repaired it from its ${e.from}; no data is lost, but check the disk`,
+  ],
   PeerUnreachable: [(e) => warnIf(!e.atStart), (e, node) => `${node} can't reach ${e.peer}: ${e.error}`],
   PeerRecovered: ["info", (e) => `${e.peer} is reachable again`],
   MessageRejected: [
@@ -353,6 +358,7 @@ const REASONS = {
   compacted: "the entries are compacted",
   logMismatch: "they don't continue its log",
   manual: "it was asked to",
+  repair: "its disk has damaged data",
   membership: "the members have changed",
   notLeader: "it is not the leader",
   otherLeader: "another node has won",

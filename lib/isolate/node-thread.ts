@@ -5,7 +5,6 @@ import { type NodeOptions, resolveOptions } from "../engine/options.js";
 import type { FrontOptions } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { FileStorage } from "../storage/file.js";
-import { SnapshotReaders } from "../storage/file/snapshots.js";
 import { TcpTransport } from "../transport/tcp.js";
 import { type Pem, readTls, type TlsOptions, type TlsSource } from "../transport/tcp/tls.js";
 import { type BacklogBounds, backlogBounds, type WorkerSetup } from "./messages.js";
@@ -71,8 +70,6 @@ function startWorker(setup: Omit<WorkerData, "tls">, source: TlsSource | undefin
   let isTerminated = false;
   let crash: Error | null = null;
   worker.on("error", (error) => (crash = error));
-  // This thread reads the snapshot file itself. That is safe, because the node never modifies such a file in place.
-  const snapshots = new SnapshotReaders();
   return {
     port: worker,
     exited: new Promise((resolve) =>
@@ -82,8 +79,6 @@ function startWorker(setup: Omit<WorkerData, "tls">, source: TlsSource | undefin
         ),
       ),
     ),
-    readSnapshot: () => snapshots.open(setup.dataDir),
-    closeSnapshots: () => snapshots.close(),
     terminate() {
       isTerminated = true;
       void worker.terminate();

@@ -1,6 +1,6 @@
 import { PendingCall } from "../base/call.js";
 import { EncodingError, FatalError, OverloadedError, StoppedError, textOf } from "../base/errors.js";
-import { type CallSignal, type Clock, type ExportedSnapshot, isPromise } from "../base/ports.js";
+import { type CallSignal, type Clock, isPromise } from "../base/ports.js";
 import type { Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import type { Backend, BackendRequest, Order } from "../engine/backend.js";
@@ -32,9 +32,6 @@ export interface NodeThread {
   /** Resolves when the thread has ended, with the error that ended it; with null if `terminate` did. */
   readonly exited: Promise<Error | null>;
   terminate(): void;
-  /** Opens the latest snapshot from the application's thread; null if there is none. */
-  readSnapshot(): Promise<ExportedSnapshot | null>;
-  closeSnapshots(): Promise<void>;
 }
 
 export interface ThreadParts {
@@ -164,7 +161,6 @@ class ThreadBackend implements Backend {
       this.release(null);
     }
     const error = (await this.closed.promise) ?? this.silence;
-    await this.thread?.closeSnapshots();
     await this.turns.pace.whenIdle();
     if (error !== null) throw error;
   }
@@ -199,10 +195,6 @@ class ThreadBackend implements Backend {
 
   tell(order: Order): void {
     this.post({ type: "tell", order });
-  }
-
-  async readSnapshot(): Promise<ExportedSnapshot | null> {
-    return (await this.thread?.readSnapshot()) ?? null;
   }
 
   get stalenessMs(): number {

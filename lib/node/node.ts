@@ -9,7 +9,7 @@ import {
 } from "../base/call.js";
 import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
-import { ConfigError, StoppedError, StorageError } from "../base/errors.js";
+import { ConfigError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
 import {
   type Clock,
@@ -31,6 +31,7 @@ import { checkCommandSize } from "../engine/calls/proposals.js";
 import { NO_QUERY, READ_OPTIONS, readTimeoutOf } from "../engine/calls/reads.js";
 import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
+import { openExport } from "../engine/snapshots/exports.js";
 import { committedEntries } from "../events/committed.js";
 import { guarded } from "../events/guard.js";
 import { attachInternals, type Restart } from "../events/internals.js";
@@ -237,23 +238,19 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   }
 
   async takeSnapshot(options: CallOptions = {}): Promise<SnapshotMeta> {
-    return this.snapshotWithin(limitsOf("takeSnapshot", options, SNAPSHOT_TIMEOUT_MS, this.clock));
+    const limits = limitsOf("takeSnapshot", options, SNAPSHOT_TIMEOUT_MS, this.clock);
+    const taking = this.running().ask({ type: "snapshot" }, undefined) as Promise<SnapshotMeta>;
+    return within(taking, limits, this.clock, slowSnapshot);
   }
 
   async exportSnapshot(options: ReadOptions = {}): Promise<ExportedSnapshot> {
     const limits = limitsOf("exportSnapshot", options, SNAPSHOT_TIMEOUT_MS, this.clock, READ_OPTIONS);
     await this.read(NO_QUERY as Q, options);
-    // If a snapshot began before the read and is still being taken, the first call returns that old snapshot. The second
-    // call always returns a snapshot that is new enough.
-    await this.snapshotWithin(limits);
-    await this.snapshotWithin(limits);
-    const opening = this.backend.readSnapshot();
-    const snapshot = await within(opening, limits, this.clock, slowSnapshot).catch((error: unknown) => {
-      opening.then((late) => late && closeChunks(late.chunks)).catch(() => undefined); // the caller has its error
+    const opening = openExport(async (step) => this.running().ask({ type: "snapshot", step }, undefined));
+    return within(opening, limits, this.clock, slowSnapshot).catch((error: unknown) => {
+      opening.then((late) => closeChunks(late.chunks)).catch(() => undefined); // the caller has its error
       throw error;
     });
-    if (snapshot === null) throw new StorageError("exportSnapshot", "storage saved a snapshot and now has none");
-    return snapshot;
   }
 
   compactLog(through: LogIndex): void {
@@ -296,11 +293,6 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   private agreeOn(needed: Versions, { operation, deadline, signal }: Limits): Promise<Versions> {
     const timeoutMs = Math.max(1, Math.round(deadline - this.clock.now()));
     return this.running().ask({ type: "upgrade", needed, operation, timeoutMs }, signal) as Promise<Versions>;
-  }
-
-  private snapshotWithin(limits: Limits): Promise<SnapshotMeta> {
-    const taking = this.running().ask({ type: "snapshot" }, undefined) as Promise<SnapshotMeta>;
-    return within(taking, limits, this.clock, slowSnapshot);
   }
 
   private async finish(): Promise<void> {

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, StorageError } from "../base/errors.js";
 import type { IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import { findSnapshotDamage } from "../base/snapshot-damage.js";
 import { holdsEntry } from "../base/stored-commit.js";
 import {
   type Configuration,
@@ -106,7 +107,7 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  *
  * The old data is kept in a folder inside `dataDir`. The switch to the new data is atomic, even if the process crashes.
  * @throws {StorageError} if the node is running, or the directory has no data.
- * @throws {CorruptLogError} if the data of this node is damaged.
+ * @throws {CorruptLogError} if data of this node is damaged, and neither its snapshot nor its log replaces it.
  */
 export async function recoverLostMajority(dataDir: string, options: RecoveryOptions = {}): Promise<boolean> {
   refuseUnknownOptions(options, ["confirm"]);
@@ -154,7 +155,9 @@ async function copyData(
   to: Storage,
   configuration: Configuration,
 ): Promise<void> {
-  const snapshot = await from.readSnapshot();
+  // A log that is still whole takes the place of a damaged snapshot.
+  const skipsSnapshot = state.compacted.index === 0 && (await findSnapshotDamage(from)) !== null;
+  const snapshot = skipsSnapshot ? null : await from.readSnapshot();
   if (snapshot !== null)
     await to.saveSnapshot({ ...snapshot.meta, configuration }, snapshot.chunks, { replaceLog: true });
   const payload = encodeConfiguration(configuration);

@@ -9,7 +9,7 @@ import {
   type StorageIdentity,
   type StorageSpace,
 } from "../base/ports.js";
-import type { Entry, LogId, LogIndex } from "../core/entry.js";
+import type { Entry, LogId, LogIndex, Term } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
 import { CommitFile } from "./file/commit-file.js";
@@ -87,8 +87,9 @@ type State =
  * storage keeps working. But the last steps are critical: renaming the finished file, and syncing the directory. If
  * either fails, the storage writes nothing more, unless the rename merely found the disk full.
  *
- * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. Damaged
- * entries are never skipped. If a crash interrupts a write, the incomplete record does not count as damage: `open`
+ * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. But `open`
+ * drops damaged entries that an intact snapshot covers, and an unreadable snapshot if the log is whole (file/repair.ts).
+ * If a crash interrupts a write, the incomplete record does not count as damage: `open`
  * removes it (file/recovery.ts). If whole sectors of the last record turn into zeros, the record looks like
  * an interrupted write. So `close` appends a closing record, whose loss does no harm.
  *
@@ -104,9 +105,7 @@ export class FileStorage implements Storage {
   readonly #space: Space;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
-  /**
-   * Settles when the latest `#publish` call has finished. Each call waits for the previous one, so they never overlap.
-   */
+  /** Resolves when the latest step of `#inTurn` has finished. */
   #publishing: Promise<unknown> = Promise.resolve();
   /** Resolves when all calls of `compact` have ended. */
   #compacting: Promise<unknown> = Promise.resolve();
@@ -162,13 +161,13 @@ export class FileStorage implements Storage {
     });
   }
 
-  async compact(through: LogIndex): Promise<void> {
-    const compacted = this.#compact(through);
+  async compact(through: LogIndex, term?: Term): Promise<void> {
+    const compacted = this.#compact(through, term);
     this.#compacting = Promise.allSettled([this.#compacting, compacted]).then(() => undefined);
     await compacted;
   }
 
-  async #compact(through: LogIndex): Promise<void> {
+  async #compact(through: LogIndex, knownTerm: Term | undefined): Promise<void> {
     const { segments, writer, reader, snapshot } = this.#store("compact");
     const covered = snapshot?.last.index ?? 0;
     if (through > covered || snapshot === null)
@@ -178,9 +177,11 @@ export class FileStorage implements Storage {
     if (through <= before.index) return;
     if (through > last.index)
       throw new StorageError("compact", `entry ${through} is past the end of the log, ${last.index}`);
-    const term = await segments.keepDuring(reader.termAt(through)).catch((error: unknown) => {
-      throw writer.fail(toRaftError("compact", error));
-    });
+    const term =
+      knownTerm ??
+      (await segments.keepDuring(reader.termAt(through)).catch((error: unknown) => {
+        throw writer.fail(toRaftError("compact", error));
+      }));
     await writer.submit({ type: "compact", compacted: { index: through, term } });
     await writer.removeCompacted();
   }
@@ -196,9 +197,7 @@ export class FileStorage implements Storage {
       const prepared = await this.#space.whileSaving(chunks, (counted) =>
         prepareSnapshot(this.#directory, meta, counted, this.#disk.thread("background")),
       );
-      const published = this.#publishing.then(() => this.#publish(prepared, options.replaceLog));
-      this.#publishing = published.catch(() => undefined);
-      const saved = await published;
+      const saved = await this.#inTurn(() => this.#publish(prepared, options.replaceLog));
       if (options.replaceLog) shortages.noteSpace("snapshot");
       return saved;
     } catch (error) {
@@ -212,7 +211,9 @@ export class FileStorage implements Storage {
     offset = 0,
   ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null> {
     this.#store("readSnapshot");
-    return await this.#snapshotReaders.open(this.#directory, offset, this.#disk.thread("background"));
+    return await this.#inTurn(() =>
+      this.#snapshotReaders.open(this.#directory, offset, this.#disk.thread("background")),
+    );
   }
 
   close(): Promise<void> {
@@ -283,6 +284,13 @@ export class FileStorage implements Storage {
     ]);
   }
 
+  /** Replacing the snapshot file and opening it never overlap. */
+  #inTurn<T>(step: () => Promise<T>): Promise<T> {
+    const done = this.#publishing.then(step);
+    this.#publishing = done.catch(() => undefined);
+    return done;
+  }
+
   /** Replaces the stored snapshot with `prepared`, unless the stored snapshot is newer. */
   async #publish(prepared: PreparedSnapshot, replaceLog: boolean): Promise<SnapshotMeta> {
     let store: OpenedStore;
@@ -297,7 +305,7 @@ export class FileStorage implements Storage {
       return store.snapshot;
     }
     try {
-      await prepared.publish();
+      await prepared.publish(this.#snapshotReaders.isReading);
     } catch (error) {
       if (error instanceof StorageFullError) throw error;
       // The rename may or may not be durable, so a restart could find either the old or the new snapshot. Stop all

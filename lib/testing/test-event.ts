@@ -157,6 +157,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   VersionsChanged: { agreed: { machine: 1, format: 1 }, heldBackBy: ["c"] },
   ApplyingStopped: { version: 1, neededVersion: 2, index: 7 },
   StorageStalled: { ms: 700 },
+  DataRepaired: { damaged: "snapshot", index: 1, from: "memory" },
   CorruptionDetected: { where: "log", action: "stopped" },
   MessageRejected: { from: "b", reason: "unknown type" },
   MessagesDropped: { count: 5, queue: "outbound" },

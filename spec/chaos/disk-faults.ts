@@ -41,7 +41,7 @@ export const corruptSnapshot: Fault = (context) => damage(context, damageSnapsho
 
 /**
  * Damages the files of a stopped node. The node must then refuse to start or stop later, with an error about its files.
- * It may keep running only if the damage hit unused bytes. If the node refused to start, it gets its old files back or
+ * It may keep running only if the damage hit unused bytes, or it has repaired them. If the node refused to start, it gets its old files back or
  * is replaced. If it started, it is always replaced, because it may have acknowledged entries that the old files lack.
  */
 async function damage(

@@ -64,6 +64,7 @@ const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles>, EventScenario>> =
   StorageFreed: "a disk fills up, and gets space again",
   StorageStalled: "a disk hangs, and then fails",
   FatalErrorRaised: "a disk hangs, and then fails",
+  DataRepaired: "a bit flips in the snapshot of a running node",
   CorruptionDetected: "a bit flips in the log of a stopped node",
   MembershipAppended: "a node with an empty store is added",
   MembershipCommitted: "a node with an empty store is added",

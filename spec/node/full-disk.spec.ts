@@ -1,4 +1,6 @@
+import { firstValueFrom, from, toArray } from "rxjs";
 import { StorageFullError } from "../../lib/index.js";
+import { chunked } from "../../lib/testing/storage-fixture.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 
@@ -79,4 +81,62 @@ test("a follower without space for the leader's snapshot pauses, refuses reads b
   save.mockRestore();
   await cluster.until(() => cluster.eventsOf(follower.id, "SnapshotInstalled").length > 0);
   expect(await node.read("")).toEqual(["before", "missed"]);
+});
+
+describe("a node with more than 1 MiB of log", () => {
+  const LONG = "x".repeat(1_100_000);
+  const positions = ({ node }: NodeRun): number[] => [
+    node.metrics.value.snapshot.index,
+    node.metrics.value.compacted.index,
+  ];
+
+  test("replaces it with a snapshot when its disk is full, and has all data after a power cut", async () => {
+    const { index } = await leader.node.propose(LONG);
+    await cluster.advance(200);
+    await report("ENOSPC", follower);
+    expect(positions(follower)).toEqual([index, index]);
+    cluster.crash(follower.id);
+    expect((await cluster.start(follower.id)).machine.words).toEqual(["before", LONG]);
+  });
+
+  test("drops the log behind its snapshot to make room for the next one", async () => {
+    const { index } = await leader.node.propose(LONG);
+    await leader.node.takeSnapshot();
+    await leader.node.propose("after");
+    jest.spyOn(leader.options.storage, "saveSnapshot").mockRejectedValueOnce(new StorageFullError("no space"));
+    const taking = outcomeOf(leader.node.takeSnapshot());
+    await cluster.advance(10);
+    expect([taking.state, positions(leader)]).toEqual(["resolved", [index + 1, index]]);
+  });
+
+  test.each([null, { keepEntries: 1_000 }])("keeps it on a full disk with the policy %j", async (snapshotPolicy) => {
+    const run = await cluster.restart(follower.id, { snapshotPolicy });
+    await leader.node.propose(LONG);
+    await cluster.advance(200);
+    const { last } = await run.node.takeSnapshot();
+    await report("ENOSPC", run);
+    expect(positions(run)).toEqual([last.index, 0]);
+  });
+});
+
+describe("an export without space for a snapshot", () => {
+  const textOf = async (chunks: AsyncIterable<Uint8Array>): Promise<string> =>
+    Buffer.concat(await firstValueFrom(from(chunks).pipe(toArray()))).toString();
+  beforeEach(() => {
+    jest.spyOn(leader.options.storage, "saveSnapshot").mockRejectedValue(new StorageFullError("no space"));
+  });
+
+  test("comes from memory, and has the state of the moment at which it began", async () => {
+    const { applied } = leader.node.metrics.value;
+    const { meta, chunks } = await leader.node.exportSnapshot();
+    await leader.node.propose("later");
+    expect([meta.last, meta.bytes, await textOf(chunks)]).toEqual([applied, 6, "before"]);
+  });
+
+  test.each([1, -1])("fails if the state machine's second snapshot differs by %i bytes", async (change) => {
+    let length = 10;
+    leader.machine.snapshot = () => chunked(new Uint8Array((length += change)), 4);
+    const { chunks } = await leader.node.exportSnapshot();
+    await expect(textOf(chunks)).rejects.toThrow("differ in length");
+  });
 });

@@ -126,8 +126,8 @@ describe("disk faults", () => {
     expect(run.events[0]).toMatchObject({ type: "CorruptionDetected", action: "refusedToStart" });
   });
 
-  test("S63 a running node that reads a damaged entry stops, and the other nodes still have every entry", async () => {
-    cluster = await MemoryCluster.started({ settings: { logCacheBytes: 0 } });
+  test("S63 a node without snapshots that reads a damaged entry stops, and the other nodes still have every entry", async () => {
+    cluster = await MemoryCluster.started({ settings: { logCacheBytes: 0, snapshotPolicy: null } });
     const leader = await cluster.leader();
     const follower = cluster.others(leader)[0];
     cluster.crash(follower?.id ?? "");

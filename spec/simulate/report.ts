@@ -114,12 +114,15 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     })),
     // All simulated nodes have the same version of the state machine, so none stops applying. Scenario S99 covers that.
     // A simulated full disk fails its writes. spec/node/full-disk.spec.ts covers a storage that waits for space.
+    // Simulated disks rot only while their node is down, and have no size. spec/engine/snapshots/repairs.spec.ts and
+    // spec/node/disk-use.spec.ts cover the rest.
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
         ![
           "ApplyingStopped",
           "DataMigrated",
+          "DataRepaired",
           "StorageFull",
           "StorageFreed",
           "StorageMeasured",

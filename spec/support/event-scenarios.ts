@@ -125,6 +125,15 @@ export const EVENT_SCENARIOS = {
     return stopAndCollect(cluster);
   },
 
+  "a bit flips in the snapshot of a running node": async () => {
+    const cluster = await MemoryCluster.started({ ids: ["a"] });
+    const { node } = await cluster.leader();
+    await node.takeSnapshot();
+    cluster.disk("a").corruptSnapshot();
+    await node.takeSnapshot();
+    return stopAndCollect(cluster);
+  },
+
   "a node with an empty store is added": async () => {
     const cluster = new MemoryCluster();
     await cluster.start("a");

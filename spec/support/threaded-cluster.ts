@@ -173,8 +173,6 @@ export class ThreadedCluster<C = string, R = number> {
           // Like a real thread that hangs in a system call, a frozen one exits only when it runs again.
           worker.yield(() => (worker.freeze(), exit(null)));
         },
-        readSnapshot: () => adapters.storage.readSnapshot(),
-        closeSnapshots: () => Promise.resolve(),
       };
     };
     const node = createThreadedNode<C, R, string, string[]>(options, { resolved, clock: application, spawn });

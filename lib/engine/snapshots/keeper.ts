@@ -1,18 +1,22 @@
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
-import { messageOf, type OutdatedError, StoppedError, StorageError } from "../../base/errors.js";
+import { messageOf, type OutdatedError, StoppedError, StorageError, StorageFullError } from "../../base/errors.js";
 import { entriesBytes, type Entry, type LogId, type LogIndex } from "../../core/entry.js";
+import type { EventBodies } from "../../core/events.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { Applier } from "../applier.js";
 import { checkStorage, type NodeContext } from "../context.js";
 import type { SnapshotPolicy } from "../options.js";
 import { Policy } from "./policy.js";
+import { Waits } from "./waits.js";
 
 /** The polling interval while a snapshot waits for the state machine or the disk. */
 const RETRY_MS = 1;
 
+type Trigger = EventBodies["SnapshotStarted"]["trigger"];
+
 /**
  * Takes snapshots of this node's state machine (paper §7), when the snapshot policy requires one or `takeSnapshot()` is
- * called. Compacts the log after each snapshot, if there is a policy. Only one snapshot is taken at a time. While a
+ * called. Compacts the log after each snapshot, if there is a policy. Only one snapshot is saved at a time. While a
  * snapshot is being saved, the state machine goes on applying commands; these are not part of the snapshot. If a
  * snapshot fails, the previous one stays in force.
  */
@@ -24,17 +28,15 @@ export class SnapshotKeeper {
    */
   outdated: OutdatedError | null = null;
   /** The last entry that the state machine has applied. */
-  private applied: LogId;
+  applied: LogId;
   /** Null if only `takeSnapshot()` takes snapshots. */
-  private readonly policy: Policy | null;
-  /** Starts the requested snapshot. Set only while a snapshot is waiting to start. */
-  private begin: (() => void) | null = null;
+  readonly policy: Policy | null;
+  readonly waits: Waits;
+  /** The calls of `whenStill` that have not begun. */
+  private readonly beginnings = new Set<() => void>();
   private taking: Promise<SnapshotMeta> | null = null;
-  private isClosed = false;
-  /** Ends the current `pause` early. */
-  private wake: () => void = () => undefined;
-  /** Rejects the promise of the current snapshot. */
-  private giveUp: () => void = () => undefined;
+  /** Resolves when storage has finished the latest compaction. */
+  private compacting: Promise<void> = Promise.resolve();
 
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop" | "stateMachine" | "storage">,
@@ -43,15 +45,22 @@ export class SnapshotKeeper {
   ) {
     this.applied = node.core.snapshot?.last ?? { index: 0, term: 0 };
     this.policy = policy === null ? null : new Policy(policy, node.core, node.storage.space);
+    this.waits = new Waits(node.clock);
   }
 
   /**
    * Takes a snapshot. If a snapshot is already being taken, returns the promise of that snapshot. Rejects if the state
    * machine or the storage fails, if nothing is applied yet, or if the node ends.
    */
-  take(trigger: "policy" | "manual"): Promise<SnapshotMeta> {
-    this.taking ??= this.request(trigger).finally(() => (this.taking = null));
+  take(trigger: Trigger): Promise<SnapshotMeta> {
+    this.taking ??= this.saveOrMakeRoom(trigger).finally(() => (this.taking = null));
     return this.taking;
+  }
+
+  /** Saves a snapshot that begins after this call, even if nothing was applied since the latest one. */
+  async rewrite(): Promise<SnapshotMeta> {
+    while (this.taking !== null) await this.taking.catch(() => undefined); // its caller has the error
+    return await this.take("repair");
   }
 
   /** Records that the state machine has applied these entries. Takes a snapshot if the policy requires it. */
@@ -64,16 +73,14 @@ export class SnapshotKeeper {
     if (this.taking === null && this.policy?.isDue === true && this.isTakeable)
       this.take("policy").catch(() => undefined);
     // Start a waiting snapshot now. Under steady load, an asynchronous state machine is idle only at this moment,
-    // between two batches, so the polling in `beginWhenIdle` would never find it idle.
-    if (this.isTakeable) this.begin?.();
+    // between two batches, so the polling in `whenStill` would never find it idle.
+    if (this.beginnings.size > 0 && this.isTakeable) for (const begin of this.beginnings) begin();
   }
 
   /** Records that the entries through `last`, of this size, were applied before the engine began. */
   noteReplayed(last: LogId, bytes: number): void {
     this.applied = last;
     this.policy?.noteApplied(last.index, bytes);
-    const through = this.policy?.leftoverIndex(this.node.core.snapshot?.last.index ?? 0) ?? null;
-    if (through !== null) this.node.loop.enqueue({ type: "compact", through });
   }
 
   /** Records that the state machine was restored from a snapshot whose last entry is `last`. */
@@ -82,11 +89,63 @@ export class SnapshotKeeper {
     this.policy?.noteRestored(last.index);
   }
 
+  /** Called once at the start. Drops the log that a run with other limits has left behind the snapshot. */
+  dropLeftoverLog(): void {
+    const { core, loop } = this.node;
+    const through = this.policy?.leftoverIndex(core.snapshot?.last.index ?? 0) ?? null;
+    if (through !== null) loop.enqueue({ type: "compact", through });
+  }
+
+  /**
+   * Called when the disk is full. First drops the log behind the snapshot, which takes no space. Then replaces the rest
+   * of the log with a new snapshot, if that fits.
+   */
+  async freeSpace(): Promise<void> {
+    const { core } = this.node;
+    await this.dropObsoleteLog(core.snapshot);
+    const { index } = this.applied;
+    // A snapshot that is ahead of the log on disk would wait for an append that itself waits for space.
+    if (index > core.persistedIndex || (this.policy?.obsoleteIndex(index) ?? null) === null) return;
+    await this.dropObsoleteLog(await this.take("policy"));
+  }
+
+  /** Compacts the log through an index that a durable snapshot covers. Resolves when the space is free. */
+  async compact(through: LogIndex): Promise<void> {
+    this.node.loop.enqueue({ type: "compact", through });
+    while (this.node.core.compactedIndex < through) await this.waits.pause(RETRY_MS);
+    await this.waits.unlessEnded(this.compacting);
+  }
+
+  /** Carries out in storage what the core has compacted. */
+  noteCompacted(through: LogIndex): void {
+    const { core, storage, fail } = this.node;
+    this.compacting = storage.compact(through, core.termAt(through)).catch((error: unknown) => fail("compact", error));
+  }
+
+  /**
+   * Calls `use` as soon as the state machine is between two batches. `meta` describes its state at that moment. Rejects
+   * at once when the node ends, even if the state machine or the storage is still busy.
+   */
+  whenStill<T>(use: (meta: Omit<SnapshotMeta, "bytes">) => Promise<T>): Promise<T> {
+    const used = new Promise<T>((resolve, reject) => {
+      const run = async (): Promise<T> => use(this.describeState());
+      const begin = (): void => {
+        if (this.beginnings.delete(begin)) run().then(resolve, reject);
+      };
+      const poll = async (): Promise<void> => {
+        while (this.beginnings.has(begin) && this.outdated === null && !(this.applier.isIdle && this.isTakeable))
+          await this.waits.pause(RETRY_MS);
+        begin();
+      };
+      this.beginnings.add(begin);
+      poll().catch(reject);
+    });
+    return this.waits.unlessEnded(used);
+  }
+
   /** Called when the node ends. Rejects the promise of any snapshot in progress. */
   close(): void {
-    this.isClosed = true;
-    this.wake();
-    this.giveUp();
+    this.waits.end(new StoppedError("stopped"));
   }
 
   /**
@@ -99,65 +158,57 @@ export class SnapshotKeeper {
     return restoring === null && committedMembership.index <= this.applied.index;
   }
 
-  /**
-   * Takes a snapshot as soon as possible. Rejects at once when the node ends, even if the state machine or the storage
-   * is still busy.
-   */
-  private request(trigger: "policy" | "manual"): Promise<SnapshotMeta> {
-    return new Promise((resolve, reject) => {
-      this.giveUp = () => reject(new StoppedError("stopped"));
-      this.begin = () => {
-        this.begin = null;
-        this.wake();
-        this.run(trigger).then(resolve, reject);
-      };
-      this.beginWhenIdle().catch(reject);
-    });
-  }
-
-  private async beginWhenIdle(): Promise<void> {
-    while (this.begin !== null && this.outdated === null && !(this.applier.isIdle && this.isTakeable))
-      await this.pause();
-    this.begin?.();
-  }
-
-  /** @throws {StoppedError} if the node ends meanwhile. */
-  private async pause(): Promise<void> {
-    if (!this.isClosed) {
-      await new Promise<void>((resolve) => {
-        const cancelTimer = this.node.clock.schedule(RETRY_MS, resolve);
-        this.wake = () => {
-          cancelTimer();
-          resolve();
-        };
-      });
-    }
-    if (this.isClosed) throw new StoppedError("stopped");
-  }
-
-  private async run(trigger: "policy" | "manual"): Promise<SnapshotMeta> {
-    const { core, stateMachine, storage, clock, loop } = this.node;
-    const { applied: last, policy } = this;
+  private describeState(): Omit<SnapshotMeta, "bytes"> {
     if (this.outdated !== null) throw this.outdated;
-    if (last.index === 0)
+    if (this.applied.index === 0)
       throw new StorageError(
         "takeSnapshot",
         "nothing is applied yet, so there is nothing to take a snapshot of; propose a command first",
       );
-    if (core.snapshot?.last.index === last.index) return core.snapshot;
+    const { index, configuration } = this.node.core.committedMembership;
+    return { last: this.applied, configuration, configurationIndex: index };
+  }
+
+  /** If the snapshot doesn't fit, tries once more after a compaction. That may also be one that the user has asked for. */
+  private async saveOrMakeRoom(trigger: Trigger): Promise<SnapshotMeta> {
+    const { core } = this.node;
+    const { compactedIndex } = core;
+    try {
+      return await this.whenStill((meta) => this.save(meta, trigger));
+    } catch (error) {
+      if (!(error instanceof StorageFullError)) throw error;
+      await this.dropObsoleteLog(core.snapshot);
+      if (core.compactedIndex === compactedIndex) throw error;
+      await this.waits.unlessEnded(this.compacting);
+      return await this.whenStill((meta) => this.save(meta, trigger));
+    }
+  }
+
+  private async dropObsoleteLog(snapshot: SnapshotMeta | null): Promise<void> {
+    const through = this.policy?.obsoleteIndex(snapshot?.last.index ?? 0) ?? null;
+    if (through !== null) await this.compact(through);
+  }
+
+  private async save(meta: Omit<SnapshotMeta, "bytes">, trigger: Trigger): Promise<SnapshotMeta> {
+    const { core, stateMachine, storage, clock, loop } = this.node;
+    const { policy } = this;
+    const { last } = meta;
+    if (core.snapshot?.last.index === last.index && trigger !== "repair") return core.snapshot;
     const startedAt = clock.now();
-    const { index, configuration } = core.committedMembership;
     policy?.noteBegun();
     loop.report({ type: "SnapshotStarted", term: core.term, trigger, last });
     let chunks: AsyncGenerator<Uint8Array, void> | undefined;
     try {
-      const meta = { last, configuration, configurationIndex: index };
       chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
       const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last.index), { replaceLog: false });
       // If the indexes differ, storage has saved a newer snapshot from the leader in the meantime. `SnapshotReceiver`
       // tells the core about that snapshot.
       if (saved.last.index !== last.index) return saved;
-      loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms: clock.now() - startedAt });
+      const ms = clock.now() - startedAt;
+      // The core ignores a snapshot that covers no new entry.
+      if (core.snapshot?.last.index === last.index)
+        loop.report({ type: "SnapshotSaved", term: core.term, last, bytes: saved.bytes, ms });
+      else loop.enqueue({ type: "snapshotSaved", snapshot: saved, ms });
       policy?.noteSaved();
       if (policy !== null) loop.enqueue({ type: "compact", through: policy.compactionIndex(last.index) });
       return saved;
@@ -181,6 +232,6 @@ export class SnapshotKeeper {
    */
   private async *untilDurable(chunks: AsyncIterable<Uint8Array>, index: LogIndex): AsyncGenerator<Uint8Array> {
     yield* chunks;
-    while (this.node.core.persistedIndex < index) await this.pause();
+    while (this.node.core.persistedIndex < index) await this.waits.pause(RETRY_MS);
   }
 }

@@ -8,6 +8,7 @@ import { Queue } from "../../core/queue.js";
 import type { RaftCore } from "../../core/raft.js";
 import type { Input } from "../../core/turn.js";
 import type { NodeContext } from "../context.js";
+import type { Repairs } from "./repairs.js";
 
 /**
  * If a peer stops replying, the sender probes it with an empty chunk. The transfer fails after this many unanswered
@@ -28,6 +29,8 @@ type Ending = Extract<Input, { type: "snapshotSendEnded" }>["outcome"];
  */
 export class SnapshotSender {
   private readonly transfers = new Map<NodeId, SnapshotTransfer>();
+  /** For each peer that has had a transfer: the `Repairs.generation` of the bytes that it may still hold. */
+  private readonly generations = new Map<NodeId, number>();
   private attempts = 0;
 
   /**
@@ -38,6 +41,7 @@ export class SnapshotSender {
     private readonly node: Pick<NodeContext, "clock" | "fail" | "loop" | "storage" | "transport"> & {
       readonly core: Pick<RaftCore, "term" | "round" | "compactedIndex">;
     },
+    private readonly repairs: Pick<Repairs, "generation" | "repairSnapshot">,
     private readonly stallMs: number,
   ) {}
 
@@ -46,6 +50,7 @@ export class SnapshotSender {
     const { clock, core } = this.node;
     const transfer = new SnapshotTransfer(peer, core.term, clock.now(), () => (this.attempts += 1));
     this.transfers.set(peer, transfer);
+    if (!this.generations.has(peer)) this.generations.set(peer, this.repairs.generation);
     this.run(transfer).then(
       (ending) => this.finish(transfer, ending),
       (error: unknown) => this.fail(transfer, error),
@@ -73,6 +78,7 @@ export class SnapshotSender {
   /** Ends the transfers to peers that are no longer members. */
   retain(members: readonly NodeId[]): void {
     for (const peer of [...this.transfers.keys()]) if (!members.includes(peer)) this.cancel(peer, "removed");
+    for (const peer of this.generations.keys()) if (!members.includes(peer)) this.generations.delete(peer);
   }
 
   /** Cancels every transfer, because this node stops or is no longer the leader. */
@@ -111,6 +117,8 @@ export class SnapshotSender {
         const snapshot = await this.node.storage.readSnapshot(offset);
         if (snapshot === null) return "failed";
         source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
+        if (this.generations.get(transfer.peer) !== this.repairs.generation)
+          return await this.startOver(transfer, snapshot.meta);
         transfer.meta ??= snapshot.meta;
         if (snapshot.meta.last.index !== transfer.meta.last.index && !transfer.isOver) return "superseded";
         // Only faulty storage returns a snapshot that ends before `compactedIndex`. Without this check, the loop would
@@ -121,6 +129,20 @@ export class SnapshotSender {
     } finally {
       await source?.close();
     }
+  }
+
+  /**
+   * Makes the peer drop what it has received before a repair, because it can't tell the old bytes from the new ones. A
+   * probe for a snapshot of another length does that. The core then begins a new transfer.
+   */
+  private async startOver(transfer: SnapshotTransfer, meta: SnapshotMeta): Promise<Ending> {
+    const { generation } = this.repairs;
+    transfer.restartWith({ ...meta, bytes: meta.bytes + 1 });
+    if (!transfer.isOver) this.probe(transfer);
+    while (!transfer.isOver && !transfer.isAttemptAnswered) if (!(await this.waitForReply(transfer))) return "failed";
+    if (transfer.isOver) return "acknowledged";
+    this.generations.set(transfer.peer, generation);
+    return "superseded";
   }
 
   /**
@@ -200,9 +222,14 @@ export class SnapshotSender {
   private fail(transfer: SnapshotTransfer, error: unknown): void {
     if (transfer.isCancelled) return;
     if (!(error instanceof CorruptLogError)) return this.finish(transfer, "failed");
-    this.transfers.delete(transfer.peer);
-    this.reportEnd(transfer, "failed"); // the node stops, so the core can't report the end in a later turn
-    this.node.fail("readSnapshot", error);
+    this.repairs.repairSnapshot(error).then(
+      () => this.finish(transfer, "superseded"),
+      () => {
+        // The node stops, so the core can't report the end in a later turn.
+        if (!transfer.isCancelled) this.cancel(transfer.peer, "failed");
+        this.node.fail("readSnapshot", error);
+      },
+    );
   }
 
   private reportEnd(transfer: SnapshotTransfer, outcome: EventBodies["SnapshotSent"]["outcome"]): void {
@@ -289,6 +316,8 @@ export class SnapshotTransfer {
   sent = 0;
   /** The number of probes since the last reply. */
   unansweredProbes = 0;
+  /** True once the peer has replied to the attempt that `restartWith` began. */
+  isAttemptAnswered = false;
   isInstalled = false;
   isCancelled = false;
   /**
@@ -322,6 +351,13 @@ export class SnapshotTransfer {
     return underWay === 0 || (this.hasAnswered && underWay + bytes <= WINDOW_BYTES);
   }
 
+  restartWith(meta: SnapshotMeta): void {
+    this.meta = meta;
+    this.attempt = this.nextAttempt();
+    this.acknowledged = this.sent = 0;
+    this.isAttemptAnswered = false;
+  }
+
   /** Skips the bytes that the peer already has from an earlier transfer. */
   skipAhead(): void {
     this.sent = Math.max(this.sent, this.acknowledged);
@@ -343,6 +379,7 @@ export class SnapshotTransfer {
   }
 
   private follow({ received, gap }: InstallSnapshotReply): void {
+    this.isAttemptAnswered = true;
     if (!gap) {
       this.acknowledged = Math.max(this.acknowledged, received);
       return;

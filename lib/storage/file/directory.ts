@@ -13,6 +13,8 @@ import { hasCode } from "./shortages.js";
 
 const HELD = "lock-";
 const STARTING = "starting-";
+/** Either prefix, the process id, and a random part. Any other file belongs to the user. */
+const SOCKET_NAME = /^(lock|starting)-\d+-[\da-f]{8}$/;
 /** The path of a Unix socket can have up to 104 bytes on macOS and 108 bytes on Linux. */
 const MAX_SOCKET_PATH_BYTES = 100;
 
@@ -139,9 +141,7 @@ async function fromProc<T>(call: Promise<T>): Promise<T | null> {
  * @throws {StorageError} when another `DirectoryLock` holds the directory.
  */
 async function removeStaleSockets(directory: string, shortPath: string, own: string, files: Files): Promise<void> {
-  const others = (await files.readdir(directory)).filter(
-    (name) => name !== own && (name.startsWith(HELD) || name.startsWith(STARTING)),
-  );
+  const others = (await files.readdir(directory)).filter((name) => name !== own && SOCKET_NAME.test(name));
   const alive = await Promise.all(others.map((name) => isListening(join(shortPath, name))));
   const holder = others.find((name, i) => name.startsWith(HELD) && alive[i] === true);
   if (holder !== undefined) {
@@ -376,6 +376,9 @@ export async function syncDirectory(directory: string, files = POOL): Promise<vo
   const handle = await files.open(directory, "r");
   try {
     await handle.sync();
+  } catch (error) {
+    // Some file systems, such as the shared folders of virtual machines, have no such call. That is no failure of the disk.
+    if (!hasCode(error, "EINVAL", "ENOTSUP")) throw error;
   } finally {
     await handle.close();
   }

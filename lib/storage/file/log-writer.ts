@@ -167,10 +167,39 @@ export class LogWriter {
     if (changes.every(isEmpty)) return;
     const builder = new RecordBuilder(this.reader, this.#state);
     for (const change of changes) builder.add(change);
-    const record = await builder.build();
+    let record = await builder.build();
     if (this.#failure !== null) throw this.#failure; // `fail` was called while the record was built
-    await this.aroundWrite(() => this.segments.append(record));
+    let attempts = 0;
+    await this.aroundWrite(async () => {
+      if (attempts++ > 0) record = await this.#compactBefore(record);
+      await this.segments.append(record);
+    });
     this.#state = record.state;
+  }
+
+  /**
+   * Lets pending compactions overtake a record that waits for space, because they may free that space. They touch only
+   * durable, committed entries, so their order doesn't matter. Returns the record as it must now be written.
+   */
+  async #compactBefore(record: LogRecord): Promise<LogRecord> {
+    const { last } = this.#state;
+    let { compacted } = this.#state;
+    const overtaking: PendingChange[] = [];
+    for (const pending of [...this.#writing, ...this.#waiting]) {
+      const { change } = pending;
+      if (change.type !== "compact" || change.compacted.index > Math.min(last.index, record.previousIndex)) continue;
+      if (change.compacted.index > compacted.index) compacted = change.compacted;
+      overtaking.push(pending);
+    }
+    if (compacted !== this.#state.compacted && this.segments.isEndClean) {
+      const state = { ...this.#state, compacted };
+      await this.segments.append({ previousIndex: last.index, entries: [], state });
+      this.#state = state;
+      for (const { resolve } of overtaking) resolve();
+      await this.segments.removeUnused();
+    }
+    const isBehind = record.state.compacted.index < this.#state.compacted.index;
+    return isBehind ? { ...record, state: { ...record.state, compacted: this.#state.compacted } } : record;
   }
 }
 

@@ -49,7 +49,7 @@ export function segmentNumber(name: string): number | null {
 
 /** True if `name` belongs to a segment whose creation has not finished. */
 export function isUnfinishedSegment(name: string): boolean {
-  return /^log-\d+\.tmp$/.test(name);
+  return /^log-\d{10,}\.tmp$/.test(name);
 }
 
 /**

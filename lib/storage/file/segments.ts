@@ -67,6 +67,8 @@ interface LogEnd {
 export class Segments {
   /** Maps the index of each entry to its place in the segments. */
   readonly extents: Extents;
+  /** False if a failed write may have left a part of a record. Only the same record may then be written there. */
+  isEndClean = true;
   readonly #fileBytes = new BehaviorSubject(0);
   /** The total length of the segments. A new subscriber gets the current value. */
   readonly fileBytes: Observable<number> = this.#fileBytes.asObservable();
@@ -136,7 +138,9 @@ export class Segments {
     const { number, salt, length } = this.#active;
     const offset = this.#position;
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
+    this.isEndClean = false;
     await this.#active.write(bytes, offset);
+    this.isEndClean = true;
 
     // If a snapshot from the leader did not fit on the disk, the storage has reported a full disk. Withdraw that
     // report: this node is appending entries, so it no longer needs the snapshot.

@@ -14,7 +14,7 @@ import type { SnapshotMeta } from "../../core/messages.js";
 import { damage } from "./damage.js";
 import { doAll, syncDirectory } from "./directory.js";
 import { FILE_MODE, type Files, type OpenFile, POOL } from "./disk.js";
-import { isOutOfSpace } from "./shortages.js";
+import { hasCode, isOutOfSpace } from "./shortages.js";
 
 /**
  * A snapshot is one file. A new snapshot is written to a temporary file and synced, then renamed over the old one.
@@ -36,7 +36,8 @@ export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 const CHUNKS_PER_SYNC = 16;
 
 const NAME = "snapshot";
-const TEMPORARY = "snapshot.tmp-";
+/** The names of a snapshot that is being written, and of one that is being replaced. Each ends with a UUID. */
+const SIDE_FILE = /^snapshot\.(tmp|old)-[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
 const MAGIC = 0x5258534e;
 const VERSION = 1;
 const CRC_BYTES = 4;
@@ -48,18 +49,31 @@ export interface PreparedSnapshot {
   /**
    * Replaces the latest snapshot with this snapshot. If this rejects with a `StorageFullError`, the old snapshot is
    * still in place.
+   * @param isBeingRead true if the latest snapshot is open.
    */
-  publish(): Promise<void>;
+  publish(isBeingRead?: boolean): Promise<void>;
   /** Removes the temporary file. */
   discard(): Promise<void>;
 }
 
 /**
- * Removes the temporary snapshot files that a crash has left behind. The caller must hold the lock of the directory.
+ * Removes the snapshot files that a crash has left behind, and undoes a replacement that it has interrupted. The caller
+ * must hold the lock of the directory.
  */
 export async function removeTemporaries(directory: string, files: Files): Promise<void> {
-  for (const name of await files.readdir(directory))
-    if (name.startsWith(TEMPORARY)) await files.rm(join(directory, name), { force: true });
+  const names = await files.readdir(directory);
+  for (const name of names) {
+    const kind = SIDE_FILE.exec(name)?.[1];
+    // An earlier process may have died before the name of the new snapshot was durable.
+    if (kind === "old") await syncDirectory(directory, files);
+    if (kind === "old" && !names.includes(NAME)) await files.rename(join(directory, name), join(directory, NAME));
+    else if (kind !== undefined) await files.rm(join(directory, name), { force: true });
+  }
+}
+
+export async function removeSnapshot(directory: string, files: Files): Promise<void> {
+  await files.rm(join(directory, NAME), { force: true });
+  await syncDirectory(directory, files);
 }
 
 /**
@@ -72,7 +86,7 @@ export async function prepareSnapshot(
   chunks: AsyncIterable<Uint8Array>,
   files: Files,
 ): Promise<PreparedSnapshot> {
-  const temporary = join(directory, `${TEMPORARY}${randomUUID()}`);
+  const temporary = join(directory, `${NAME}.tmp-${randomUUID()}`);
   const discard = (): Promise<void> => onDisk(files.rm(temporary, { force: true }));
   try {
     const handle = await onDisk(files.open(temporary, "wx", FILE_MODE));
@@ -86,7 +100,11 @@ export async function prepareSnapshot(
       };
       await onDisk(handle.writeFile(footerOf(complete)));
       await onDisk(handle.sync());
-      return { meta: complete, publish: () => publish(directory, temporary, files), discard };
+      return {
+        meta: complete,
+        publish: (isBeingRead = false) => publish(directory, temporary, isBeingRead, files),
+        discard,
+      };
     } finally {
       await onDisk(handle.close());
     }
@@ -124,6 +142,10 @@ export async function openSnapshot(directory: string, files = POOL): Promise<Sna
 export class SnapshotReaders {
   readonly #readers = new Set<SnapshotReader>();
   #isClosed = false;
+
+  get isReading(): boolean {
+    return this.#readers.size > 0;
+  }
 
   /** See `Storage.readSnapshot`. */
   async open(directory: string, offset = 0, files = POOL): ReturnType<Storage["readSnapshot"]> {
@@ -191,15 +213,40 @@ export class SnapshotReader {
   }
 }
 
-async function publish(directory: string, temporary: string, files: Files): Promise<void> {
+/**
+ * Windows refuses to rename a file over one that is open, be it by this node or by a virus scanner. But it can rename and
+ * remove an open file. So an open snapshot is moved aside first, on every system.
+ */
+async function publish(directory: string, temporary: string, isBeingRead: boolean, files: Files): Promise<void> {
+  const latest = join(directory, NAME);
+  const aside = `${latest}.old-${randomUUID()}`;
+  let isAside = false;
   try {
-    await files.rename(temporary, join(directory, NAME));
+    if (isBeingRead || !(await renameUnlessInUse(temporary, latest, files))) {
+      await files.rename(latest, aside);
+      isAside = true;
+      await files.rename(temporary, latest);
+    }
   } catch (error) {
     if (!isOutOfSpace(error)) throw error;
     await files.rm(temporary, { force: true });
+    if (isAside) await files.rename(aside, latest);
     throw doesNotFit(error);
   }
   await syncDirectory(directory, files);
+  if (!isAside) return;
+  await files.rm(aside, { force: true });
+  await syncDirectory(directory, files); // so that a crash never leaves two old snapshots
+}
+
+async function renameUnlessInUse(from: string, to: string, files: Files): Promise<boolean> {
+  try {
+    await files.rename(from, to);
+    return true;
+  } catch (error) {
+    if (hasCode(error, "EPERM", "EACCES", "EBUSY")) return false;
+    throw error;
+  }
 }
 
 /** Wraps a file-system error in a `StorageError` or a `StorageFullError`. */

@@ -162,8 +162,6 @@ export function createSimulatedThreadNode(
       port: here,
       exited: exit.promise,
       terminate: () => application.yield(() => exit.resolve(null)),
-      readSnapshot: () => storage.readSnapshot(),
-      closeSnapshots: () => Promise.resolve(),
     };
   };
   return createThreadedNode(options, { resolved, clock: application, spawn });

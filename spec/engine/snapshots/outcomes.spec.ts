@@ -1,4 +1,5 @@
 import { defined } from "../../support/defined.js";
+import { damageEverySnapshot } from "../../support/flip-bit.js";
 import { CHUNK, SnapshotFixture } from "../../support/snapshot-fixture.js";
 
 /** A transfer fails after this time without a reply (`electionTimeoutMaxMs` · (1 + 2 + 4 + 8 + 16)). */
@@ -44,9 +45,9 @@ describe("every snapshot transfer causes one SnapshotSent, whose outcome is", ()
     ]);
   });
 
-  test("`failed` if the leader can't read its snapshot; the leader then stops", async () => {
+  test("`failed` if the leader can't read its snapshot, nor a new one; the leader then stops", async () => {
     const { cluster, leader } = fixture;
-    cluster.disk(leader.id).corruptSnapshot();
+    damageEverySnapshot(cluster.disk(leader.id));
     await fixture.join();
     await cluster.until(() => leader.ended !== null);
     expect(sent()).toEqual([["d", "failed"]]);

@@ -1,6 +1,7 @@
 import type { InstallSnapshot, InstallSnapshotReply } from "../../../lib/core/messages.js";
 import type { Intercept } from "../../../lib/transport/memory.js";
 import { defined } from "../../support/defined.js";
+import { damageEverySnapshot } from "../../support/flip-bit.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { MemoryCluster, outcomeOf, type NodeRun } from "../../support/memory-cluster.js";
 
@@ -166,10 +167,10 @@ describe("sending snapshots", () => {
     ]);
   });
 
-  test("S48 a leader that can't read its own snapshot stops, and the next leader sends its snapshot", async () => {
+  test("S48 a leader whose disk damages every snapshot stops, and the next leader sends its snapshot", async () => {
     await open();
     for (const { node } of cluster.others(leader)) node.compactLog((await node.takeSnapshot()).last.index);
-    cluster.disk(leader.id).corruptSnapshot();
+    damageEverySnapshot(cluster.disk(leader.id));
     const d = await cluster.join("d");
     await add();
     await cluster.until(() => leader.ended !== null);

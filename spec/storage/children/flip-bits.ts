@@ -44,15 +44,15 @@ function bytesAt(index: number): number {
   return index % 30 === 0 ? 9000 : 1700;
 }
 
-async function check(store: Store, state: RecoveredState, last: number): Promise<void> {
+async function check(store: Store, state: RecoveredState, compacted: number, last: number): Promise<void> {
   assert.deepEqual(
     [state.hardState, state.compacted.index, state.lastLog.index, state.snapshot?.last.index],
-    [HARD_STATE, COMPACTED, last, COMPACTED + 5],
+    [HARD_STATE, compacted, last, COMPACTED + 5],
   );
-  const entries = await store.readAll(COMPACTED + 1, last);
+  const entries = await store.readAll(compacted + 1, last);
   assertEntries(
     entries,
-    Array.from({ length: last - COMPACTED }, (_, i) => COMPACTED + 1 + i).flatMap((index) =>
+    Array.from({ length: last - compacted }, (_, i) => compacted + 1 + i).flatMap((index) =>
       commands(index, index, 1, bytesAt(index)),
     ),
   );
@@ -63,10 +63,12 @@ async function check(store: Store, state: RecoveredState, last: number): Promise
 async function use(): Promise<string> {
   const store = storeIn(damaged);
   try {
-    await check(store, await store.open(), LAST);
+    const state = await store.open();
+    const compacted = state.repaired === undefined ? COMPACTED : COMPACTED + 5;
+    await check(store, state, compacted, LAST);
     for (let i = 1; i <= 6; i++) await store.write({ entries: commands(LAST + i, LAST + i, 1, bytesAt(LAST + i)) });
     await store.write({ truncateAfter: LAST + 3 });
-    await check(store, await store.reopen(), LAST + 3);
+    await check(store, await store.reopen(), compacted, LAST + 3);
     return "harmless";
   } catch (error) {
     if (!(error instanceof RaftError)) throw error;

@@ -1,0 +1,30 @@
+import type { Clock } from "../../base/ports.js";
+
+/** Waits that all reject as soon as the node ends. */
+export class Waits {
+  private readonly pending = new Set<(error: Error) => void>();
+  private error: Error | null = null;
+
+  constructor(private readonly clock: Pick<Clock, "schedule">) {}
+
+  pause(ms: number): Promise<void> {
+    let cancelTimer = (): void => undefined;
+    const elapsed = new Promise<void>((resolve) => (cancelTimer = this.clock.schedule(ms, resolve)));
+    return this.unlessEnded(elapsed).finally(cancelTimer);
+  }
+
+  /** Settles like `work`, which itself goes on if the node ends. */
+  unlessEnded<T>(work: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      if (this.error === null) this.pending.add(reject);
+      else reject(this.error);
+      void work.then(resolve, reject).finally(() => this.pending.delete(reject));
+    });
+  }
+
+  end(error: Error): void {
+    this.error = error;
+    for (const reject of this.pending) reject(error);
+    this.pending.clear();
+  }
+}
