@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import type { PeerMessage, Rejection } from "../../lib/base/ports.js";
-import { wirePacker } from "../../lib/codec/index.js";
+import { msgpackCodec } from "../../lib/codec/index.js";
 import { appendOf, sampleEntries, sampleMessages } from "../../lib/testing/transport-suite.js";
 import { TcpTransport } from "../../lib/transport/tcp.js";
 import { FRAME_HEADER_BYTES, LENGTH_AT, TYPE_AT } from "../../lib/transport/tcp/frames.js";
@@ -58,7 +58,7 @@ async function provoke(socket: net.Socket, bytes: Uint8Array, endsItself = false
   return rejection;
 }
 
-const pack = (value: unknown): Uint8Array => wirePacker().pack(value);
+const pack = (value: unknown): Uint8Array => msgpackCodec().encode(value);
 const greeting = { history: 0, clusterId: "test", from: "stranger", to: "a", refusal: "" };
 
 describe("greetings", () => {

@@ -2,7 +2,6 @@ import type { Socket } from "node:net";
 import { Duplex, Writable } from "node:stream";
 import { Subject } from "rxjs";
 import type { ConnectionChange, Inbound, Rejection } from "../../../lib/base/ports.js";
-import { wirePacker } from "../../../lib/codec/index.js";
 import { plainSockets } from "../../../lib/transport/tcp/connections.js";
 import { FRAME_TYPE, PIECE_BYTES } from "../../../lib/transport/tcp/frames.js";
 import { Link } from "../../../lib/transport/tcp/link.js";
@@ -26,7 +25,6 @@ function open(maxQueueBytes = 32 << 20): { link: Link; socket: Duplex; sent: Buf
     identity: { clusterId: "test", nodeId: "a" },
     settings,
     sockets: plainSockets,
-    packer: wirePacker(),
     messages: new Subject<Inbound>(),
     connections: new Subject<ConnectionChange>(),
     rejections: new Subject<Rejection>(),
