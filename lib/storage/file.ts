@@ -57,6 +57,7 @@ type State =
  * log-0000000002
  * snapshot         the latest snapshot                                 file/snapshots.ts
  * commit           the commit index                                    file/commit-file.ts
+ * rxraft.reserve   space for a snapshot on a full disk                 file/reserve.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
  * before-migration only after a migration: the old files               ../migration/directory.ts
  * lock-…           a socket that keeps other processes out             file/directory.ts
@@ -117,7 +118,7 @@ export class FileStorage implements Storage {
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
     this.#directory = resolve(options.path);
     this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
-    this.#space = new Space(this.#directory);
+    this.#space = new Space(this.#directory, this.#disk);
   }
 
   /** @internal */
@@ -236,14 +237,16 @@ export class FileStorage implements Storage {
       lock = await DirectoryLock.acquire(this.#directory, this.#disk.thread("log"));
       const { store, state } = await this.#recover(identity);
       const commits = new CommitFile(this.#directory, state.incarnation, store.writer, this.#disk);
-      const commit = await commits.open(state).catch(async (error: unknown) => {
-        await store.segments.close().catch(() => undefined); // don't mask the original error
-        throw error;
-      });
+      const commit = await this.#space
+        .open(store)
+        .then(() => commits.open(state))
+        .catch(async (error: unknown) => {
+          await this.#space.close();
+          await store.segments.close().catch(() => undefined); // don't mask the original error
+          throw error;
+        });
       this.#state = { type: "open", store, lock, commits };
       this.#disk.shortages.open();
-      this.#space.follow(store.segments);
-      this.#space.setState(store.snapshot?.bytes ?? 0);
       return commit === null ? state : { ...state, commit };
     } catch (error) {
       this.#state = { type: "closed" };
@@ -276,6 +279,7 @@ export class FileStorage implements Storage {
     await doAll([
       () => this.#publishing,
       () => this.#compacting,
+      () => this.#space.close(),
       () => commits.close(),
       () => store.writer.finish(this.#notOpen("append")),
       () => this.#snapshotReaders.close(),

@@ -1,4 +1,4 @@
-import { readdirSync, rmSync, statSync } from "node:fs";
+import { existsSync, promises, readdirSync, rmSync, statfsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { createRaftNode, MemoryNetwork, waitFor } from "../../lib/index.js";
 import { FileStorage } from "../../lib/storage/file.js";
@@ -26,6 +26,7 @@ beforeEach(() => {
 });
 afterEach(async () => {
   await node.stop();
+  jest.restoreAllMocks();
   rmSync(path, { recursive: true });
 });
 
@@ -58,4 +59,21 @@ it("the log counts as it lies on the disk, where a small write takes a sector", 
   const { index } = await node.propose("x".repeat(70_000));
   for (let i = 0; i < 20; i += 1) await node.propose("x");
   expect(Math.ceil(storage.space.logBytesAfter(index) / 512)).toBe(20);
+});
+
+it("a snapshot on a disk that another program has filled gets the reserve, also after a restart", async () => {
+  const reserve = join(path, "rxraft.reserve");
+  const changes = promises.watch(path);
+  const created = (async () => {
+    for await (const { filename } of changes) if (filename === "rxraft.reserve") return;
+  })();
+  await node.propose("x".repeat(4 << 20));
+  await created;
+  await node.takeSnapshot();
+  await node.stop();
+  expect(statSync(reserve).size).toBeGreaterThanOrEqual(4 << 20);
+  await start();
+  jest.spyOn(promises, "statfs").mockResolvedValue({ ...statfsSync(path), bavail: 0 });
+  await node.takeSnapshot();
+  expect(existsSync(reserve)).toBe(false);
 });

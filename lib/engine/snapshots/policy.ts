@@ -8,7 +8,7 @@ const MIB = 1 << 20;
 /** The entries that are kept behind a snapshot take at most this much, unless `keepEntries` is set. */
 const MAX_KEPT_BYTES = 32 * MIB;
 /** The log may grow by this much while a snapshot is saved. If it has grown more, the next snapshot begins earlier. */
-const GROWTH_ALLOWANCE_BYTES = 96 * MIB;
+const GROWTH_ALLOWANCE_BYTES = 64 * MIB;
 /** A peer that catches up may hold this much log, plus four times the state, unless `catchUpBytes` is set. */
 const BASE_CATCH_UP_BYTES = 128 * MIB;
 /** The free space that the log needs for its next files. */
@@ -30,7 +30,8 @@ interface Span {
  *
  *     2 × state                     the snapshot and the next one
  *     max(state, 64 MiB)            the log that makes a snapshot due
- *     32 MiB + 96 MiB               the log behind the snapshot, and its growth while the next one is saved
+ *     32 MiB + 64 MiB               the log behind the snapshot, and its growth while the next one is saved
+ *     32 MiB                        what storage allocates in advance
  */
 export class Policy {
   /** The entries since the latest snapshot began, whether or not it was saved. */

@@ -155,7 +155,13 @@ const WORKER_CODE = `
 const fs = process.getBuiltinModule("node:fs");
 const { parentPort, receiveMessageOnPort, workerData } = process.getBuiltinModule("node:worker_threads");
 const { started, calls, write, data } = workerData;
-Atomics.store(started, 0, 1);
+let received;
+try {
+  received = receiveMessageOnPort(parentPort);
+  Atomics.store(started, 0, 1);
+} catch {
+  parentPort.close(); // Deno refuses the call. The thread ends unstarted, so the storage uses the thread pool.
+}
 function writeShared() {
   const [fd, length, position] = write;
   write[1] = 0;
@@ -167,15 +173,16 @@ function perform([name, args]) {
   const bytes = new Uint8Array(length);
   parentPort.postMessage({ value: bytes.subarray(0, fs.readSync(fd, bytes, 0, length, position)) }, [bytes.buffer]);
 }
-for (;;) {
+while (started[0] === 1) {
   while (Atomics.load(calls, 0) === 0) Atomics.wait(calls, 0, 0);
   Atomics.sub(calls, 0, 1);
   try {
     if (write[1] > 0) writeShared();
-    else perform(receiveMessageOnPort(parentPort).message);
+    else perform((received ?? receiveMessageOnPort(parentPort)).message);
   } catch (error) {
     parentPort.postMessage({ error: { ...error, message: error.message } });
   }
+  received = undefined;
 }`;
 
 const CURRENT_POSITION = -1;

@@ -2,25 +2,54 @@ import { statfs } from "node:fs/promises";
 import { BehaviorSubject, type Observable } from "rxjs";
 import type { StorageSpace, StorageUsage } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
-import type { Segments } from "./segments.js";
+import type { Disk } from "./disk.js";
+import type { OpenedStore } from "./recovery.js";
+import { MAX_RESERVE_BYTES, Reserve } from "./reserve.js";
 
-/** Adds up the sizes of the log's files and of the snapshot files, and follows the free space of their disk. */
+/** An unfinished snapshot is counted in steps of this size, because each step is an event. The reserve grows likewise. */
+const STEP_BYTES = 4 << 20;
+
+/**
+ * Adds up the sizes of the log's files and of the snapshot files, and follows the free space of their disk. Holds a
+ * reserve that is as large as the log, up to its limit: a larger snapshot would free nothing.
+ */
 export class Space implements StorageSpace {
-  freeBytes = Infinity;
-  #log: Pick<Segments, "bytesAfter"> | null = null;
   readonly #usage = new BehaviorSubject<StorageUsage>({ logBytes: 0, snapshotBytes: 0, stateBytes: 0 });
   readonly usage: Observable<StorageUsage> = this.#usage.asObservable();
+  readonly #reserve: Reserve;
+  /** Null unless the storage is open. */
+  #store: OpenedStore | null = null;
+  #availableBytes = Infinity;
+  /** The number of snapshots that are being written. */
+  #saving = 0;
   #isMeasuring = false;
+  #growing: Promise<unknown> = Promise.resolve();
 
-  constructor(private readonly directory: string) {}
-
-  logBytesAfter(index: LogIndex): number {
-    return this.#log?.bytesAfter(index) ?? 0;
+  constructor(
+    private readonly directory: string,
+    private readonly disk: Pick<Disk, "thread" | "shortages">,
+  ) {
+    this.#reserve = new Reserve(directory, disk.thread("background"));
   }
 
-  follow(log: Pick<Segments, "bytesAfter" | "fileBytes">): void {
-    this.#log = log;
-    log.fileBytes.subscribe((logBytes) => this.#update({ logBytes }));
+  get freeBytes(): number {
+    return this.#availableBytes + this.#reserve.bytes;
+  }
+
+  logBytesAfter(index: LogIndex): number {
+    return this.#store?.segments.bytesAfter(index) ?? 0;
+  }
+
+  async open(store: OpenedStore): Promise<void> {
+    await this.#reserve.open(this.disk.thread("log"));
+    this.#store = store;
+    store.segments.fileBytes.subscribe((logBytes) => this.#update({ logBytes }));
+    this.setState(store.snapshot?.bytes ?? 0);
+  }
+
+  async close(): Promise<void> {
+    this.#store = null;
+    await this.#growing;
   }
 
   /** Notes that the latest snapshot now has this size. */
@@ -29,7 +58,10 @@ export class Space implements StorageSpace {
     this.#update({ stateBytes, snapshotBytes: before.snapshotBytes - before.stateBytes + stateBytes });
   }
 
-  /** Counts the bytes of `chunks` as those of an unfinished snapshot, until `save` has settled. */
+  /**
+   * Gives up the reserve if a snapshot may need it. Then counts the bytes of `chunks` as those of an unfinished snapshot,
+   * until `save` has settled.
+   */
   async whileSaving<T>(
     chunks: AsyncIterable<Uint8Array>,
     save: (counted: AsyncIterable<Uint8Array>) => Promise<T>,
@@ -47,7 +79,15 @@ export class Space implements StorageSpace {
         if (bytes - counted >= STEP_BYTES) add(bytes - counted);
       }
     }
-    return await save(counting()).finally(() => add(-counted));
+    this.#saving += 1;
+    try {
+      const isNeeded = this.#reserve.bytes > 0 && this.#isTight(await this.#measure());
+      if (isNeeded && this.#store !== null) await this.#reserve.release();
+      return await save(counting());
+    } finally {
+      this.#saving -= 1;
+      add(-counted);
+    }
   }
 
   #update(change: Partial<StorageUsage>): void {
@@ -55,24 +95,35 @@ export class Space implements StorageSpace {
     const after = { ...before, ...change };
     if ((Object.keys(change) as (keyof StorageUsage)[]).every((name) => after[name] === before[name])) return;
     this.#usage.next(after);
-    if (!this.#isMeasuring) void this.#measureFreeSpace();
+    if (!this.#isMeasuring) void this.#followDisk();
   }
 
-  /** Nothing waits for this hint, so it may use Node's thread pool. Without it, the node acts once the disk is full. */
-  async #measureFreeSpace(): Promise<void> {
+  async #followDisk(): Promise<void> {
     this.#isMeasuring = true;
     for (let measured: StorageUsage | null = null; measured !== this.#usage.value;) {
       measured = this.#usage.value;
-      try {
-        const { blocks, bavail, bsize } = await statfs(this.directory);
-        this.freeBytes = blocks > 0 ? bavail * bsize : Infinity;
-      } catch {
-        this.freeBytes = Infinity; // the runtime, its permissions or the file system don't tell
-      }
+      this.#availableBytes = await this.#measure();
     }
     this.#isMeasuring = false;
+    const store = this.#store;
+    const { logBytes } = this.#usage.value;
+    const wanted = Math.min(MAX_RESERVE_BYTES, logBytes - (logBytes % STEP_BYTES));
+    const missing = wanted - this.#reserve.bytes;
+    if (store === null || missing <= 0 || this.#saving > 0 || this.#isTight(this.#availableBytes - missing)) return;
+    this.#growing = this.#reserve.growTo(wanted).catch((error: unknown) => store.writer.fail(error));
+  }
+
+  #isTight(availableBytes: number): boolean {
+    return this.disk.shortages.isFull || availableBytes < this.#usage.value.stateBytes + MAX_RESERVE_BYTES;
+  }
+
+  /** No append waits for this call, so it may use Node's thread pool. */
+  async #measure(): Promise<number> {
+    try {
+      const { blocks, bavail, bsize } = await statfs(this.directory);
+      return blocks > 0 ? bavail * bsize : Infinity;
+    } catch {
+      return Infinity; // the runtime, its permissions or the file system don't tell; the node acts once the disk is full
+    }
   }
 }
-
-/** An unfinished snapshot is counted in steps of this size, because each step is an event. */
-const STEP_BYTES = 4 << 20;
