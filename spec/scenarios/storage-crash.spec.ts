@@ -94,11 +94,12 @@ describe("crashes of a process that uses FileStorage", () => {
     const meta = await store.save(5, 1, bytesOf(1000, 1));
     await store.storage.close();
     const whole = readFileSync(join(fixture.path, "snapshot"));
+    const temporary = join(fixture.path, `snapshot.tmp-${crypto.randomUUID()}`);
     for (let length = 0; length <= whole.length; length += 97) {
-      writeFileSync(join(fixture.path, "snapshot.tmp-x"), whole.subarray(0, length));
+      writeFileSync(temporary, whole.subarray(0, length));
       store.storage = fixture.create();
       expect((await store.open()).snapshot).toEqual(meta);
-      expect(existsSync(join(fixture.path, "snapshot.tmp-x"))).toBe(false);
+      expect(existsSync(temporary)).toBe(false);
       await store.storage.close();
     }
     await fixture.dispose();
@@ -110,6 +111,7 @@ describe("crashes of a process that uses FileStorage", () => {
     await store.open();
     await store.write({ entries: commands(1, 9, 1) });
     await store.save(5, 1, bytesOf(1000, 1));
+    await store.storage.compact(5); // otherwise the log could replace the snapshot
     await store.storage.close();
     const file = join(fixture.path, "snapshot");
     const whole = readFileSync(file);

@@ -160,7 +160,7 @@ try {
   received = receiveMessageOnPort(parentPort);
   Atomics.store(started, 0, 1);
 } catch {
-  parentPort.close(); // Deno refuses the call. The thread ends unstarted, so the storage uses the thread pool.
+  // Deno refuses the call. The thread ends unstarted, so the storage uses the thread pool.
 }
 function writeShared() {
   const [fd, length, position] = write;
