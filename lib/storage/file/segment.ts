@@ -11,7 +11,10 @@ import { SECTOR_BYTES } from "./log-record.js";
 const MAGIC = 0x73627872;
 const VERSION = 1;
 const HEADER_BYTES = 32;
-const ZEROS_BYTES = 256 * 1024;
+/** Longer segments are made for long records only. */
+export const USUAL_SEGMENT_BYTES = 4 * 1024 * 1024;
+const SMALL_PIECE_BYTES = 256 * 1024;
+const LARGE_PIECE_BYTES = 2 * 1024 * 1024;
 
 /**
  * On Linux, `O_DSYNC` makes each write durable before it returns. On other systems, `Segment.write` calls `fdatasync`.
@@ -89,13 +92,14 @@ export class Segment implements SegmentHeader {
     try {
       // Appends to the current segment use the same disk, and would have to wait while the whole new file is synced.
       // So the zeros are written in pieces, and on Linux `O_DSYNC` syncs each piece separately. An append then waits
-      // for one piece at most. This makes a series of 16 kB appends 20 % faster.
+      // for one piece at most. This makes a series of 16 kB appends 20 % faster. Long records would rather wait for
+      // the file, so theirs is written in fewer calls.
       const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC | DSYNC;
       const handle = await files.open(temporary, flags, FILE_MODE);
       try {
-        const piece = new Uint8Array(ZEROS_BYTES);
+        const piece = new Uint8Array(length > USUAL_SEGMENT_BYTES ? LARGE_PIECE_BYTES : SMALL_PIECE_BYTES);
         piece.set(encodeHeader(header));
-        for (let left = length; left > 0; left -= ZEROS_BYTES) {
+        for (let left = length; left > 0; left -= piece.length) {
           await handle.writeFile(piece.subarray(0, left));
           piece.fill(0, 0, HEADER_BYTES);
         }

@@ -13,15 +13,21 @@ import {
   placeRecord,
   SECTOR_BYTES,
 } from "./log-record.js";
-import { readPart, Segment, type SegmentHeader, segmentName } from "./segment.js";
+import { readPart, Segment, type SegmentHeader, segmentName, USUAL_SEGMENT_BYTES } from "./segment.js";
 import { isOutOfSpace, SPACE_RETRY_MS } from "./shortages.js";
 
 /**
- * Each segment (log file) is twice as long as the previous segment, within these bounds. If a record would not fit, the
- * segment is made long enough for the record.
+ * Each segment (log file) is twice as long as the previous segment, up to `USUAL_SEGMENT_BYTES`. If a record would
+ * not fit, the segment is made long enough for the record.
  */
 const MIN_SEGMENT_BYTES = 256 * 1024;
-const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
+
+/**
+ * Records of this length may have longer segments, with room for 8 MiB of commands and their overhead. A usual segment
+ * holds one record of 2 MiB, so a node that is behind would make a file for each write, and never catch up.
+ */
+const LONG_RECORD_BYTES = 512 * 1024;
+const LONG_SEGMENT_BYTES = (8 * 1024 + 128) * 1024;
 
 /**
  * Records that contain commands may not use the last 32 KiB of a segment. When the disk is too full for another
@@ -81,6 +87,8 @@ export class Segments {
   #latest: number | null;
   #position: number;
   #sequence: number;
+  /** True if the active segment has a long record. */
+  #hasLongRecord = false;
   #needsClosingRecord: boolean;
   /**
    * The segment after the active segment. The field is null if its creation has not begun. The promise resolves to null
@@ -158,6 +166,7 @@ export class Segments {
     this.#latest = number;
     this.#position += bytes.length;
     this.#sequence += 1;
+    this.#hasLongRecord = bytes.length >= LONG_RECORD_BYTES || (this.#hasLongRecord && !isFirstOfSegment);
     this.#needsClosingRecord = true;
     this.extents.truncateAfter(record.previousIndex);
     for (const block of blocks)
@@ -319,7 +328,7 @@ export class Segments {
   }
 
   #nextLength(): number {
-    return Math.min(2 * this.#active.length, MAX_SEGMENT_BYTES);
+    return Math.min(2 * this.#active.length, this.#hasLongRecord ? LONG_SEGMENT_BYTES : USUAL_SEGMENT_BYTES);
   }
 }
 
