@@ -21,13 +21,14 @@ export async function* paced(
   chunks: AsyncIterable<Uint8Array>,
   clock: Pick<Clock, "yield">,
   paceBytes = PACE_BYTES,
+  mayGoOn: (spentBytes: number) => boolean = () => false,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   let spent = 0;
   for await (const chunk of chunks) {
     for (let from = 0; from < chunk.length; from += paceBytes) {
       const piece = chunk.subarray(from, from + paceBytes);
       const cost = Math.max(piece.length, MIN_PIECE_COST_BYTES);
-      if (spent > 0 && spent + cost > paceBytes) {
+      if (spent > 0 && spent + cost > paceBytes && !mayGoOn(spent)) {
         await new Promise<void>((resolve) => clock.yield(resolve));
         spent = 0;
       }
@@ -35,6 +36,27 @@ export async function* paced(
       yield piece;
     }
   }
+}
+
+const MAX_BURST_BYTES = 1 << 20;
+const MAX_BURST_MS = 2;
+
+/**
+ * Paces the snapshot of a state machine, but skips pauses while the bytes come quickly. Each pause lets a busy node take
+ * more commands, so with all pauses the log could grow by many times the state before the snapshot is saved.
+ */
+export function pacedSnapshot(
+  chunks: AsyncIterable<Uint8Array>,
+  clock: Pick<Clock, "now" | "yield">,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  let resumedAt = clock.now();
+  const pause = (resume: () => void): void =>
+    clock.yield(() => {
+      resumedAt = clock.now();
+      resume();
+    });
+  const isQuick = (bytes: number): boolean => bytes < MAX_BURST_BYTES && clock.now() - resumedAt < MAX_BURST_MS;
+  return paced(chunks, { yield: pause }, MACHINE_PACE_BYTES, isQuick);
 }
 
 /**

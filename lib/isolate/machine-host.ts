@@ -1,5 +1,5 @@
 import { Subscription } from "rxjs";
-import { MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
+import { MACHINE_PACE_BYTES, paced, pacedSnapshot } from "../base/chunks.js";
 import { type Clock, type Codec, isPromise, type StateMachine } from "../base/ports.js";
 import type { CommandBatch } from "../engine/calls/command-batch.js";
 import { missingQueryError, NO_QUERY } from "../engine/calls/reads.js";
@@ -97,7 +97,7 @@ export class MachineHost {
     if (operation === "snapshot") {
       try {
         // `send` never rejects: it sends any error to the node.
-        void streams.send(request, paced(machine.snapshot(), clock, MACHINE_PACE_BYTES));
+        void streams.send(request, pacedSnapshot(machine.snapshot(), clock));
       } catch (error) {
         post({ type: "streamEnded", stream: request, error: errors.encode(error) });
       }

@@ -1,4 +1,4 @@
-import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
+import { closeChunks, pacedSnapshot } from "../../base/chunks.js";
 import { CorruptLogError, StoppedError, StorageError, StorageFullError } from "../../base/errors.js";
 import type { ExportedSnapshot } from "../../base/ports.js";
 import type { SnapshotMeta } from "../../core/messages.js";
@@ -99,8 +99,8 @@ export class SnapshotExports {
   private fromMemory(): Promise<ExportedSnapshot> {
     const { stateMachine, clock } = this.node;
     return this.keeper.whenStill(async (meta) => {
-      const measured = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
-      const chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
+      const measured = pacedSnapshot(stateMachine.snapshot(), clock);
+      const chunks = pacedSnapshot(stateMachine.snapshot(), clock);
       let bytes = 0;
       try {
         for await (const { length } of measured) bytes += length;

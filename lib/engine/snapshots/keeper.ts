@@ -1,4 +1,4 @@
-import { closeChunks, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
+import { closeChunks, pacedSnapshot } from "../../base/chunks.js";
 import { messageOf, type OutdatedError, StoppedError, StorageError, StorageFullError } from "../../base/errors.js";
 import { entriesBytes, type Entry, type LogId, type LogIndex } from "../../core/entry.js";
 import type { EventBodies } from "../../core/events.js";
@@ -199,7 +199,7 @@ export class SnapshotKeeper {
     loop.report({ type: "SnapshotStarted", term: core.term, trigger, last });
     let chunks: AsyncGenerator<Uint8Array, void> | undefined;
     try {
-      chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
+      chunks = pacedSnapshot(stateMachine.snapshot(), clock);
       const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last.index), { replaceLog: false });
       // If the indexes differ, storage has saved a newer snapshot from the leader in the meantime. `SnapshotReceiver`
       // tells the core about that snapshot.

@@ -34,6 +34,8 @@ export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
  * run in the same thread.
  */
 const CHUNKS_PER_SYNC = 16;
+/** On a busy node, each call waits for a round of the event loop, in which the log grows. */
+const CHUNKS_PER_WRITE = 4;
 
 const NAME = "snapshot";
 /** The names of a snapshot that is being written, and of one that is being replaced. Each ends with a UUID. */
@@ -41,6 +43,7 @@ const SIDE_FILE = /^snapshot\.(tmp|old)-[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/
 const MAGIC = 0x5258534e;
 const VERSION = 1;
 const CRC_BYTES = 4;
+const RECORD_BYTES = CRC_BYTES + SNAPSHOT_CHUNK_BYTES;
 const FOOTER_BYTES = 16;
 
 /** A snapshot that is durable in a temporary file, but has not replaced the latest snapshot yet. */
@@ -266,28 +269,29 @@ function doesNotFit(cause: Error): StorageFullError {
 }
 
 async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>): Promise<number> {
-  const record = new Uint8Array(CRC_BYTES + SNAPSHOT_CHUNK_BYTES);
+  const records = new Uint8Array(CHUNKS_PER_WRITE * RECORD_BYTES);
   let filled = 0;
   let number = 0;
-  const write = async (): Promise<void> => {
-    const data = record.subarray(CRC_BYTES, CRC_BYTES + filled);
-    viewOf(record).setUint32(0, crc32(data, number));
-    await onDisk(handle.writeFile(record.subarray(0, CRC_BYTES + filled)));
+  const start = (): number => (number % CHUNKS_PER_WRITE) * RECORD_BYTES;
+  const endChunk = async (isLast: boolean): Promise<void> => {
+    const end = start() + (filled === 0 ? 0 : CRC_BYTES + filled);
+    viewOf(records).setUint32(start(), crc32(records.subarray(start() + CRC_BYTES, end), number));
     number++;
-    if (number % CHUNKS_PER_SYNC === 0) await onDisk(handle.datasync());
     filled = 0;
+    if (end > 0 && (isLast || start() === 0)) await onDisk(handle.writeFile(records.subarray(0, end)));
+    if (!isLast && number % CHUNKS_PER_SYNC === 0) await onDisk(handle.datasync());
   };
   for await (const chunk of chunks) {
     for (let from = 0; from < chunk.length;) {
       const part = chunk.subarray(from, from + SNAPSHOT_CHUNK_BYTES - filled);
-      record.set(part, CRC_BYTES + filled);
+      records.set(part, start() + CRC_BYTES + filled);
       filled += part.length;
       from += part.length;
-      if (filled === SNAPSHOT_CHUNK_BYTES) await write();
+      if (filled === SNAPSHOT_CHUNK_BYTES) await endChunk(false);
     }
   }
   const bytes = number * SNAPSHOT_CHUNK_BYTES + filled;
-  if (filled > 0) await write();
+  await endChunk(true);
   return bytes;
 }
 
