@@ -38,7 +38,6 @@ export async function* paced(
   }
 }
 
-const MAX_BURST_BYTES = 1 << 20;
 const MAX_BURST_MS = 2;
 
 /**
@@ -55,7 +54,7 @@ export function pacedSnapshot(
       resumedAt = clock.now();
       resume();
     });
-  const isQuick = (bytes: number): boolean => bytes < MAX_BURST_BYTES && clock.now() - resumedAt < MAX_BURST_MS;
+  const isQuick = (bytes: number): boolean => bytes < PACE_BYTES && clock.now() - resumedAt < MAX_BURST_MS;
   return paced(chunks, { yield: pause }, MACHINE_PACE_BYTES, isQuick);
 }
 

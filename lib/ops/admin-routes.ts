@@ -111,8 +111,9 @@ export const ADMIN_ROUTES: Routes = {
       requireApplied(node);
       // Turns off the idle timeout, which could close the connection while a large snapshot is taken.
       exchange.outgoing.socket?.setTimeout(0);
+      const { snapshot, compacted } = node.metrics.value;
       // On a full disk, this makes room for the new snapshot.
-      if (compact) node.compactLog(node.metrics.value.snapshot.index);
+      if (compact && snapshot.index > compacted.index) node.compactLog(snapshot.index);
       const { last, bytes } = await node.takeSnapshot();
       if (compact) node.compactLog(last.index);
       exchange.json({ node: node.id, last, bytes });
