@@ -1,16 +1,7 @@
 import { concatBytes } from "../base/chunks.js";
 import { EncodingError } from "../base/errors.js";
 import { EXTENSION } from "./encoder.js";
-
-/** The limits that a decoder enforces. */
-export interface MsgpackRules {
-  /** How many levels of arrays and maps a value may have: `1` has none, `[1]` has one, `[[1]]` has two. */
-  readonly maxDepth: number;
-  /** The maximum number of values, including map keys. It limits the memory that decoding uses. */
-  readonly maxValues: number;
-  /** True to allow maps, `undefined`, dates and 64-bit integers. All other supported types are always allowed. */
-  readonly allowRich: boolean;
-}
+import { MAX_DEPTH } from "./plain-data.js";
 
 /** An array or map whose children are being read. */
 interface OpenContainer {
@@ -67,19 +58,17 @@ export class Decoder {
   #keys: string[] | null = null;
 
   /**
-   * @param mode how the result is built:
-   * - `views`: each `Uint8Array` in the result shares the memory of the input.
-   * - `copies`: each `Uint8Array` is a copy.
-   * - `frozen`: like `copies`, and all arrays and objects are frozen.
+   * @param maxValues the most values and map keys of one input. It limits the memory that decoding uses.
+   * @param mode `frozen` freezes all arrays and objects of the result. Each `Uint8Array` is a copy in both modes.
    */
   constructor(
-    private readonly rules: MsgpackRules,
-    private readonly mode: "views" | "copies" | "frozen",
+    private readonly maxValues: number,
+    private readonly mode: "copies" | "frozen",
   ) {}
 
   /**
    * Decodes a whole input. Afterwards, the decoder is ready for the next one.
-   * @throws {Error} if the bytes are not exactly one value within the rules.
+   * @throws {Error} if the bytes are not exactly one value within the limits.
    */
   decode(bytes: Uint8Array): unknown {
     try {
@@ -90,7 +79,7 @@ export class Decoder {
     }
   }
 
-  /** Reads all complete items. The caller may reuse the chunk afterwards, unless the mode is `views`. */
+  /** Reads all complete items. The caller may reuse the chunk afterwards. */
   push(chunk: Uint8Array): void {
     this.#missingBytes -= chunk.length;
     if (this.#missingBytes > 0) return void this.#waiting.push(new Uint8Array(chunk));
@@ -147,17 +136,15 @@ export class Decoder {
 
   #readItem(token: number, body: number, end: number): void {
     this.#values += 1;
-    if (this.#values > this.rules.maxValues) throw this.#malformed(`more than ${this.rules.maxValues} values`);
+    if (this.#values > this.maxValues) throw this.#malformed(`more than ${this.maxValues} values`);
     if (token >= 0x80 && token < 0xa0) this.#openContainer(token < 0x90, token & 0x0f);
     else if (token >= 0xdc && token < 0xe0) this.#openContainer(token >= 0xde, this.#headerNumber(body));
     else this.#add(this.#readScalar(token, body, end));
   }
 
   #openContainer(isMap: boolean, count: number): void {
-    const { allowRich, maxDepth } = this.rules;
     const depth = (this.#open?.depth ?? 0) + 1;
-    if (isMap && !allowRich) throw this.#malformed("map");
-    if (depth > maxDepth) throw this.#malformed(`nested deeper than ${maxDepth}`);
+    if (depth > MAX_DEPTH) throw this.#malformed(`nested deeper than ${MAX_DEPTH}`);
     const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
     if (count === 0) this.#add(this.#closed(container));
     else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null };
@@ -204,10 +191,8 @@ export class Decoder {
         return true;
       case 0xc4:
       case 0xc5:
-      case 0xc6: {
-        const view = new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + body, end - body);
-        return this.mode === "views" ? view : view.slice();
-      }
+      case 0xc6:
+        return new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + body, end - body).slice();
       case 0xca:
         return this.#view.getFloat32(this.#at + 1);
       case 0xcb:
@@ -265,13 +250,11 @@ export class Decoder {
     const size = end - start;
     if (type === EXTENSION.utf16 && size % 2 === 0) return readUtf16(view, start, end);
     if (type === EXTENSION.buffer && this.mode === "frozen") return bufferOf(this.#bytes.subarray(start, end));
-    if (this.rules.allowRich) {
-      if (token === 0xcf) return view.getBigUint64(this.#at + 1);
-      if (token === 0xd3) return view.getBigInt64(this.#at + 1);
-      if (type === EXTENSION.undefined && size === 1) return undefined;
-      const date = new Date(type === EXTENSION.timestamp ? readTimestampMs(view, start, size) : NaN);
-      if (!Number.isNaN(date.getTime())) return date;
-    }
+    if (token === 0xcf) return view.getBigUint64(this.#at + 1);
+    if (token === 0xd3) return view.getBigInt64(this.#at + 1);
+    if (type === EXTENSION.undefined && size === 1) return undefined;
+    const date = new Date(type === EXTENSION.timestamp ? readTimestampMs(view, start, size) : NaN);
+    if (!Number.isNaN(date.getTime())) return date;
     throw this.#malformed(`type 0x${token.toString(16)} that is not allowed`);
   }
 

@@ -75,11 +75,15 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   StorageFreed(draft) {
     draft.isStorageFull = false;
   },
+  StorageMeasured(draft, { logBytes, snapshotBytes, stateBytes }) {
+    draft.storage = Object.freeze({ logBytes, snapshotBytes, stateBytes });
+  },
   StorageStalled(draft) {
     draft.counters.storageStalls += 1;
   },
   /** If the corruption makes the node fail, `FatalErrorRaised` follows and changes the metrics. */
   CorruptionDetected: changesNothing,
+  DataRepaired: changesNothing,
 
   MembershipAppended(draft, event) {
     draft.membership = deepFrozen({ ...draft.membership, effective: event.configuration, effectiveIndex: event.index });

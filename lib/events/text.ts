@@ -265,6 +265,10 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     (e, node) => `${node} refuses commands, because its disk is full (${e.error}); free space or enlarge the volume`,
   ],
   StorageFreed: ["info", (_, node) => `${node} has disk space again`],
+  StorageMeasured: [
+    "debug",
+    (e, node) => `${node} has ${e.logBytes} bytes of log and ${e.snapshotBytes} bytes of snapshots on its disk`,
+  ],
   DataMigrated: [
     "info",
     (e, node) =>
@@ -280,6 +284,11 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   CorruptionDetected: [
     (e) => (e.action === "discarded" ? "warn" : "error"),
     (e, node) => `${node} found damaged data and ${CORRUPTION_ACTIONS[e.action]}: ${e.where}`,
+  ],
+  DataRepaired: [
+    "warn",
+    (e, node) =>
+      `${node} found damage in its ${e.damaged}${e.index === null ? "" : ` at entry ${e.index}`}, and repaired it from its ${e.from}; no data is lost, but check the disk`,
   ],
   PeerUnreachable: [(e) => warnIf(!e.atStart), (e, node) => `${node} can't reach ${e.peer}: ${e.error}`],
   PeerRecovered: ["info", (e) => `${e.peer} is reachable again`],
@@ -370,6 +379,7 @@ const REASONS = {
   compacted: "the entries are compacted",
   logMismatch: "they don't continue its log",
   manual: "it was asked to",
+  repair: "its disk has damaged data",
   membership: "the members have changed",
   notLeader: "it is not the leader",
   otherLeader: "another node has won",

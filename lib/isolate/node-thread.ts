@@ -4,7 +4,6 @@ import { type NodeOptions, resolveOptions } from "../engine/options.js";
 import type { FrontOptions } from "../node/node.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { FileStorage } from "../storage/file.js";
-import { SnapshotReaders } from "../storage/file/snapshots.js";
 import { TcpTransport } from "../transport/tcp.js";
 import { readSecret, type SecretSource } from "../transport/tcp/secret.js";
 import { pemText, readTls, type TlsOptions, type TlsSource } from "../transport/tcp/tls.js";
@@ -78,8 +77,6 @@ function startWorker(
   let isTerminated = false;
   let crash: Error | null = null;
   worker.on("error", (error) => (crash = error));
-  // This thread reads the snapshot file itself. That is safe, because the node never modifies such a file in place.
-  const snapshots = new SnapshotReaders();
   return {
     port: worker,
     exited: new Promise((resolve) =>
@@ -89,8 +86,6 @@ function startWorker(
         ),
       ),
     ),
-    readSnapshot: () => snapshots.open(setup.dataDir),
-    closeSnapshots: () => snapshots.close(),
     terminate() {
       isTerminated = true;
       void worker.terminate();

@@ -2,8 +2,15 @@ import { resolve } from "node:path";
 import type { Observable } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../base/errors.js";
-import { type IdentifiedState, migrationOf, type Storage, type StorageIdentity } from "../base/ports.js";
-import type { Entry, LogId, LogIndex } from "../core/entry.js";
+import {
+  type IdentifiedState,
+  migrationOf,
+  type Storage,
+  type StorageIdentity,
+  type StorageSpace,
+} from "../base/ports.js";
+import { entriesOf } from "../core/entries.js";
+import type { Entry, LogId, LogIndex, Term } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
 import { CommitFile } from "./file/commit-file.js";
@@ -13,6 +20,7 @@ import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
 import { isOutOfSpace } from "./file/shortages.js";
 import { type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
+import { Space } from "./file/space.js";
 import { userPath } from "./user-path.js";
 
 export interface FileStorageOptions {
@@ -51,6 +59,7 @@ type State =
  * log-0000000002
  * snapshot         the latest snapshot                                 file/snapshots.ts
  * commit           the commit index                                    file/commit-file.ts
+ * rxraft.reserve   space for a snapshot on a full disk                 file/reserve.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
  * before-migration only after a migration: the old files               ../migration/directory.ts
  * lock-…           a socket that keeps other processes out             file/directory.ts
@@ -81,8 +90,9 @@ type State =
  * storage keeps working. But the last steps are critical: renaming the finished file, and syncing the directory. If
  * either fails, the storage writes nothing more, unless the rename merely found the disk full.
  *
- * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. Damaged
- * entries are never skipped. If a crash interrupts a write, the incomplete record does not count as damage: `open`
+ * **When stored data is damaged,** `open` or the call that reads the data rejects with a `CorruptLogError`. But `open`
+ * drops damaged entries that an intact snapshot covers, and an unreadable snapshot if the log is whole (file/repair.ts).
+ * If a crash interrupts a write, the incomplete record does not count as damage: `open`
  * removes it (file/recovery.ts). If whole sectors of the last record turn into zeros, the record looks like
  * an interrupted write. So `close` appends a closing record, whose loss does no harm.
  *
@@ -95,11 +105,10 @@ export class FileStorage implements Storage {
   readonly #aroundWrite: AroundWrite;
   readonly #disk = new Disk();
   readonly full: Observable<string | null> = this.#disk.shortages.full;
+  readonly #space: Space;
   #state: State = { type: "new" };
   #closing: Promise<void> | null = null;
-  /**
-   * Settles when the latest `#publish` call has finished. Each call waits for the previous one, so they never overlap.
-   */
+  /** Resolves when the latest step of `#inTurn` has finished. */
   #publishing: Promise<unknown> = Promise.resolve();
   /** Resolves when all calls of `compact` have ended. */
   #compacting: Promise<unknown> = Promise.resolve();
@@ -111,6 +120,12 @@ export class FileStorage implements Storage {
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
     this.#directory = resolve(userPath("path", options.path));
     this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
+    this.#space = new Space(this.#directory, this.#disk);
+  }
+
+  /** @internal */
+  get space(): StorageSpace {
+    return this.#space;
   }
 
   async open(identity: StorageIdentity): Promise<IdentifiedState> {
@@ -122,9 +137,9 @@ export class FileStorage implements Storage {
   }
 
   append(write: DurableWrite): Promise<void> {
-    return this.#state.type === "open"
-      ? this.#state.store.writer.submit({ type: "append", write })
-      : Promise.reject(this.#notOpen("append"));
+    if (this.#state.type !== "open") return Promise.reject(this.#notOpen("append"));
+    const { hardState, truncateAfter } = write;
+    return this.#state.store.writer.submit({ type: "append", hardState, truncateAfter, entries: entriesOf(write) });
   }
 
   saveCommit(last: LogId, isFinal: boolean): void {
@@ -149,13 +164,13 @@ export class FileStorage implements Storage {
     });
   }
 
-  async compact(through: LogIndex): Promise<void> {
-    const compacted = this.#compact(through);
+  async compact(through: LogIndex, term?: Term): Promise<void> {
+    const compacted = this.#compact(through, term);
     this.#compacting = Promise.allSettled([this.#compacting, compacted]).then(() => undefined);
     await compacted;
   }
 
-  async #compact(through: LogIndex): Promise<void> {
+  async #compact(through: LogIndex, knownTerm: Term | undefined): Promise<void> {
     const { segments, writer, reader, snapshot } = this.#store("compact");
     const covered = snapshot?.last.index ?? 0;
     if (through > covered || snapshot === null)
@@ -165,9 +180,11 @@ export class FileStorage implements Storage {
     if (through <= before.index) return;
     if (through > last.index)
       throw new StorageError("compact", `entry ${through} is past the end of the log, ${last.index}`);
-    const term = await segments.keepDuring(reader.termAt(through)).catch((error: unknown) => {
-      throw writer.fail(toRaftError("compact", error));
-    });
+    const term =
+      knownTerm ??
+      (await segments.keepDuring(reader.termAt(through)).catch((error: unknown) => {
+        throw writer.fail(toRaftError("compact", error));
+      }));
     await writer.submit({ type: "compact", compacted: { index: through, term } });
     await writer.removeCompacted();
   }
@@ -180,10 +197,10 @@ export class FileStorage implements Storage {
     this.#store("saveSnapshot");
     const { shortages } = this.#disk;
     try {
-      const prepared = await prepareSnapshot(this.#directory, meta, chunks, this.#disk.thread("background"));
-      const published = this.#publishing.then(() => this.#publish(prepared, options.replaceLog));
-      this.#publishing = published.catch(() => undefined);
-      const saved = await published;
+      const prepared = await this.#space.whileSaving(chunks, (counted) =>
+        prepareSnapshot(this.#directory, meta, counted, this.#disk.thread("background")),
+      );
+      const saved = await this.#inTurn(() => this.#publish(prepared, options.replaceLog));
       if (options.replaceLog) shortages.noteSpace("snapshot");
       return saved;
     } catch (error) {
@@ -197,7 +214,9 @@ export class FileStorage implements Storage {
     offset = 0,
   ): Promise<{ readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array> } | null> {
     this.#store("readSnapshot");
-    return await this.#snapshotReaders.open(this.#directory, offset, this.#disk.thread("background"));
+    return await this.#inTurn(() =>
+      this.#snapshotReaders.open(this.#directory, offset, this.#disk.thread("background")),
+    );
   }
 
   close(): Promise<void> {
@@ -220,10 +239,14 @@ export class FileStorage implements Storage {
       lock = await DirectoryLock.acquire(this.#directory, this.#disk.thread("log"));
       const { store, state } = await this.#recover(identity);
       const commits = new CommitFile(this.#directory, state.incarnation, store.writer, this.#disk);
-      const commit = await commits.open(state).catch(async (error: unknown) => {
-        await store.segments.close().catch(() => undefined); // don't mask the original error
-        throw error;
-      });
+      const commit = await this.#space
+        .open(store)
+        .then(() => commits.open(state))
+        .catch(async (error: unknown) => {
+          await this.#space.close();
+          await store.segments.close().catch(() => undefined); // don't mask the original error
+          throw error;
+        });
       this.#state = { type: "open", store, lock, commits };
       this.#disk.shortages.open();
       return commit === null ? state : { ...state, commit };
@@ -258,12 +281,20 @@ export class FileStorage implements Storage {
     await doAll([
       () => this.#publishing,
       () => this.#compacting,
+      () => this.#space.close(),
       () => commits.close(),
       () => store.writer.finish(this.#notOpen("append")),
       () => this.#snapshotReaders.close(),
       () => store.segments.close(),
       () => lock.release(),
     ]);
+  }
+
+  /** Replacing the snapshot file and opening it never overlap. */
+  #inTurn<T>(step: () => Promise<T>): Promise<T> {
+    const done = this.#publishing.then(step);
+    this.#publishing = done.catch(() => undefined);
+    return done;
   }
 
   /** Replaces the stored snapshot with `prepared`, unless the stored snapshot is newer. */
@@ -280,7 +311,7 @@ export class FileStorage implements Storage {
       return store.snapshot;
     }
     try {
-      await prepared.publish();
+      await prepared.publish(this.#snapshotReaders.isReading);
     } catch (error) {
       if (error instanceof StorageFullError) throw error;
       // The rename may or may not be durable, so a restart could find either the old or the new snapshot. Stop all
@@ -288,6 +319,7 @@ export class FileStorage implements Storage {
       throw store.writer.fail(toRaftError("saveSnapshot", error));
     }
     store.snapshot = prepared.meta;
+    this.#space.setState(prepared.meta.bytes);
     if (replaceLog) {
       // The reset empties the log. A crash before the reset is safe: if the log lacks the snapshot's last entry, the
       // next `open` empties the log.

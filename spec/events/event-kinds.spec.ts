@@ -2,8 +2,8 @@ import type { EventType, RaftEvent } from "../../lib/core/events.js";
 import { EVENT_SCENARIOS, type EventScenario } from "../support/event-scenarios.js";
 import { EVENT_TYPES } from "../support/events.js";
 
-/** Needs files and real time, so spec/migration/directories.spec.ts checks it. */
-type OnFiles = "DataMigrated";
+/** These need files, so spec/migration/directories.spec.ts and spec/node/disk-use.spec.ts check them. */
+type OnFiles = "DataMigrated" | "StorageMeasured";
 /** Needs a port, so spec/scenarios/secret.spec.ts checks it. */
 type OnTcp = "ExposureChanged";
 
@@ -66,6 +66,7 @@ const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles | OnTcp>, EventScen
   StorageFreed: "a disk fills up, and gets space again",
   StorageStalled: "a disk hangs, and then fails",
   FatalErrorRaised: "a disk hangs, and then fails",
+  DataRepaired: "a bit flips in the snapshot of a running node",
   CorruptionDetected: "a bit flips in the log of a stopped node",
   MembershipAppended: "a node with an empty store is added",
   MembershipCommitted: "a node with an empty store is added",

@@ -1,6 +1,7 @@
 import { messageOf, RaftError, StorageError } from "../../base/errors.js";
-import { Entries, entriesOf } from "../../core/entries.js";
+import { Entries } from "../../core/entries.js";
 import type { LogId, LogIndex } from "../../core/entry.js";
+import type { Run } from "../../core/run.js";
 import type { DurableWrite } from "../../core/turn.js";
 import type { LogReader } from "./log-reader.js";
 import type { LogRecord, LogState } from "./log-record.js";
@@ -15,13 +16,19 @@ export type AroundWrite = (write: () => Promise<void>) => Promise<void>;
 
 /** A change to the log. It becomes durable as a whole or not at all. */
 type Change =
-  | { readonly type: "append"; readonly write: DurableWrite }
+  | Append
   /** Removes the entries through `compacted`. */
   | { readonly type: "compact"; readonly compacted: LogId }
   /** Removes all entries. The next entry must follow `last`. */
   | { readonly type: "reset"; readonly last: LogId }
   /** Changes nothing. Submit a barrier to wait until all earlier changes are durable. */
   | { readonly type: "barrier" };
+
+/** A `DurableWrite`, with its entries as runs. */
+interface Append extends Pick<DurableWrite, "hardState" | "truncateAfter"> {
+  readonly type: "append";
+  readonly entries: Entries;
+}
 
 interface PendingChange {
   readonly change: Change;
@@ -159,7 +166,7 @@ export class LogWriter {
     let size = 0;
     for (let bytes = 0; size < this.#waiting.length && bytes <= MAX_GROUP_BYTES; size++) {
       const { change } = this.#waiting[size] as PendingChange;
-      if (change.type === "append") bytes += entriesOf(change.write).bytes;
+      if (change.type === "append") bytes += change.entries.bytes;
     }
     return this.#waiting.splice(0, size);
   }
@@ -168,25 +175,51 @@ export class LogWriter {
     if (changes.every(isEmpty)) return;
     const builder = new RecordBuilder(this.reader, this.#state);
     for (const change of changes) builder.add(change);
-    const record = await builder.build();
+    let record = await builder.build();
     if (this.#failure !== null) throw this.#failure; // `fail` was called while the record was built
-    await this.aroundWrite(() => this.segments.append(record));
+    let attempts = 0;
+    await this.aroundWrite(async () => {
+      if (attempts++ > 0) record = await this.#compactBefore(record);
+      await this.segments.append(record);
+    });
     this.#state = record.state;
+  }
+
+  /**
+   * Lets pending compactions overtake a record that waits for space, because they may free that space. They touch only
+   * durable, committed entries, so their order doesn't matter. Returns the record as it must now be written.
+   */
+  async #compactBefore(record: LogRecord): Promise<LogRecord> {
+    const { last } = this.#state;
+    let { compacted } = this.#state;
+    const overtaking: PendingChange[] = [];
+    for (const pending of [...this.#writing, ...this.#waiting]) {
+      const { change } = pending;
+      if (change.type !== "compact" || change.compacted.index > Math.min(last.index, record.previousIndex)) continue;
+      if (change.compacted.index > compacted.index) compacted = change.compacted;
+      overtaking.push(pending);
+    }
+    if (compacted !== this.#state.compacted && this.segments.isEndClean) {
+      const state = { ...this.#state, compacted };
+      await this.segments.append({ previousIndex: last.index, entries: Entries.NONE, state });
+      this.#state = state;
+      for (const { resolve } of overtaking) resolve();
+      await this.segments.removeUnused();
+    }
+    const isBehind = record.state.compacted.index < this.#state.compacted.index;
+    return isBehind ? { ...record, state: { ...record.state, compacted: this.#state.compacted } } : record;
   }
 }
 
 function isEmpty(change: Change): boolean {
   if (change.type !== "append") return change.type === "barrier";
-  const { hardState, truncateAfter } = change.write;
-  return hardState === null && truncateAfter === null && entriesOf(change.write).length === 0;
+  return change.hardState === null && change.truncateAfter === null && change.entries.length === 0;
 }
 
 function firstChanged(change: Change): LogIndex {
   switch (change.type) {
-    case "append": {
-      const { write } = change;
-      return Math.min((write.truncateAfter ?? Infinity) + 1, entriesOf(write).runs[0]?.index ?? Infinity);
-    }
+    case "append":
+      return Math.min((change.truncateAfter ?? Infinity) + 1, change.entries.runs[0]?.index ?? Infinity);
     case "reset":
       return 0;
     case "compact":
@@ -216,7 +249,7 @@ class RecordBuilder {
   #hardState;
   #compacted: LogId;
   #previousIndex: LogIndex;
-  #entries = Entries.NONE;
+  #runs: Run[] = [];
 
   constructor(
     private readonly reader: LogReader,
@@ -230,16 +263,16 @@ class RecordBuilder {
   add(change: Change): void {
     switch (change.type) {
       case "append":
-        return this.#append(change.write);
+        return this.#append(change);
       case "compact":
-        if (change.compacted.index > this.#previousIndex + this.#entries.length)
+        if (change.compacted.index > this.#lastIndex)
           throw new StorageError("compact", `entry ${change.compacted.index} was truncated during its compaction`);
         if (change.compacted.index > this.#compacted.index) this.#compacted = change.compacted;
         return;
       case "reset":
         this.#compacted = change.last;
         this.#previousIndex = change.last.index;
-        this.#entries = Entries.NONE;
+        this.#runs = [];
         return;
       case "barrier":
         return;
@@ -251,19 +284,21 @@ class RecordBuilder {
   async build(): Promise<LogRecord> {
     const last = this.#last() ?? { index: this.#previousIndex, term: await this.reader.termAt(this.#previousIndex) };
     const state = { hardState: this.#hardState, compacted: this.#compacted, last };
-    return { previousIndex: this.#previousIndex, entries: this.#entries, state };
+    return { previousIndex: this.#previousIndex, entries: new Entries(this.#runs), state };
   }
 
-  #append(write: DurableWrite): void {
-    const { hardState, truncateAfter } = write;
-    const entries = entriesOf(write);
+  get #lastIndex(): LogIndex {
+    return this.#runs.at(-1)?.lastIndex ?? this.#previousIndex;
+  }
+
+  #append({ hardState, truncateAfter, entries }: Append): void {
     if (hardState !== null) this.#hardState = hardState;
     if (truncateAfter !== null) this.#truncateAfter(truncateAfter);
-    const last = this.#previousIndex + this.#entries.length;
+    const last = this.#lastIndex;
     const [first] = entries.runs;
     if (first !== undefined && first.index !== last + 1)
       throw new StorageError("append", `entry ${first.index} does not follow the last entry, ${last}`);
-    this.#entries = this.#entries.length === 0 ? entries : new Entries([...this.#entries.runs, ...entries.runs]);
+    for (const run of entries.runs) this.#runs.push(run);
   }
 
   #truncateAfter(index: LogIndex): void {
@@ -272,7 +307,7 @@ class RecordBuilder {
         "append",
         `can't truncate after ${index}: the log is compacted through ${this.#compacted.index}`,
       );
-    this.#entries = this.#entries.slice(0, index - this.#previousIndex);
+    this.#runs = [...new Entries(this.#runs).slice(0, index - this.#previousIndex).runs];
     this.#previousIndex = Math.min(this.#previousIndex, index);
   }
 
@@ -281,7 +316,8 @@ class RecordBuilder {
    * which can happen after a truncation.
    */
   #last(): LogId | null {
-    if (this.#entries.length > 0) return this.#entries.last;
+    const run = this.#runs.at(-1);
+    if (run !== undefined) return { index: run.lastIndex, term: run.term };
     if (this.#previousIndex === this.#compacted.index) return this.#compacted;
     if (this.#previousIndex === this.before.last.index) return this.before.last;
     return null;

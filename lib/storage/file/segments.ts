@@ -1,4 +1,5 @@
 import { join } from "node:path";
+import { BehaviorSubject, type Observable } from "rxjs";
 import { StorageError } from "../../base/errors.js";
 import { Entries } from "../../core/entries.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -13,15 +14,21 @@ import {
   placeRecord,
   SECTOR_BYTES,
 } from "./log-record.js";
-import { readPart, Segment, type SegmentHeader, segmentName } from "./segment.js";
+import { readPart, Segment, type SegmentHeader, segmentName, USUAL_SEGMENT_BYTES } from "./segment.js";
 import { isOutOfSpace, SPACE_RETRY_MS } from "./shortages.js";
 
 /**
- * Each segment (log file) is twice as long as the previous segment, within these bounds. If a record would not fit, the
- * segment is made long enough for the record.
+ * Each segment (log file) is twice as long as the previous segment, up to `USUAL_SEGMENT_BYTES`. If a record would
+ * not fit, the segment is made long enough for the record.
  */
 const MIN_SEGMENT_BYTES = 256 * 1024;
-const MAX_SEGMENT_BYTES = 4 * 1024 * 1024;
+
+/**
+ * Records of this length may have longer segments, with room for 8 MiB of commands and their overhead. A usual segment
+ * holds one record of 2 MiB, so a node that is behind would make a file for each write, and never catch up.
+ */
+const LONG_RECORD_BYTES = 512 * 1024;
+const LONG_SEGMENT_BYTES = (8 * 1024 + 128) * 1024;
 
 /**
  * Records that contain commands may not use the last 32 KiB of a segment. When the disk is too full for another
@@ -36,6 +43,8 @@ interface LogEnd {
   /** Number of the oldest segment. */
   readonly oldest: number;
   readonly active: Segment;
+  /** The length of each segment by its number, in ascending order. */
+  readonly lengths: ReadonlyMap<number, number>;
   /** The next segment, if an earlier run has created it. */
   readonly ahead?: SegmentHeader | null;
   /** Number of the segment that holds the last record; null when there is no record. */
@@ -67,11 +76,20 @@ interface LogEnd {
 export class Segments {
   /** Maps the index of each entry to its place in the segments. */
   readonly extents: Extents;
+  /** False if a failed write may have left a part of a record. Only the same record may then be written there. */
+  isEndClean = true;
+  readonly #fileBytes = new BehaviorSubject(0);
+  /** The total length of the segments. A new subscriber gets the current value. */
+  readonly fileBytes: Observable<number> = this.#fileBytes.asObservable();
+  /** The bytes that each segment would occupy if all were one file, by the segment's number. */
+  readonly #ranges = new Map<number, { readonly start: number; readonly length: number }>();
   #oldest: number;
   #active: Segment;
   #latest: number | null;
   #position: number;
   #sequence: number;
+  /** True if the active segment has a long record. */
+  #hasLongRecord = false;
   #needsClosingRecord: boolean;
   /**
    * The segment after the active segment. The field is null if its creation has not begun. The promise resolves to null
@@ -94,7 +112,7 @@ export class Segments {
 
   constructor(
     private readonly directory: string,
-    { oldest, active, ahead = null, latest, position, sequence, extents, endsWithEntries = false }: LogEnd,
+    { oldest, active, lengths, ahead = null, latest, position, sequence, extents, endsWithEntries = false }: LogEnd,
     private readonly disk: Disk,
   ) {
     this.#oldest = oldest;
@@ -104,6 +122,7 @@ export class Segments {
     this.#sequence = sequence;
     this.#needsClosingRecord = endsWithEntries;
     this.extents = extents;
+    for (const [number, length] of lengths) this.#noteFile(number, length);
     if (ahead !== null) this.#next = Segment.open(directory, ahead, disk.thread("log"));
     this.#next?.catch(() => undefined); // the append that needs the segment gets the error
   }
@@ -112,7 +131,14 @@ export class Segments {
   static async create(directory: string, disk: Disk): Promise<Segments> {
     const active = await Segment.create(directory, 1, MIN_SEGMENT_BYTES, disk.thread("log"));
     const end = { oldest: 1, active, latest: null, position: SECTOR_BYTES, sequence: 0, extents: new Extents() };
-    return new Segments(directory, end, disk);
+    return new Segments(directory, { ...end, lengths: new Map([[1, active.length]]) }, disk);
+  }
+
+  /** The distance from the extent that holds the entry after `index` to the end of the log, in bytes. */
+  bytesAfter(index: LogIndex): number {
+    const extent = this.extents.get(this.extents.positionOf(index + 1));
+    if (extent === undefined) return 0;
+    return this.#startOf(this.#active.number) + this.#position - this.#startOf(extent.segment) - extent.offset;
   }
 
   /**
@@ -130,7 +156,9 @@ export class Segments {
     const { number, salt, length } = this.#active;
     const offset = this.#position;
     placeRecord(bytes, { salt, offset, sequence: this.#sequence + 1 });
+    this.isEndClean = false;
     await this.#active.write(bytes, offset);
+    this.isEndClean = true;
 
     // If a snapshot from the leader did not fit on the disk, the storage has reported a full disk. Withdraw that
     // report: this node is appending entries, so it no longer needs the snapshot.
@@ -139,6 +167,7 @@ export class Segments {
     this.#latest = number;
     this.#position += bytes.length;
     this.#sequence += 1;
+    this.#hasLongRecord = bytes.length >= LONG_RECORD_BYTES || (this.#hasLongRecord && !isFirstOfSegment);
     this.#needsClosingRecord = true;
     this.extents.truncateAfter(record.previousIndex);
     for (const block of blocks)
@@ -225,8 +254,21 @@ export class Segments {
           { cause: error },
         );
       }
-      this.#oldest++;
+      this.#noteFile(this.#oldest++, null);
     }
+  }
+
+  /** @param length null if the segment was removed. */
+  #noteFile(number: number, length: number | null): void {
+    const previous = this.#ranges.get(number - 1);
+    const growth = (length ?? 0) - (this.#ranges.get(number)?.length ?? 0);
+    if (length === null) this.#ranges.delete(number);
+    else this.#ranges.set(number, { start: previous === undefined ? 0 : previous.start + previous.length, length });
+    this.#fileBytes.next(this.#fileBytes.value + growth);
+  }
+
+  #startOf(segment: number): number {
+    return this.#ranges.get(segment)?.start ?? 0;
   }
 
   /**
@@ -281,12 +323,13 @@ export class Segments {
   async #createNext(length: number, files: Files): Promise<Segment> {
     const { directory, disk } = this;
     const segment = await Segment.create(directory, this.#active.number + 1, length, files, disk.thread("log"));
+    this.#noteFile(segment.number, length);
     disk.shortages.noteSpace("nextSegment");
     return segment;
   }
 
   #nextLength(): number {
-    return Math.min(2 * this.#active.length, MAX_SEGMENT_BYTES);
+    return Math.min(2 * this.#active.length, this.#hasLongRecord ? LONG_SEGMENT_BYTES : USUAL_SEGMENT_BYTES);
   }
 }
 
