@@ -1,5 +1,5 @@
 import { CommandTooLargeError } from "../base/errors.js";
-import { type Codec, encodeToBytes } from "../base/ports.js";
+import { bytesCodec, type Codec, encodeToBytes } from "../base/ports.js";
 import { Decoder } from "./decoder.js";
 import { Encoder } from "./encoder.js";
 import { type kindOf, kindOfCopied } from "./plain-data.js";
@@ -82,13 +82,19 @@ export function boundedEncode<T>(encode: BoundedEncode<T>): Codec<T>["encode"] {
  */
 export function encodeCommand<T>(codec: Codec<T>, command: T, maxBytes: number, headBytes = 0): Uint8Array {
   const bounded = (codec as { readonly encode: { readonly [BOUNDED]?: BoundedEncode<T> } }).encode[BOUNDED];
-  const bytes = bounded?.(command, headBytes, maxBytes) ?? withHead(encodeToBytes(codec, command), headBytes);
+  const bytes = bounded?.(command, headBytes, maxBytes) ?? encodeAndCopy(codec, command, headBytes);
   if (bytes.length > maxBytes) throw new CommandTooLargeError(bytes.length, maxBytes);
   return bytes;
 }
 
-function withHead(body: Uint8Array, headBytes: number): Uint8Array {
-  if (headBytes === 0) return body;
+/**
+ * A command waits for the rest of its batch. If a codec reused its buffer meanwhile, the log would get other bytes than
+ * the proposer has decoded, and the replicas would differ without any error.
+ */
+function encodeAndCopy<T>(codec: Codec<T>, command: T, headBytes: number): Uint8Array {
+  const body = encodeToBytes(codec, command);
+  // A `Buffer` stays one, but its own `slice` would not copy.
+  if (headBytes === 0) return codec === bytesCodec ? body : Uint8Array.prototype.slice.call(body);
   const bytes = new Uint8Array(headBytes + body.length);
   bytes.set(body, headBytes);
   return bytes;

@@ -1,4 +1,5 @@
 /* eslint-disable @typescript-eslint/no-deprecated -- the subject of these tests */
+import { firstValueFrom, take, toArray } from "rxjs";
 import { resolveOptions } from "../../lib/engine/options.js";
 import {
   ConfigError,
@@ -12,8 +13,10 @@ import {
   RaftError,
   replicatedMachine,
   StorageError,
+  waitFor,
 } from "../../lib/index.js";
 import { checkLinearizable, journalModel } from "../../lib/testing/index.js";
+import { ListMachine } from "../support/list-machine.js";
 
 const parts = (): {
   id: string;
@@ -25,6 +28,19 @@ const parts = (): {
   peers: { a: "" },
   storage: new MemoryStorage(),
   transport: new MemoryNetwork().transport(),
+});
+
+describe("a codec that encodes each command into the same Buffer", () => {
+  it("gets every command into the log, and decodes Buffers", async () => {
+    const scratch = Buffer.alloc(1);
+    const commandCodec = { encode: (text: string) => scratch.fill(text), decode: (bytes: Uint8Array) => String(bytes) };
+    await using node = createRaftNode({ ...parts(), commandCodec, stateMachine: new ListMachine() });
+    await node.start();
+    await waitFor(node, ({ role }) => role === "leader");
+    await node.proposeBatch(["a", "b", "c"]);
+    const logged = await firstValueFrom(node.committed().pipe(take(3), toArray()));
+    expect(logged.map(({ command }) => command)).toEqual(["a", "b", "c"]);
+  });
 });
 
 describe("an instance in an action", () => {
