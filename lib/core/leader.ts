@@ -108,12 +108,14 @@ export function handlePropose(raft: RaftState, input: ProposeInput): void {
     return;
   }
   const first = raft.log.last.index + 1;
-  const run = Run.of(first, term, "command", payloads.slice());
+  const offered = Run.of(first, term, "command", payloads);
   const { uncommittedBytes } = leadership;
-  const fitting = run.countWithin(Math.max(0, raft.options.maxUncommittedBytes - uncommittedBytes));
-  const accepted = uncommittedBytes === 0 ? Math.max(fitting, Math.min(1, run.count)) : fitting;
+  const fitting = offered.countWithin(Math.max(0, raft.options.maxUncommittedBytes - uncommittedBytes));
+  const accepted = uncommittedBytes === 0 ? Math.max(fitting, Math.min(1, offered.count)) : fitting;
   if (accepted > 0) {
-    appendOwnEntries(raft, leadership, new Entries([run.slice(0, accepted)]), "proposal");
+    // Not `offered.slice`, which would keep the refused commands in memory too.
+    const appended = Run.of(first, term, "command", payloads.slice(0, accepted));
+    appendOwnEntries(raft, leadership, new Entries([appended]), "proposal");
     if (hasRemoteCaller) leadership.urgentCommitIndex = raft.log.last.index;
     else raft.emit({ type: "ProposalsAccepted", term, count: accepted, first });
   }
