@@ -10,6 +10,10 @@ const FIRST_BYTES = 64 << 10;
 /** A buffer that has grown beyond this size is replaced by a small one after its frame is sent. */
 const MAX_KEPT_BYTES = 8 << 20;
 
+/** Payloads may keep a frame in memory that is this many times their length, and this many bytes more. */
+const MAX_PINNED_FACTOR = 4;
+const MAX_PINNED_BYTES = 1 << 10;
+
 /**
  * Packs many messages into one `ArrayBuffer`, which is transferred to the other thread. Cloning each message would be
  * ten times slower. The writer keeps its buffer for the next frame: `takeFrame` returns a copy of the used part.
@@ -59,6 +63,7 @@ export class BatchWriter {
     let bytes = 0;
     for (const { length } of payloads) bytes += 4 + length;
     this.number(payloads.length);
+    this.number(bytes);
     this.#reserve(bytes);
     const buffer = this.#buffer;
     const view = this.#view;
@@ -165,13 +170,21 @@ export class BatchReader {
     return new Uint8Array(this.#frame, this.#at - length, length);
   }
 
-  /** Each payload is a view of the frame. */
+  /**
+   * The payloads are views of the frame, unless they are a small part of it. The log keeps them for long, and with them
+   * it would keep, for example, the chunks of a snapshot.
+   */
   payloads(): Uint8Array[] {
+    const count = this.number();
+    const bytes = this.number();
+    const start = this.#at;
+    const isCopied = this.#frame.byteLength > MAX_PINNED_FACTOR * bytes + MAX_PINNED_BYTES;
+    const memory = isCopied ? this.#frame.slice(start, start + bytes) : this.#frame;
+    const base = isCopied ? start : 0;
     const payloads: Uint8Array[] = [];
-    const view = this.#view;
-    for (let left = this.number(); left > 0; left -= 1) {
-      const length = view.getUint32(this.#at, true);
-      payloads.push(new Uint8Array(this.#frame, this.#at + 4, length));
+    while (payloads.length < count) {
+      const length = this.#view.getUint32(this.#at, true);
+      payloads.push(new Uint8Array(memory, this.#at + 4 - base, length));
       this.#at += 4 + length;
     }
     return payloads;

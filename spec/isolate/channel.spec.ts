@@ -187,6 +187,18 @@ describe("frames", () => {
     expect(writer.takeFrame().byteLength).toBeLessThan(100);
   });
 
+  it("are not kept in memory by a few commands that have travelled with a snapshot", () => {
+    const writer = new BatchWriter();
+    const payloads = [Uint8Array.of(1, 2), Uint8Array.of(3)];
+    pack(writer, { type: "propose", id: 1, timeoutMs: 1, isAbortable: false, traceparent: null, payloads });
+    pack(writer, { type: "chunk", stream: 1, data: new Uint8Array(256 << 10) });
+    const reader = new BatchReader(writer.takeFrame());
+    const arrived = (unpack(reader) as Extract<Message, { type: "propose" }>).payloads;
+    expect(arrived).toEqual(payloads);
+    for (const { buffer } of arrived) expect(buffer.byteLength).toBeLessThan(100);
+    expect(unpack(reader)).toMatchObject({ type: "chunk", stream: 1 });
+  });
+
   it("contain nothing of a message that can't be serialized", () => {
     const writer = new BatchWriter();
     expect(() => pack(writer, { type: "answered", id: 1, value: () => 1 })).toThrow();
