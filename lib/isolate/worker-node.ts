@@ -49,7 +49,7 @@ export class WorkerNode {
   /** How many of the application's batches and reads are unanswered. */
   #callers = 0;
   /** The batch that waits for the end of the turn; see `#postBatch`. */
-  #batch: ToApplication | null = null;
+  #batch: Extract<ToApplication, { type: "apply" }> | null = null;
   #isBatchLazy = false;
   #isStopping = false;
   /** The signals that abort the application's unanswered calls, by call id. */
@@ -149,7 +149,6 @@ export class WorkerNode {
     }
   }
 
-  /** The payloads are views of their frame. That wastes little: a frame holds mostly payloads of the same age. */
   #propose(message: Extract<ToWorker, { type: "propose" }>): void {
     const { id, payloads, timeoutMs } = message;
     const callers = new ThreadCallers(id, payloads.length, this.#answers);
@@ -234,14 +233,16 @@ export class WorkerNode {
   }
 
   /**
-   * The message may wait if the state machine is fast and this node has no pending proposals or reads. A follower then
-   * wakes the application's thread once for many writes.
+   * The message may wait if the state machine is fast, this node has no pending proposals or reads, and no committed
+   * entries wait behind it. A follower then wakes the application's thread once for many writes.
    */
   #releaseBatch(): void {
     const message = this.#batch;
     if (message === null) return;
     this.#batch = null;
-    this.#isBatchLazy = this.#callers === 0 && this.#machine.blockedMs < FAST_BATCH_MS;
+    const last = message.runs.at(-1);
+    const isNewest = last !== undefined && last.index + last.count - 1 === this.#backend.engine?.core.commitIndex;
+    this.#isBatchLazy = isNewest && this.#callers === 0 && this.#machine.blockedMs < FAST_BATCH_MS;
     this.#events.flush();
     if (this.#isBatchLazy) this.#channel.postLazily(message, !this.#board.isHeard);
     else this.#channel.post(message);

@@ -1,13 +1,14 @@
 import { msgpackCodec } from "../../lib/codec/index.js";
 import { resolveOptions } from "../../lib/engine/options.js";
+import { createRaftNode, MemoryDisk, waitFor } from "../../lib/index.js";
 import { Board } from "../../lib/isolate/board.js";
 import { Channel, type FramePort } from "../../lib/isolate/channel.js";
 import { BatchReader } from "../../lib/isolate/frames.js";
-import type { Message, ToApplication, ToWorker } from "../../lib/isolate/messages.js";
+import { backlogBounds, type Message, type ToApplication, type ToWorker } from "../../lib/isolate/messages.js";
 import { unpack } from "../../lib/isolate/packing.js";
 import { realClock } from "../../lib/isolate/real-clock.js";
 import { ThreadCallers } from "../../lib/isolate/thread-callers.js";
-import { WorkerNode } from "../../lib/isolate/worker-node.js";
+import { type WorkerAdapters, WorkerNode } from "../../lib/isolate/worker-node.js";
 import { MemoryStorage } from "../../lib/storage/memory.js";
 import { MemoryNetwork } from "../../lib/transport/memory.js";
 import { ListMachine } from "../support/list-machine.js";
@@ -78,6 +79,47 @@ describe("the node in its thread", () => {
     const events = received().flatMap((message) => (message.type === "turn" ? message.events : []));
     expect(events.at(-1)).toMatchObject({ type: "NodeStopped", reason: "fatalError" });
     application.close();
+  });
+
+  it("hands over a backlog of commands without waiting for a timer between its batches", async () => {
+    const disk = new MemoryDisk();
+    const options = { id: "a", peers: { a: "" }, commandCodec: msgpackCodec<string>(), maxApplyBytes: 1024 };
+    const adapters = (): Pick<WorkerAdapters, "storage" | "transport"> => ({
+      storage: new MemoryStorage(disk),
+      transport: new MemoryNetwork().transport(),
+    });
+    const earlier = createRaftNode({ ...options, ...adapters(), stateMachine: new ListMachine() });
+    await earlier.start();
+    await waitFor(earlier, ({ role }) => role === "leader");
+    await earlier.proposeBatch(Array.from({ length: 200 }, () => "x"));
+    await earlier.stop();
+
+    const [here, there] = [new LocalPort(), new LocalPort()];
+    here.other = there;
+    there.other = here;
+    const clock = { ...realClock, schedule: () => () => undefined };
+    let applied = 0;
+    const started = new Promise((resolve) => {
+      const application = new Channel<ToApplication, ToWorker>(here, clock, (message) => {
+        if (message.type === "machine")
+          application.post({ type: "machineDone", request: message.request, error: null });
+        if (message.type === "started") resolve(message.error);
+        if (message.type !== "apply") return;
+        const count = message.runs.reduce((sum, run) => sum + run.count, 0);
+        applied += count;
+        application.post({ type: "applied", count, blockedMs: 0 });
+      });
+    });
+    const resolved = resolveOptions({ ...options, ...adapters(), stateMachine: new ListMachine() });
+    const setup = {
+      resolved,
+      peers: options.peers,
+      bounds: backlogBounds(resolved.limits),
+      memory: new Board().memory,
+    };
+    new WorkerNode(there, setup, { ...adapters(), clock }).start();
+    expect(await started).toBeNull();
+    expect(applied).toBe(200);
   });
 });
 
