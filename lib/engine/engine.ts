@@ -57,7 +57,7 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
  * A running node: the Raft core, the loop that runs its turns, and the parts that carry out the output of a turn.
  * `LocalBackend` starts the engine with `begin` and ends it with `end`.
  *
- * The path of a proposal: `ClientCalls.propose` queues it → `TurnLoop` hands the batch to the core → `carryOut` writes
+ * The path of a proposal: `ClientCalls.propose` queues it → `TurnLoop` hands its commands to the core → `carryOut` writes
  * and sends the entries → a later turn commits them → `Applier` applies them → the next turn answers the callers.
  */
 export class Engine {
