@@ -84,7 +84,8 @@ export class Policy {
   /** The index through which to compact the log after a snapshot at `last`. */
   compactionIndex(last: LogIndex): LogIndex {
     const { catchUpIndex } = this.core;
-    const kept = this.keptAfter(last, Math.min(MAX_KEPT_BYTES, this.freeBytes / 4));
+    // The entries that have arrived during the snapshot serve a lagging peer, too.
+    const kept = this.keptAfter(last, Math.min(Math.max(0, MAX_KEPT_BYTES - this.growthBytes), this.freeBytes / 4));
     return catchUpIndex < kept && this.mayCatchUp(catchUpIndex, last) ? catchUpIndex : kept;
   }
 
