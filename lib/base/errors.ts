@@ -153,13 +153,14 @@ export class ResultLostError extends RaftError {
  * - `unrecorded`: the node could not record in the log that a slot has finished, so the slot may run again.
  * - `clock`: a clock is or was wrong. The log records a slot as finished, but by this node's clock that slot is still
  *   more than a minute in the future. The schedule waits until the clock reaches the following slot.
+ * - `doubtful`: the schedule runs as written, but its time zone is ambiguous, or it has no time in the future.
  */
 export class JobError extends RaftError {
   override readonly name = "JobError";
   override readonly code = "RAFT_JOB";
 
   constructor(
-    readonly reason: "stuck" | "badResult" | "skipped" | "gaveUp" | "unrecorded" | "clock",
+    readonly reason: "stuck" | "badResult" | "skipped" | "gaveUp" | "unrecorded" | "clock" | "doubtful",
     message: string,
   ) {
     super(message);
@@ -488,7 +489,16 @@ function show(value: unknown): string {
 
 /** Returns the message of an error, or the text of any other thrown value. */
 export function messageOf(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : textOf(thrown);
+  if (!isError(thrown)) return textOf(thrown);
+  // When all addresses of a host fail, Node.js gives an AggregateError without a message.
+  const { errors } = thrown as Partial<AggregateError>;
+  if (thrown.message !== "" || !Array.isArray(errors)) return thrown.message;
+  return errors.map((each) => (isError(each) ? each.message : textOf(each))).join("; ");
+}
+
+/** Also true for an error of another realm, such as one of Node.js inside Jest. */
+function isError(value: unknown): value is Error {
+  return value instanceof Error || Object.prototype.toString.call(value) === "[object Error]";
 }
 
 /** Like `String`, but also accepts a value for which `String` throws, such as an object without a prototype. */

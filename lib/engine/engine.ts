@@ -1,4 +1,4 @@
-import { type Observable, Subject, Subscription } from "rxjs";
+import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
 import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
@@ -130,6 +130,7 @@ export class Engine {
     const transport: NodeContext["transport"] = {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
       maxPayloadBytes: options.transport.maxPayloadBytes ?? Infinity,
+      hasSocketAddresses: options.transport.hasSocketAddresses ?? false,
       flush: () => options.transport.flush(),
     };
     const { loop } = this;
@@ -174,6 +175,11 @@ export class Engine {
       transport.drops.subscribe((count) =>
         report({ type: "MessagesDropped", term: core.term, count, queue: "outbound" }),
       ),
+    );
+    this.subscriptions.add(
+      transport.exposure
+        ?.pipe(skipWhile((address) => address === null))
+        .subscribe((exposedAddress) => report({ type: "ExposureChanged", term: core.term, exposedAddress })),
     );
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
@@ -364,8 +370,8 @@ export class Engine {
   }
 
   private onApplied(range: AppliedRange, applyMs: number): void {
-    const last = range.entries[range.entries.length - 1];
-    if (last === undefined || this.hasEnded) return;
+    const { last } = range.entries;
+    if (last === null || this.hasEnded) return;
     const input: Input = { type: "applied", through: last.index, applyMs };
     const isNextBatchWaiting = last.index < this.options.core.commitIndex;
     if (this.calls.pendingCount > 0 || isNextBatchWaiting) this.loop.enqueue(input);

@@ -1,3 +1,4 @@
+import { refuseWithout } from "../base/check.js";
 import { printable } from "../base/printable.js";
 import { type Configuration, isJoint } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
@@ -34,6 +35,10 @@ export function describeEvent(event: RaftEvent): string {
   );
 }
 
+/** What an open Raft port means, and what to do. */
+export const EXPOSURE_ADVICE =
+  'anybody who reaches it can read and change all data; give all nodes a secret (the option secret, or --secret-file), and remove any "none" from it';
+
 /** For example "unfit, because its disk is full". Also accepts a reason from a newer version of rxraft. */
 export function describeUnfit(reason: string): string {
   return Object.hasOwn(UNFIT, reason) ? `unfit, because ${UNFIT[reason as UnfitReason]}` : `unfit: ${reason}`;
@@ -44,7 +49,9 @@ export function isEventType(text: string): text is EventType {
   return Object.hasOwn(KINDS, text);
 }
 
-function kindOf({ type }: RaftEvent): Kind<RaftEvent> | undefined {
+function kindOf(event: RaftEvent): Kind<RaftEvent> | undefined {
+  refuseWithout("type", "event", event, "an event of a node");
+  const { type } = event;
   return isEventType(type) ? (KINDS[type] as Kind<RaftEvent>) : undefined;
 }
 
@@ -287,7 +294,17 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   PeerRecovered: ["info", (e) => `${e.peer} is reachable again`],
   MessageRejected: [
     "warn",
-    (e, node) => `${node} refused a message from ${e.from ?? "an unknown sender"}: ${e.reason}`,
+    (e, node) =>
+      e.remoteAddress === undefined
+        ? `${node} refused a message from ${e.from ?? "an unknown sender"}: ${e.reason}`
+        : `${node} refused a connection from ${e.from ?? "an unknown sender"} at ${e.remoteAddress}: ${e.reason}`,
+  ],
+  ExposureChanged: [
+    (e) => warnIf(e.exposedAddress !== null),
+    (e, node) =>
+      e.exposedAddress === null
+        ? `the Raft port of ${node} is protected now`
+        : `the Raft port of ${node} at ${e.exposedAddress} is open: ${EXPOSURE_ADVICE}`,
   ],
   MessagesDropped: [
     "debug",

@@ -2,6 +2,7 @@
  * Checks the options of the functions in open.ts, before anything is opened. Types are checked too, because the caller
  * may be plain JavaScript. Each exported function throws a ConfigError that lists the problems.
  */
+import { addressProblems } from "../base/address.js";
 import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { isRecord } from "../core/membership.js";
@@ -18,6 +19,7 @@ const ADAPTER_OPTIONS = ["storage", "transport"];
 const DURABLE_OPTIONS = Object.keys({
   dataDir: true,
   listen: true,
+  secret: true,
   tls: true,
   isolate: true,
 } satisfies Record<Exclude<keyof OpenNodeOptions<unknown, unknown>, keyof NodeOptions<unknown, unknown>>, true>);
@@ -80,6 +82,11 @@ export async function checkOpenOptions(options: unknown): Promise<void> {
   refuse([...problems, ...valueProblems({ ...options, storage: {}, transport: {} })]);
 }
 
+/** Checks the second argument of `openRaftNode` and `openReplicated`. */
+export function checkOnCreated(onCreated: unknown): void {
+  refuse(typeProblems({ onCreated: onCreated ?? undefined }));
+}
+
 /** Checks the options of `openReplicated`. The values inside `node` are checked when the node is created. */
 export function checkStoreOptions(options: unknown): void {
   const nodeNames = [...DURABLE_OPTIONS, ...NODE_OPTIONS.filter((name) => name !== "stateMachine")];
@@ -106,13 +113,13 @@ export function checkStoreOptions(options: unknown): void {
   refuse([...problems, ...typeProblems(options)]);
 }
 
-async function networkProblems({ peers, listen, tls }: Unchecked): Promise<ConfigProblem[]> {
-  const { addressProblems, tcpSettings } = await import("../transport/tcp/options.js");
+async function networkProblems({ peers, listen, secret, tls }: Unchecked): Promise<ConfigProblem[]> {
+  const { tcpSettings } = await import("../transport/tcp/options.js");
   const addresses = Object.entries(isRecord(peers) ? peers : {}).flatMap(([id, peer]) => {
     const address = isRecord(peer) ? peer["address"] : peer;
     return typeof address === "string" ? [[id, address] as const] : [];
   });
-  const problems = addressProblems(addresses);
+  const problems = addressProblems("peers", addresses, { allowsAnyPort: true });
   if (peers === undefined && listen === undefined) {
     const allowed =
       'the nodes of a new cluster, such as { a: "127.0.0.1:7101" }; to join a cluster, pass `listen` instead';
@@ -120,7 +127,7 @@ async function networkProblems({ peers, listen, tls }: Unchecked): Promise<Confi
   }
   // Without `listen`, the node listens on its address in `peers`. That address is checked above, so a valid dummy
   // address stands in for it here.
-  collectProblems(problems, () => tcpSettings({ listen: listen ?? "localhost:0", tls } as TcpTransportOptions));
+  collectProblems(problems, () => tcpSettings({ listen: listen ?? "localhost:0", secret, tls } as TcpTransportOptions));
   return problems;
 }
 

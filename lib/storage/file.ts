@@ -20,6 +20,7 @@ import { type OpenedStore, recover } from "./file/recovery.js";
 import { isOutOfSpace } from "./file/shortages.js";
 import { type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
 import { Space } from "./file/space.js";
+import { userPath } from "./user-path.js";
 
 export interface FileStorageOptions {
   /**
@@ -116,7 +117,7 @@ export class FileStorage implements Storage {
     refuseUnknownOptions(options, ["path", "aroundWrite", "aroundCommit"]);
     if (typeof options.path !== "string" || options.path === "")
       throw new ConfigError([{ option: "path", value: options.path, allowed: "the path of a directory" }]);
-    this.#directory = resolve(options.path);
+    this.#directory = resolve(userPath("path", options.path));
     this.#aroundWrite = options.aroundWrite ?? options.aroundCommit ?? ((write) => write());
     this.#space = new Space(this.#directory, this.#disk);
   }

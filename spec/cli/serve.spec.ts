@@ -6,19 +6,20 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough, Writable } from "node:stream";
+import { connect as connectTls } from "node:tls";
+import { findFree } from "../../lib/cli/cluster.js";
 import { loadCredentials } from "../../lib/cli/serve-credentials.js";
 import { createLog } from "../../lib/cli/serve-log.js";
 import type { ServeFlags } from "../../lib/cli/serve.js";
-import { findFree } from "../../lib/cli/cluster.js";
 import type { RaftEvent } from "../../lib/index.js";
 import type { OpsRequest } from "../../lib/ops/index.js";
 import { HttpService, trustLoopback } from "../../lib/server/http.js";
 import { openKvServer } from "../../lib/server/kv-server.js";
-import { connect as connectTls } from "node:tls";
 import { Authority, type TlsCredentials } from "../support/certificates.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually, RawClient } from "../support/http-fixture.js";
 import { ask, begin } from "../support/http-request.js";
+import { describeOnPosix, itOnPosix } from "../support/platform.js";
 import { type RunningCommand, RxraftCommand } from "../support/rxraft-command.js";
 
 const DAY_MS = 86_400_000;
@@ -37,7 +38,7 @@ function save(files: Partial<TlsCredentials & { tokens: string }>): void {
   for (const [name, text] of Object.entries(files)) writeFileSync(file(name), text);
 }
 
-describe("the process of rxraft serve", () => {
+describeOnPosix("the process of rxraft serve", () => {
   let rxraft: RxraftCommand;
   beforeAll(() => (rxraft = new RxraftCommand()));
   afterAll(() => rxraft.dispose());
@@ -226,7 +227,7 @@ describe("credentials and log", () => {
     },
   );
 
-  it("tokens from a pipe are read once, and stay", async () => {
+  itOnPosix("tokens from a pipe are read once, and stay", async () => {
     execFileSync("mkfifo", [file("pipe")]);
     const [{ tokens }] = await Promise.all([load({ tokens: file("pipe") }), writeFile(file("pipe"), `admin ${ADMIN}`)]);
     await tokens?.refresh(Date.now());

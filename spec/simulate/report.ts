@@ -123,6 +123,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "ApplyingStopped",
           "DataMigrated",
           "DataRepaired",
+          "ExposureChanged",
           "StorageFull",
           "StorageFreed",
           "StorageMeasured",

@@ -1,6 +1,7 @@
 import { closeChunks, pacedSnapshot } from "../../base/chunks.js";
 import { messageOf, type OutdatedError, StoppedError, StorageError, StorageFullError } from "../../base/errors.js";
-import { entriesBytes, type Entry, type LogId, type LogIndex } from "../../core/entry.js";
+import type { Entries } from "../../core/entries.js";
+import type { LogId, LogIndex } from "../../core/entry.js";
 import type { EventBodies } from "../../core/events.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { Applier } from "../applier.js";
@@ -64,11 +65,11 @@ export class SnapshotKeeper {
   }
 
   /** Records that the state machine has applied these entries. Takes a snapshot if the policy requires it. */
-  noteApplied(entries: readonly Entry[]): void {
-    const last = entries[entries.length - 1];
-    if (last === undefined) return;
-    this.applied = { index: last.index, term: last.term };
-    this.policy?.noteApplied(last.index, entriesBytes(entries));
+  noteApplied(entries: Entries): void {
+    const { last } = entries;
+    if (last === null) return;
+    this.applied = last;
+    this.policy?.noteApplied(last.index, entries.bytes);
     // An error needs no handling here, because a `SnapshotFailed` event reports it.
     if (this.taking === null && this.policy?.isDue === true && this.isTakeable)
       this.take("policy").catch(() => undefined);

@@ -1,5 +1,7 @@
+import { parseAddress } from "../../base/address.js";
 import { refuseUnknownOptions, unknownOptions } from "../../base/check.js";
 import { ConfigError, type ConfigProblem, messageOf } from "../../base/errors.js";
+import { parseSecrets, readSecret, SECRET_RULE, type SecretSource } from "./secret.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */
@@ -10,9 +12,11 @@ export interface TcpTransportOptions {
    */
   readonly listen: string;
   /**
-   * Encrypts and authenticates all connections. Either all nodes of the cluster use TLS, or none. Without TLS, anybody
-   * who can reach the port can pose as a node. Default: no TLS.
+   * Encrypts and authenticates all connections with a text that all nodes share. Without `secret` or `tls`, anybody who
+   * can reach the port can pose as a node.
    */
+  readonly secret?: SecretSource | undefined;
+  /** Like `secret`, but with a certificate for each node. Either all nodes of the cluster use certificates, or none. */
   readonly tls?: TlsSource;
   /**
    * The maximum size of a message that is sent or accepted. Must be the same on every node. It also limits the options
@@ -57,9 +61,10 @@ export interface TcpTransportOptions {
 }
 
 /** The checked options, with all defaults filled in. */
-export interface TcpSettings extends Required<Omit<TcpTransportOptions, "listen" | "tls">> {
+export interface TcpSettings extends Required<Omit<TcpTransportOptions, "listen" | "secret" | "tls">> {
   readonly host: string;
   readonly port: number;
+  readonly secret: SecretSource | null;
   readonly tls: TlsSource | null;
 }
 
@@ -73,7 +78,7 @@ export const DEFAULT_TCP_OPTIONS = Object.freeze({
   pingIntervalMs: 1000,
   maxSilentIntervals: 3,
   maxConnections: 256,
-}) satisfies Required<Omit<TcpTransportOptions, "listen" | "tls">>;
+}) satisfies Required<Omit<TcpTransportOptions, "listen" | "secret" | "tls">>;
 
 /** The allowed range of each number. */
 const RANGES: Readonly<Record<keyof typeof DEFAULT_TCP_OPTIONS, readonly [number, number]>> = {
@@ -90,7 +95,7 @@ const RANGES: Readonly<Record<keyof typeof DEFAULT_TCP_OPTIONS, readonly [number
 
 /** Checks the options and fills in the defaults. @throws {ConfigError} that lists all wrong options */
 export function tcpSettings(options: TcpTransportOptions): TcpSettings {
-  refuseUnknownOptions(options, ["listen", "tls", ...Object.keys(RANGES)]);
+  refuseUnknownOptions(options, ["listen", "secret", "tls", ...Object.keys(RANGES)]);
   const problems: ConfigProblem[] = [];
   const address = parseAddress(options.listen);
   if (address === null)
@@ -110,10 +115,22 @@ export function tcpSettings(options: TcpTransportOptions): TcpSettings {
       allowed: `at least reconnectMinMs, ${numbers.reconnectMinMs}`,
     });
   }
-  const { tls = null } = options;
+  const { secret, tls = null } = options;
+  if (secret !== undefined) problems.push(...secretProblems(secret, tls !== null));
   if (tls !== null) problems.push(...tlsProblems(tls));
   if (problems.length > 0 || address === null) throw new ConfigError(problems);
-  return { ...numbers, ...address, tls };
+  return { ...numbers, ...address, secret: secret ?? null, tls };
+}
+
+function secretProblems(source: SecretSource, hasTls: boolean): ConfigProblem[] {
+  const problem = (allowed: string): ConfigProblem[] => [{ option: "secret", value: "(hidden)", allowed }];
+  if (hasTls) return problem("either secret or tls, because each of them protects the connections alone");
+  try {
+    parseSecrets(readSecret(source));
+    return [];
+  } catch (error) {
+    return problem(`${SECRET_RULE}; but ${messageOf(error)}`);
+  }
 }
 
 function tlsProblems(source: TlsSource): ConfigProblem[] {
@@ -136,35 +153,6 @@ function tlsProblems(source: TlsSource): ConfigProblem[] {
   }
 }
 
-/** Returns a problem for each address in `peers` that is malformed or used twice. */
-export function addressProblems(peers: readonly (readonly [id: string, address: string])[]): ConfigProblem[] {
-  const owners = new Map<string, string>();
-  return peers.flatMap(([id, value]) => {
-    const option = `peers.${id}`;
-    const address = parseAddress(value);
-    if (address === null) {
-      const advice = value.includes("://")
-        ? "nodes use plain TCP, so leave out the scheme"
-        : "each node needs a TCP port";
-      return [{ option, value, allowed: `host:port or [ipv6]:port, such as "127.0.0.1:7101"; ${advice}` }];
-    }
-    const key = formatAddress(address.host.toLowerCase().replace(/^localhost$/, "127.0.0.1"), address.port);
-    const owner = owners.get(key);
-    owners.set(key, owner ?? id);
-    if (owner === undefined || address.port === 0) return [];
-    return [{ option, value, allowed: `an address of its own; ${owner} has the same address, so choose another port` }];
-  });
-}
-
-/** Splits `host:port` or `[ipv6]:port`. Returns null if the text has neither form or the port is too high. */
-export function parseAddress(text: string): { readonly host: string; readonly port: number } | null {
-  const match = /^(?:\[([0-9A-Fa-f:.]+(?:%\w+)?)\]|([^:\s[\]]+)):(\d{1,5})$/.exec(text);
-  const host = match?.[1] ?? match?.[2];
-  const port = Number(match?.[3]);
-  return host === undefined || port > 65_535 ? null : { host, port };
-}
-
-/** The inverse of `parseAddress`. */
-export function formatAddress(host: string, port: number): string {
-  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+export function isLoopback(ip: string): boolean {
+  return ip.startsWith("127.") || ip.startsWith("::ffff:127.") || ip === "::1";
 }

@@ -139,6 +139,7 @@ describe("a peer that speaks another version of the protocol", () => {
     expect(((await answer) as Buffer[])[0]?.toString("latin1")).toBe("RXRF\x05\0\0");
     expect(await rejection).toEqual({
       from: null,
+      remoteAddress: "127.0.0.1",
       reason: "protocol version 7; this build speaks 5; upgrade rxraft on the node with the lower number",
     });
     await closed;
@@ -164,7 +165,7 @@ describe("the history id in the greeting", () => {
     a.setPeers(new Map([["b", defined(b.address)]]));
     expect(await reports).toEqual([
       { from: "b", reason: ANOTHER_CLUSTER },
-      { from: "a", reason: ANOTHER_CLUSTER },
+      { from: "a", reason: ANOTHER_CLUSTER, remoteAddress: "127.0.0.1" },
       { peer: "b", up: false, error: expect.stringContaining(ANOTHER_CLUSTER) },
     ]);
   });
