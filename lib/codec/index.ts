@@ -1,13 +1,11 @@
 import { CommandTooLargeError } from "../base/errors.js";
 import { type Codec, encodeToBytes } from "../base/ports.js";
-import { Decoder, type MsgpackRules } from "./decoder.js";
+import { Decoder } from "./decoder.js";
 import { Encoder } from "./encoder.js";
-import { type kindOf, kindOfCopied, MAX_DEPTH } from "./plain-data.js";
+import { type kindOf, kindOfCopied } from "./plain-data.js";
 
-export type { MsgpackRules };
-
-const COMMAND_RULES: MsgpackRules = { maxDepth: MAX_DEPTH, maxValues: 1_000_000, allowRich: true };
-const STATE_RULES: MsgpackRules = { maxDepth: MAX_DEPTH, maxValues: Infinity, allowRich: true };
+/** The most values and keys that a command may have. */
+const MAX_COMMAND_VALUES = 1_000_000;
 
 /** `encodeInSlices` starts a new slice once the current one reaches this size. */
 const SLICE_BYTES = 32 << 10;
@@ -50,11 +48,11 @@ function hasOnlyFields(value: unknown): boolean {
 }
 
 function codecOf<T>(kindOfValue: typeof kindOf): Codec<T> {
-  const decoder = new Decoder(COMMAND_RULES, "copies");
+  const decoder = new Decoder(MAX_COMMAND_VALUES, "copies");
   let idle: Encoder | null = null;
   const encode = boundedEncode((value: T, headBytes, maxBytes) => {
     // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
-    const encoder = idle ?? new Encoder(COMMAND_RULES.maxValues, kindOfValue);
+    const encoder = idle ?? new Encoder(MAX_COMMAND_VALUES, kindOfValue);
     idle = null;
     const bytes = encoder.encode(value, headBytes, maxBytes);
     idle = encoder;
@@ -108,32 +106,7 @@ export function encodeInSlices(value: unknown, keepsBuffers = false): Iterable<U
 
 /** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
 export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>): Promise<unknown> {
-  const decoder = new Decoder(STATE_RULES, "frozen");
+  const decoder = new Decoder(Infinity, "frozen");
   for await (const chunk of chunks) decoder.push(chunk);
   return decoder.end();
-}
-
-/**
- * Packs and unpacks the messages between nodes. These messages contain only arrays, numbers, strings, bytes, booleans
- * and null.
- */
-export interface WirePacker {
-  /**
-   * The returned bytes may be a view of a larger buffer, but later calls never overwrite them.
-   * @param reserveBytes leaves this many bytes free at the beginning of the result, for the caller to fill.
-   */
-  pack(value: unknown, reserveBytes?: number): Uint8Array;
-  /**
-   * `Uint8Array`s in the result are views of `bytes`.
-   * @throws {Error} unless the bytes encode exactly one value that satisfies `rules`.
-   */
-  unpack(bytes: Uint8Array, rules: MsgpackRules): unknown;
-}
-
-export function wirePacker(): WirePacker {
-  const encoder = new Encoder(Infinity);
-  return {
-    pack: (value, reserveBytes) => encoder.encode(value, reserveBytes),
-    unpack: (bytes, rules) => new Decoder(rules, "views").decode(bytes),
-  };
 }

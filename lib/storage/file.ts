@@ -9,6 +9,7 @@ import {
   type StorageIdentity,
   type StorageSpace,
 } from "../base/ports.js";
+import { entriesOf } from "../core/entries.js";
 import type { Entry, LogId, LogIndex, Term } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
@@ -136,9 +137,9 @@ export class FileStorage implements Storage {
   }
 
   append(write: DurableWrite): Promise<void> {
-    return this.#state.type === "open"
-      ? this.#state.store.writer.submit({ type: "append", write })
-      : Promise.reject(this.#notOpen("append"));
+    if (this.#state.type !== "open") return Promise.reject(this.#notOpen("append"));
+    const { hardState, truncateAfter } = write;
+    return this.#state.store.writer.submit({ type: "append", hardState, truncateAfter, entries: entriesOf(write) });
   }
 
   saveCommit(last: LogId, isFinal: boolean): void {

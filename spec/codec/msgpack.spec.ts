@@ -2,12 +2,10 @@ import { runInThisContext } from "node:vm";
 import fc from "fast-check";
 import { Packr } from "msgpackr";
 import { EncodingError } from "../../lib/base/errors.js";
-import { decodeFrozen, encodeCommand, encodeInSlices, msgpackCodec, wirePacker } from "../../lib/codec/index.js";
+import { decodeFrozen, encodeCommand, encodeInSlices, msgpackCodec } from "../../lib/codec/index.js";
 import { recordOf } from "../support/codec-record.js";
 
 const codec = msgpackCodec<unknown>();
-const wire = wirePacker();
-const WIRE_RULES = { maxDepth: 3, maxValues: 100, allowRich: false };
 
 /** Random values of all kinds that the codec can encode. */
 const values = fc.letrec((tie) => ({
@@ -280,25 +278,5 @@ describe("encodeCommand", () => {
 
   it("uses an `encode` that replaces that of the codec", () => {
     expect(encodeCommand({ ...codec, encode: () => Uint8Array.of(7) }, "x", 100, 2)).toEqual(Uint8Array.of(0, 0, 7));
-  });
-});
-
-describe("wirePacker", () => {
-  it("unpacks arrays; each `Uint8Array` in them is a view of the input", () => {
-    const bytes = Uint8Array.from(wire.pack([1, "a", null, true, [2 ** 40, new Uint8Array([7, 8])]]));
-    const unpacked = wire.unpack(bytes, WIRE_RULES) as [number, string, null, boolean, [number, Uint8Array]];
-    expect(unpacked).toEqual([1, "a", null, true, [2 ** 40, new Uint8Array([7, 8])]]);
-    expect(unpacked[4][1].buffer).toBe(bytes.buffer);
-  });
-
-  it.each([
-    ["maps", { a: 1 }],
-    ["dates", new Date(0)],
-    ["undefined", undefined],
-    ["64-bit integers", 5n],
-    ["more levels than the rules allow", [[[[1]]]]],
-    ["more values than the rules allow", new Array(101).fill(0)],
-  ])("refuses %s", (_name, value) => {
-    expect(() => wire.unpack(wire.pack(value), WIRE_RULES)).toThrow(/not a valid MessagePack value/);
   });
 });
