@@ -20,12 +20,12 @@ export class Quota {
   readonly readings: readonly Reading[] = [
     {
       type: "gauge",
-      name: "kv.used_bytes",
+      name: "kv.used",
       unit: "By",
       help: "The size of the store, as the quota counts it.",
       read: () => [[this.machine.footprint]],
     },
-    { type: "gauge", name: "kv.quota_bytes", unit: "By", help: "The quota of this node.", read: () => [[this.bytes]] },
+    { type: "gauge", name: "kv.quota", unit: "By", help: "The quota of this node.", read: () => [[this.bytes]] },
     {
       type: "counter",
       name: "kv.quota_refusals",
