@@ -21,11 +21,11 @@ export function formatAddress(host: string, port: number): string {
 }
 
 /** Says why nobody can connect to `text`; null if it is a well-formed address. */
-export function addressFault(text: string, { allowsAnyPort = false } = {}): string | null {
+export function addressFault(text: string, { allowsAnyPort = false, allowsAnyHost = false } = {}): string | null {
   const address = parseAddress(text);
   if (address === null) return shapeFault(text);
   if (address.port === 0 && !allowsAnyPort) return "write the port at which the node listens, not 0";
-  return isHost(address.host) ? null : "the host is neither a name nor an IP address";
+  return allowsAnyHost || isHost(address.host) ? null : "the host is neither a name nor an IP address";
 }
 
 function shapeFault(text: string): string {

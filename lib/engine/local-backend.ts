@@ -1,9 +1,7 @@
 import { CorruptLogError, FatalError, messageOf, StoppedError } from "../base/errors.js";
 import { type CallSignal, type Clock, withMigration } from "../base/ports.js";
-import type { Configuration } from "../core/configuration.js";
-import type { NodeId, Term } from "../core/entry.js";
+import type { Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
-import type { NewNode } from "../core/membership.js";
 import { RaftCore } from "../core/raft.js";
 import type { AppliedLog } from "../events/committed.js";
 import type { Recall } from "../events/internals.js";
@@ -13,6 +11,7 @@ import { Proposal } from "./calls/proposal.js";
 import type { PendingRead } from "./calls/reads.js";
 import type { NodeContext } from "./context.js";
 import { Engine } from "./engine.js";
+import { checkFounders, foundersOf } from "./founders.js";
 import { leave } from "./leave.js";
 import type { NodeOptions, ResolvedOptions } from "./options.js";
 import { Replay } from "./replay.js";
@@ -55,6 +54,8 @@ export class LocalBackend implements Backend {
     try {
       const identity = withMigration({ clusterId: resolved.clusterId, nodeId: resolved.core.id }, parts.migrate);
       const stored = await parts.storage.open(identity);
+      const founders = peers === undefined ? null : foundersOf(peers);
+      if (founders !== null && stored.lastLog.index === 0) checkFounders(founders, parts.transport);
       this.recall = await replay.run(stored);
       if (this.recall === "interrupted") return; // `stop` follows
       // A jump takes a snapshot. A program that never takes one may need its whole log, and may lack a real `snapshot()`.
@@ -63,7 +64,7 @@ export class LocalBackend implements Backend {
       await parts.transport.start({ ...identity, history: () => this.engine?.requiredHistory ?? 0 });
       this.engine = new Engine({
         ...parts,
-        founders: peers === undefined ? null : configurationOfPeers(peers),
+        founders,
         core: new RaftCore(resolved.core, { ...state, replayed: replay }, clock.now()),
         publish: (turn) => this.sink.publish(turn),
         onFault: (operation, error) => this.fail(operation, error),
@@ -183,15 +184,4 @@ export class LocalBackend implements Backend {
       }
     }
   }
-}
-
-/** Returns the first configuration of a new cluster. */
-function configurationOfPeers(peers: Readonly<Record<NodeId, NewNode>>): Configuration {
-  const nodes = Object.entries(peers).map(([id, node]) => [id, typeof node === "string" ? { address: node } : node]);
-  return {
-    voters: Object.keys(peers).sort(),
-    votersOutgoing: [],
-    learners: [],
-    nodes: Object.fromEntries(nodes) as Configuration["nodes"],
-  };
 }

@@ -2,9 +2,9 @@ import { MAX_TIMER_MS } from "../base/call.js";
 import { nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../base/ports.js";
-import { NO_CONFIGURATION, type NodeInfo } from "../core/configuration.js";
+import type { NodeInfo } from "../core/configuration.js";
 import { isValidId, type NodeId } from "../core/entry.js";
-import { infoOf, type NewNode, sizeFault } from "../core/membership.js";
+import type { NewNode } from "../core/membership.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import { FORMAT } from "../core/versions.js";
 import type { Reporter } from "../events/reporter.js";
@@ -241,7 +241,6 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   fitToTransport(options, numbers, problems);
   checkPolicy(options.snapshotPolicy ?? {}, problems);
   checkIdentity(options, problems);
-  if (problems.length === 0) checkFirstConfiguration(options.peers ?? {}, problems);
   if (problems.length > 0) throw new ConfigError(problems);
   const versions = { machine: options.stateMachine?.versioning?.version ?? 0, format: FORMAT };
   const seed = options.seed ?? Math.floor(Math.random() * 2 ** 32);
@@ -375,12 +374,6 @@ function memberProblems(member: NodeInfo, path: string): ConfigProblem[] {
   if (!isObject(metadata) || Object.values(metadata).some((value) => typeof value !== "string"))
     problems.push({ option: `${path}.metadata`, value: metadata, allowed: "an object whose values are strings" });
   return problems;
-}
-
-function checkFirstConfiguration(peers: Readonly<Record<NodeId, NewNode>>, problems: ConfigProblem[]): void {
-  const nodes = Object.fromEntries(Object.entries(peers).map(([id, node]) => [id, infoOf(node)]));
-  const fault = sizeFault(NO_CONFIGURATION, { ...NO_CONFIGURATION, voters: Object.keys(nodes), nodes });
-  if (fault !== null) problems.push({ option: "peers", value: peers, allowed: `less, because ${fault}` });
 }
 
 /** The names in `NodeInfo`. */

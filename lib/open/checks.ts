@@ -119,7 +119,8 @@ async function networkProblems({ peers, listen, secret, tls }: Unchecked): Promi
     const address = isRecord(peer) ? peer["address"] : peer;
     return typeof address === "string" ? [[id, address] as const] : [];
   });
-  const problems = addressProblems("peers", addresses, { allowsAnyPort: true });
+  // `checkFounders` judges the hosts, once it is known that the node will use them.
+  const problems = addressProblems("peers", addresses, { allowsAnyPort: true, allowsAnyHost: true });
   if (peers === undefined && listen === undefined) {
     const allowed =
       'the nodes of a new cluster, such as { a: "127.0.0.1:7101" }; to join a cluster, pass `listen` instead';

@@ -4,6 +4,7 @@ import { addressProblems } from "../base/address.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError, StorageError } from "../base/errors.js";
 import type { IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import { printable } from "../base/printable.js";
 import { findSnapshotDamage } from "../base/snapshot-damage.js";
 import { holdsEntry } from "../base/stored-commit.js";
 import {
@@ -97,7 +98,7 @@ export async function recoverAddresses(
 
 function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined): string {
   const [from = "", to = ""] = [before?.address, after?.address];
-  return from === to ? `${to} (unchanged)` : `${to} (was ${from})`;
+  return printable(from === to ? `${to} (unchanged)` : `${to} (was ${from})`);
 }
 
 /**

@@ -6,6 +6,7 @@ import { endpointUrl, parseEndpoints, parseKnownAddress, parsePeers } from "../.
 import { findFree } from "../../lib/cli/cluster.js";
 import { MemoryNetwork, MemoryStorage, openReplicated, type ReplicatedStore } from "../../lib/index.js";
 import { recoverAddresses } from "../../lib/recovery/index.js";
+import { FileStorage } from "../../lib/storage/file.js";
 import { MemoryDisk } from "../../lib/storage/memory.js";
 import { TcpTransport } from "../../lib/transport/tcp.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
@@ -88,6 +89,26 @@ describe("the address of a member", () => {
     const address = `127.0.0.1:${(await findFree(1))[0] ?? 0}`;
     const { configuration } = await node.changeMembership({ remove: ["c"], setAddress: { b: address } });
     expect(configuration.nodes).toEqual({ a: { address: "" }, b: { address } });
+  });
+});
+
+it("a stored address can't add a line to the question of a recovery", async () => {
+  const path = join(root, "recovered");
+  await (await open({ ...inMemory(), storage: new FileStorage({ path }), peers: { a: "x\ny" } })).stop();
+  const confirm = jest.fn(() => false);
+  await recoverAddresses(path, { a: "127.0.0.1:1" }, { confirm });
+  expect(confirm).toHaveBeenCalledWith(expect.stringContaining("(was x\\ny)"));
+});
+
+describe("peers that can't found a cluster", () => {
+  it.each([
+    ["a malformed host", "root@localhost:1"],
+    ["too much metadata", { address: "127.0.0.1:0", metadata: { notes: "x".repeat(1 << 20) } }],
+  ])("don't keep a node with data from starting: %s", async (name, a) => {
+    const node = { id: "a", listen: "127.0.0.1:0", dataDir: join(root, name) };
+    await expect(open({ ...node, peers: { a } })).rejects.toMatchObject({ name: "ConfigError" });
+    await (await open({ ...node, peers: { a: "127.0.0.1:0" } })).stop();
+    expect((await open({ ...node, peers: { a } })).state.value).toBe(2);
   });
 });
 
