@@ -65,13 +65,9 @@ export async function loadCredentials(flags: ServeFlags, log: Log): Promise<Cred
   };
 }
 
-/** @throws {CliError} when `RXRAFT_SECRET` is set to something that can't be a secret, or beside certificates. */
-export function secretOfEnvironment(
-  { tlsCa }: ServeFlags,
-  { RXRAFT_SECRET: text }: NodeJS.ProcessEnv,
-): string | undefined {
+/** @throws {CliError} when `RXRAFT_SECRET` is set to something that can't be a secret. */
+export function secretOfEnvironment({ RXRAFT_SECRET: text }: NodeJS.ProcessEnv): string | undefined {
   try {
-    if (text !== undefined && tlsCa !== undefined) throw new Error("a secret can't be used with --tls-ca; unset it");
     return text === undefined ? undefined : checkedSecret(text);
   } catch (error) {
     throw new CliError(`RXRAFT_SECRET: ${messageOf(error)}`, EXIT.usage);

@@ -8,6 +8,7 @@ import { HTTP_LABEL } from "../ops/member-report.js";
 import { isHostPattern } from "../ops/access.js";
 import { DEFAULT_HTTP_LIMITS, type HttpServiceOptions } from "../server/http.js";
 import { type KvNode, type KvServer, openKvServer } from "../server/kv-server.js";
+import type { SecretSource, TlsSource } from "../transport/tcp.js";
 import { isLoopback } from "../transport/tcp/options.js";
 import { type Address, addressText, endpointUrl, parseAddress, type Peer } from "./addresses.js";
 import { accessLines } from "./serve-access-log.js";
@@ -141,7 +142,6 @@ async function open(
   onCreated: (node: KvNode) => void,
 ): Promise<KvServer> {
   const { id, clusterId, peers, http, data, electionTimeoutMs, electionTimeoutMaxMs } = flags;
-  const { secret, nodeTls } = credentials;
   const options = {
     id,
     clusterId,
@@ -156,8 +156,7 @@ async function open(
     ...(electionTimeoutMaxMs === undefined ? {} : { electionTimeoutMaxMs }),
     ...(flags.quotaMib === undefined ? {} : { quotaBytes: flags.quotaMib * 2 ** 20 }),
     ...snapshotPolicyOf(flags),
-    secret: secret === null ? secretOfEnvironment(flags, process.env) : () => secret.value,
-    ...(nodeTls === null ? {} : { tls: () => nodeTls.value }),
+    ...protectionOf(credentials),
   };
   try {
     return await openKvServer(options, {
@@ -172,6 +171,12 @@ async function open(
     const exitCode = error instanceof ConfigError ? EXIT.usage : EXIT.failed;
     throw new CliError(`node ${id} can't start: ${messageOf(error)}`, exitCode);
   }
+}
+
+/** Flags win over `RXRAFT_SECRET`, which may be meant for another cluster. */
+function protectionOf({ secret, nodeTls }: Credentials): { tls: TlsSource } | { secret: SecretSource | undefined } {
+  if (nodeTls !== null) return { tls: () => nodeTls.value };
+  return { secret: secret === null ? secretOfEnvironment(process.env) : () => secret.value };
 }
 
 /**

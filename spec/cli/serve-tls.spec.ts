@@ -130,8 +130,8 @@ describe("rxraft serve with a secret", () => {
     ]);
   });
 
-  it("refuses RXRAFT_SECRET beside certificates", async () => {
+  it("takes certificates rather than RXRAFT_SECRET", async () => {
     jest.replaceProperty(process, "env", { ...process.env, RXRAFT_SECRET: SECRET });
-    expect((await refusalOf("a", files()))[0]).toBe("RXRAFT_SECRET: a secret can't be used with --tls-ca; unset it");
+    expect(await run("a", files())).toBe(EXIT.ok);
   });
 });
