@@ -122,11 +122,11 @@ const HYPHEN_HINT = "(if a key or value begins with a hyphen, write -- before it
 
 /**
  * By default, `commander` prints the version for any argument that begins with -V, wherever it stands. Here it must be
- * the whole argument, and can't be a key or a value.
+ * the whole argument, and a command that takes keys must have no other.
  */
 function asksForVersion(args: readonly string[]): boolean {
   const takesKeys = [putCommand, getCommand, delCommand, listCommand].some(({ name }) => name === args[0]);
-  return !takesKeys && (args.includes("-V") || args.includes("--version"));
+  return (!takesKeys || args.length === 2) && (args.includes("-V") || args.includes("--version"));
 }
 
 /** Turns `help member add` into `member add --help`, because `commander` accepts only one word after `help`. */

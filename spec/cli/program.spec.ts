@@ -27,24 +27,33 @@ describe("the command line", () => {
     expect(code).toBe(7);
   });
 
-  it.each(["put k -Vq3x", "put k -V", "put k --version", "put k -h", "put k --help", "del -V", "backup -Vfile"])(
-    "`%s` does not pass for a success",
-    async (line) => {
-      expect(await run(line.split(" "))).toMatchObject({
-        code: 2,
-        client: null,
-        err: expect.stringContaining("write --"),
-      });
-    },
-  );
+  it.each([
+    "put k -Vq3x",
+    "put k -V",
+    "put k --version",
+    "put k -h",
+    "put k --help",
+    "put -V v",
+    "del -Vkey",
+    "backup -Vfile",
+  ])("`%s` does not pass for a success", async (line) => {
+    expect(await run(line.split(" "))).toMatchObject({
+      code: 2,
+      client: null,
+      err: expect.stringContaining("write --"),
+    });
+  });
 
   it("takes any key and value after --", async () => {
     expect((await run(["put", "--json", "--", "-h", "-V"])).client).toMatchObject({ args: ["-h", "-V"] });
   });
 
-  it.each(["-V", "serve --version", "put --help", "help put"])("`%s` informs, and succeeds", async (line) => {
-    expect(await run(line.split(" "))).toMatchObject({ code: 0, out: expect.stringMatching(/^(1.2.3|Usage)/) });
-  });
+  it.each(["-V", "serve --version", "get --version", "list -V", "put --help", "help put"])(
+    "`%s` informs, and succeeds",
+    async (line) => {
+      expect(await run(line.split(" "))).toMatchObject({ code: 0, out: expect.stringMatching(/^(1.2.3|Usage)/) });
+    },
+  );
 
   it("cluster needs no options", async () => {
     const { cluster } = await run(["cluster"]);
