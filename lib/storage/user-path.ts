@@ -3,6 +3,7 @@ import { homedir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { ConfigError, messageOf } from "../base/errors.js";
+import { printable } from "../base/printable.js";
 
 /**
  * Checks a path that a user has given, and returns the path to open. A second call with the result changes nothing.
@@ -18,7 +19,9 @@ export function userPath(option: string, given: unknown): string {
   if (!isInHome && !UNEXPANDED.test(path)) return path;
   const advice = isInHome ? "move it to the home directory" : "write the full path";
   process.emitWarning(
-    `${option} ${JSON.stringify(path)} is taken literally, as ${resolve(path)}; ${advice}, or begin the path with ./ to keep it there`,
+    printable(
+      `${option} ${JSON.stringify(path)} is taken literally, as ${resolve(path)}; ${advice}, or begin the path with ./ to keep it there`,
+    ),
     { code: "RXRAFT_LITERAL_PATH" },
   );
   return `./${path}`;

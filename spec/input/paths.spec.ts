@@ -78,6 +78,11 @@ it.each(["$HOME/raft", "%APPDATA%\\raft", "~alice/raft", "file:///raft"])(
   },
 );
 
+it("the warning about a path escapes its control characters", () => {
+  userPath("dataDir", "$HOME/\u001b[2J");
+  expect(warn.mock.calls[0]?.[0]).toMatch(/^\P{Cc}+$/u);
+});
+
 it("other paths stay as they are", () => {
   for (const path of ["./~/raft", "~raft", "data/~", " a "]) expect(userPath("dataDir", path)).toBe(path);
   expect(userPath("file", pathToFileURL(work))).toBe(work);
