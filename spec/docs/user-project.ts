@@ -1,4 +1,5 @@
 import { execFile } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -76,8 +77,8 @@ async function installBundledRxjs(project: string): Promise<void> {
 }
 
 /**
- * Runs a program. If it reads NODE_ID, it runs as three processes. A process that handles SIGTERM gets it once it has
- * printed its lines.
+ * Runs a program. If it reads NODE_ID, it runs as three processes, which share RXRAFT_SECRET. A process that handles
+ * SIGTERM gets it once it has printed its lines.
  */
 async function execute(
   { source, output }: Program,
@@ -86,11 +87,12 @@ async function execute(
   use?: (outputs: readonly string[]) => Promise<void>,
 ): Promise<readonly string[]> {
   const nodes = source.includes("env.NODE_ID") ? ["a", "b", "c"] : ["a"];
+  const secret = randomBytes(32).toString("hex");
   const processes = nodes.map(
     (id) =>
       new Child("sh", [
         "-c",
-        `cd "${emptyDirectory()}" && NODE_ID=${id} NO_COLOR=1 exec "${process.execPath}" "${script}"`,
+        `cd "${emptyDirectory()}" && NODE_ID=${id} RXRAFT_SECRET=${secret} NO_COLOR=1 exec "${process.execPath}" "${script}"`,
       ]),
   );
   if (source.includes("SIGTERM")) {
