@@ -25,7 +25,7 @@ describe("a command that an overloaded leader refuses", () => {
     await waitFor(node, ({ role }) => role === "leader");
     const accepted = node.propose(new Uint8Array(1));
     const large = new WeakRef(new Uint8Array(10_000));
-    await expect(node.propose(large.deref()!)).rejects.toThrow(OverloadedError);
+    await expect(node.propose(large.deref() ?? new Uint8Array())).rejects.toThrow(OverloadedError);
     await accepted;
     await new Promise((resolve) => setImmediate(resolve)); // a WeakRef holds its target until the end of the task
     collectGarbage();
