@@ -5,6 +5,10 @@ import type { Run } from "./run.js";
 /** The unused front of the array of runs is trimmed once it has this many places and makes up half of the array. */
 const MIN_TRIMMED = 256;
 
+/** Runs leave the list whole. A few long entries become a run each, so that their memory is freed one by one. */
+const FEW_ENTRIES = 8;
+const LONG_BYTES = 64 << 10;
+
 /** A list of consecutive entries. It keeps the runs that it is given, and copies no payload. */
 export class EntryList {
   /** The first run is at `#head`. The places before it hold undefined. */
@@ -53,7 +57,10 @@ export class EntryList {
 
   /** Adds entries that follow the last one. */
   append(entries: Entries): void {
-    for (const run of entries.runs) this.#runs.push(run);
+    for (const run of entries.runs) {
+      if (run.count === 1 || run.count >= FEW_ENTRIES || run.bytes < LONG_BYTES) this.#runs.push(run);
+      else for (let at = 0; at < run.count; at += 1) this.#runs.push(...Entries.of([run.entryAt(at)]).runs);
+    }
     this.#recent = entries;
     this.#bytes += entries.bytes;
     this.#next += entries.length;

@@ -30,14 +30,14 @@ export function list(names: Iterable<string>): string {
   return LISTS.format(names);
 }
 
-/** Wraps a node's id in invisible Unicode characters, so that the `Sentence` component can highlight it. */
+/** Wraps a node's id in invisible characters that `printable` keeps, so that the `Sentence` component can highlight it. */
 export function named(id: string): string {
-  return `\u2068${id}\u2069`;
+  return `\u2062${id}\u2063`;
 }
 
 /** Splits a sentence at the characters that `named` inserted. The parts with odd indexes are ids. */
 export function partsOf(sentence: string): string[] {
-  return sentence.split(/\u2068([^\u2068\u2069]*)\u2069/);
+  return sentence.split(/\u2062([^\u2062\u2063]*)\u2063/);
 }
 
 /**

@@ -21,7 +21,7 @@ const ACKNOWLEDGE_BYTES = 64 << 10;
  * A frame that reaches this length is sent at once, so that the other thread can read it while this thread fills the
  * next frame.
  */
-const FRAME_BYTES = 512 << 10;
+const FRAME_BYTES = 64 << 10;
 /**
  * A lazy message waits this long for other messages, so that they share a frame. Sending a frame costs as much as
  * packing a hundred messages.

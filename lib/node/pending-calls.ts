@@ -6,7 +6,7 @@ import { PendingRead } from "../engine/calls/reads.js";
 import type { NodeLimits } from "../engine/options.js";
 
 /** A batch this large leaves at once, so that the engine can work on it while the application fills the next one. */
-const BATCH_BYTES = 512 << 10;
+const BATCH_BYTES = 256 << 10;
 const BATCH_COMMANDS = 1024;
 
 /** `SETTLED.then(f)` runs `f` in the next microtask, like `queueMicrotask`, at a third of the cost. */

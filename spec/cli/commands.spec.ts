@@ -389,7 +389,7 @@ describe("the commands for a running cluster", () => {
     expect(await run("snapshot", [], { node: ["b"], compact: true, json: true })).toMatchObject({
       out: '[{"node":"b","last":{"index":9,"term":2},"bytes":100}]\n',
     });
-    expect([a.node.orders, b.node.orders]).toEqual([[], ["compactLog 9"]]);
+    expect([a.node.orders, b.node.orders]).toEqual([[], ["compactLog 5", "compactLog 9"]]);
     expect((await run("snapshot", [], { node: ["d"] })).code).toBe(1);
   });
 

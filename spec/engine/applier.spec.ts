@@ -1,4 +1,5 @@
 import { bytesCodec, type Committed, type StateMachine, type Storage } from "../../lib/base/ports.js";
+import { Entries } from "../../lib/core/entries.js";
 import type { Entry } from "../../lib/core/entry.js";
 import { Applier, restoreMachine } from "../../lib/engine/applier.js";
 import type { AppliedRange } from "../../lib/engine/calls/proposals.js";
@@ -51,7 +52,7 @@ describe("Applier", () => {
   test("a synchronous state machine is done before `apply` returns", () => {
     const entries = [entry(3), entry(4)];
     applier(double).apply({ from: 3, to: 4, entries });
-    expect(applied).toEqual([{ range: { entries, results: [6, 8] }, applyMs: 0 }]);
+    expect(applied).toEqual([{ range: { entries: Entries.of(entries), results: [6, 8] }, applyMs: 0 }]);
   });
 
   test("each command gets its own result, and other entries get none", () => {

@@ -73,10 +73,19 @@ describe("a node whose thread is silent", () => {
     await expect(cluster.result(node.propose("two"))).resolves.toMatchObject({ value: 2 });
   });
 
+  it("gives the signal's reason to a proposal that is aborted before it has left, which has no effect", async () => {
+    const aborter = new AbortController();
+    const proposal = node.propose("two", { signal: aborter.signal });
+    aborter.abort("enough");
+    await expect(proposal).rejects.toBe("enough");
+    await expect(cluster.result(node.propose("three"))).resolves.toMatchObject({ value: 2 });
+  });
+
   it("ends an aborted proposal without waiting for its time limit", async () => {
     member.worker.freeze();
     const aborter = new AbortController();
     const proposal = node.propose("two", { signal: aborter.signal, timeoutMs: 50_000 });
+    await Promise.resolve(); // the batch leaves
     aborter.abort("enough");
     const { error, ms } = await failure(proposal);
     expect(error).toMatchObject({ name: "ProposalIndeterminateError", reason: "aborted", cause: "enough" });

@@ -391,8 +391,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "applies the commands of a batch in reverse order",
-    file: "lib/engine/applier.ts",
-    edits: [["stateMachine.apply(batch)", "stateMachine.apply([...batch].reverse())"]],
+    file: "lib/engine/command-runs.ts",
+    edits: [["  return committed;", "  return committed.reverse();"]],
     expectedFailure: /State Machine Safety/,
   },
   {

@@ -1,4 +1,6 @@
 import { once } from "node:events";
+import type net from "node:net";
+import fc from "fast-check";
 import type { PeerMessage, Rejection } from "../../lib/base/ports.js";
 import { msgpackCodec } from "../../lib/codec/index.js";
 import { appendOf, sampleEntries, sampleMessages } from "../../lib/testing/transport-suite.js";
@@ -17,8 +19,6 @@ import {
   nextAccepted,
   resealed,
 } from "../transport/tcp/raw-peer.js";
-import type net from "node:net";
-import fc from "fast-check";
 
 /**
  * Node `a` is connected to its peer `b`. In most tests, another client sends invalid data to `a`. Then `a` closes the
@@ -64,6 +64,7 @@ const greeting = { history: 0, clusterId: "test", from: "stranger", to: "a", ref
 describe("greetings", () => {
   it("S76 garbage instead of a greeting closes the connection", async () => {
     expect(await provoke(await dialRaw(a.address), Buffer.from("GET / HTTP/1.1\r\n\r\n"))).toEqual({
+      remoteAddress: "127.0.0.1",
       from: null,
       reason: "not an rxraft connection",
     });
@@ -71,6 +72,7 @@ describe("greetings", () => {
 
   it("S76 a greeting with a single wrong byte closes the connection", async () => {
     expect(await provoke(await dialRaw(a.address), Uint8Array.of(0))).toEqual({
+      remoteAddress: "127.0.0.1",
       from: null,
       reason: "not an rxraft connection",
     });
@@ -82,6 +84,7 @@ describe("greetings", () => {
     const socket = await dialRaw(a.address);
     const answer = once(socket, "data");
     expect(await provoke(socket, bytes)).toEqual({
+      remoteAddress: "127.0.0.1",
       from: null,
       reason: "protocol version 1; this build speaks 5; upgrade rxraft on the node with the lower number",
     });
@@ -90,6 +93,7 @@ describe("greetings", () => {
 
   it("S76 a truncated greeting is reported when the connection ends", async () => {
     expect(await provoke(await dialRaw(a.address), encodeGreeting(greeting).subarray(0, 9), true)).toEqual({
+      remoteAddress: "127.0.0.1",
       from: null,
       reason: "closed before the greeting",
     });
@@ -112,6 +116,7 @@ describe("greetings", () => {
     const at = bytes.indexOf("stranger");
     bytes.write("S", at);
     expect(await provoke(await dialRaw(a.address), bytes)).toEqual({
+      remoteAddress: "127.0.0.1",
       from: null,
       reason: "damaged on the way: the checksum of the greeting does not match",
     });
@@ -119,6 +124,7 @@ describe("greetings", () => {
 
   it("S76 a wrong cluster id closes the connection", async () => {
     expect(await provoke(await dialRaw(a.address), encodeGreeting({ ...greeting, clusterId: "other" }))).toEqual({
+      remoteAddress: "127.0.0.1",
       from: "stranger",
       reason: "another cluster id",
     });
@@ -126,6 +132,7 @@ describe("greetings", () => {
 
   it("S76 a greeting to another node closes the connection", async () => {
     expect(await provoke(await dialRaw(a.address), encodeGreeting({ ...greeting, to: "c" }))).toEqual({
+      remoteAddress: "127.0.0.1",
       from: "stranger",
       reason: "meant for another node",
     });
@@ -133,6 +140,7 @@ describe("greetings", () => {
 
   it("S76 a greeting with the receiver's own id closes the connection", async () => {
     expect(await provoke(await dialRaw(a.address), encodeGreeting({ ...greeting, from: "a" }))).toEqual({
+      remoteAddress: "127.0.0.1",
       from: "a",
       reason: "both nodes have the same id",
     });
@@ -142,6 +150,7 @@ describe("greetings", () => {
     "S76 a greeting from %j, which is not a valid node id, closes the connection",
     async (from) => {
       expect(await provoke(await dialRaw(a.address), encodeGreeting({ ...greeting, from }))).toEqual({
+        remoteAddress: "127.0.0.1",
         from: null,
         reason: "greeting from an invalid node id",
       });
@@ -168,7 +177,7 @@ describe("greetings", () => {
     await arrived;
     expire();
     await closed;
-    expect(await rejection).toEqual({ from: null, reason: "no greeting within 3210 ms" });
+    expect(await rejection).toEqual({ remoteAddress: "127.0.0.1", from: null, reason: "no greeting within 3210 ms" });
     await hasty.stop();
   });
 
@@ -210,24 +219,32 @@ describe("frames", () => {
     ["a receipt with a body", frame(new Uint8Array(9), 9, 4), "receipt with a body"],
     ["a short piece", frame(new Uint8Array(9), 9, 5), "piece of 9 bytes; expected 65536"],
     ["a ping with a body", frame(new Uint8Array(9), 9, 1), "ping with a body"],
-    ["an empty message", frame(new Uint8Array()), /truncated/],
-    ["garbage", frame(Buffer.from("c1c1c1c1c1", "hex")), /type 0xc1/],
-    ["deep nesting", frame(pack(deep)), /nested deeper than 2/],
-    ["half a million levels of nesting", frame(new Uint8Array(500_000).fill(0x91)), /nested deeper than 2/],
-    ["a __proto__ key", frame(proto), /map/],
+    ["an empty message", frame(new Uint8Array()), "message is not an array"],
+    ["garbage", frame(Buffer.from("c1c1c1c1c1", "hex")), "message is not an array"],
+    ["deep nesting", frame(pack(deep)), "message.kind is not a whole number ≥ 0"],
+    [
+      "half a million levels of nesting",
+      frame(new Uint8Array(500_000).fill(0x91)),
+      "message.kind is not a whole number ≥ 0",
+    ],
+    ["a __proto__ key", frame(proto), "message is not an array"],
     [
       "a __proto__ key within a message",
       frame(Buffer.concat([Uint8Array.of(0x92, WIRE_KIND.heartbeat), proto])),
-      /map/,
+      "heartbeat.history is not a whole number ≥ 0",
     ],
     ["an array that announces more than it holds", frame(Uint8Array.of(0xdd, 0xff, 0xff, 0xff, 0xff)), /truncated/],
-    ["a text that announces 4 GiB", frame(Uint8Array.of(0x92, 0x08, 0xdb, 0xff, 0xff, 0xff, 0xff)), /truncated/],
+    [
+      "a text that announces 4 GiB",
+      frame(Uint8Array.of(0x92, 0x08, 0xdb, 0xff, 0xff, 0xff, 0xff)),
+      "heartbeat.history is not a whole number ≥ 0",
+    ],
     [
       "a record definition, from which msgpackr would compile code",
       frame(Uint8Array.of(0xd4, 0x72, 0x40, 0x91, 0xa1, 0x61, 0x01)),
-      /type 0xd4/,
+      "message is not an array",
     ],
-    ["a regular expression", frame(Uint8Array.of(0xd4, 0x78, 0x00, 0x92, 0xa1, 0x61, 0xa0)), /type 0xd4/],
+    ["a regular expression", frame(Uint8Array.of(0xd4, 0x78, 0x00, 0x92, 0xa1, 0x61, 0xa0)), "message is not an array"],
     ["an unknown kind of message", frame(pack([99])), "message is of an unknown kind"],
     ["a message that lacks a value", frame(pack([WIRE_KIND.heartbeat, 0, 0, 1, 1])), "heartbeat has only 4 values"],
     ["a negative term", frame(pack([WIRE_KIND.heartbeat, 0, 0, -1, 1, 1])), "heartbeat.term is not a whole number ≥ 0"],

@@ -198,7 +198,9 @@ describe("memory", () => {
   test("waiting calls share one listener of their signal", async () => {
     await open();
     const controller = new AbortController();
-    const calls = ["x", "y", "z"].map((word) => leader.node.propose(word, controller));
+    const { signal } = controller;
+    // Different time limits make three batches, and the last one leaves for the engine with the next microtask.
+    const calls = ["x", "y", "z"].map((word, i) => leader.node.propose(word, { signal, timeoutMs: 1000 + i }));
     expect(getEventListeners(controller.signal, "abort")).toHaveLength(1);
     controller.abort("enough");
     expect(await Promise.allSettled(calls)).toEqual(new Array(3).fill({ status: "rejected", reason: "enough" }));

@@ -33,14 +33,15 @@ describe("MemoryStorage", () => {
     expect(bytes).toEqual([1, 2, 3]);
   });
 
-  it("returns the same entry objects that were appended", async () => {
+  it("returns the payloads that were appended, and no copies", async () => {
     const storage = new MemoryStorage();
     await storage.open(identity);
     const given = entries(1, 2);
     await storage.append({ id: 1, hardState: null, truncateAfter: null, entries: given });
     const read = await storage.read(1, 2, Infinity);
-    expect(read[0]).toBe(given[0]);
-    expect(read[1]).toBe(given[1]);
+    expect(read).toEqual(given);
+    expect(read[0]?.payload).toBe(given[0]?.payload);
+    expect(read[1]?.payload).toBe(given[1]?.payload);
   });
 
   it("completes no append while syncs are held, and completes all appends in order when the syncs are released", async () => {

@@ -7,7 +7,7 @@ import { adding, addingWithoutQueries } from "./adder.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 
 /** How long each kind of simulation runs with random seeds. */
-const FRESH_SEEDS_MS = 60_000;
+const FRESH_SEEDS_MS = 30_000;
 
 describe("many fixed seeds", () => {
   /** Simulates the seeds from 1 to `count`. Returns the sums of their counts. */

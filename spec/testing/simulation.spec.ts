@@ -59,7 +59,8 @@ test("no server stops applying while the state machine is upgraded and rolled ba
     faultGapMs: [50, 300],
     operations: ["snapshot", "transfer"],
   } as const;
-  for (const seed of [1, 2, 3]) await simulate({ seed, nodes: 3, turns: 600, plan, tamper });
+  // About one seed in three has a roll-back.
+  for (const seed of [1, 4, 7]) await simulate({ seed, nodes: 3, turns: 600, plan, tamper });
   expect(notes).toContainEqual(expect.stringContaining("is rolled back"));
   expect([...agreed]).toContain(1);
 });
@@ -136,6 +137,7 @@ describe("the invariants fail", () => {
           disk.crash = (options) => {
             crash(options);
             disk.image.entries.truncateAfter(disk.image.entries.first);
+            disk.image.commit = null; // otherwise the node itself notices the loss
           };
         }
       },

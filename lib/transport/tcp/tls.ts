@@ -186,10 +186,10 @@ export function checkKeyOf(certificate: X509Certificate, key: Pem, passphrase?: 
 }
 
 function privateKeyIn(key: Pem, passphrase: string | undefined): KeyObject {
+  const text = pemText(key);
   try {
-    return createPrivateKey({ key, passphrase: passphrase ?? "" });
+    return createPrivateKey({ key: text, passphrase: passphrase ?? "" });
   } catch (error) {
-    const text = key.toString();
     if (!text.includes("ENCRYPTED") || text.includes("\\n")) throw notPem("key", "a private key", text, error);
     const problem =
       passphrase === undefined
