@@ -80,7 +80,7 @@ it.each(["$HOME/raft", "%APPDATA%\\raft", "~alice/raft", "file:///raft"])(
 
 it("the warning about a path escapes its control characters", () => {
   userPath("dataDir", "$HOME/\u001b[2J");
-  expect(warn.mock.calls[0]?.[0]).toMatch(/^\P{Cc}+$/u);
+  expect(warn).toHaveBeenCalledWith(expect.stringMatching(/^\P{Cc}+$/u), expect.anything());
 });
 
 it("other paths stay as they are", () => {
