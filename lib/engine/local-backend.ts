@@ -102,7 +102,9 @@ export class LocalBackend implements Backend {
     const proposal = new Proposal(batch, batch.takePayloads(), batch.startedAt, batch.timeoutMs);
     proposal.signal = batch.signal;
     proposal.traceparent = batch.traceparent;
-    this.submit(proposal);
+    // The caller may have blocked the thread, or moved a fake clock, before the batch left.
+    if (proposal.deadline <= this.parts.clock.now()) proposal.reject(proposal.errorFor("timeout"));
+    else this.submit(proposal);
   }
 
   /** Like `propose`, for callers in any thread. */

@@ -297,8 +297,8 @@ const BACKLOG = "bytes of messages and events that wait for the application";
 /** Replaces the batch of a run with its id. */
 function handOver(run: CommandRun): CommandRun<number> {
   if (run instanceof Run) return run;
-  const { index, term, position, count } = run;
-  const callers = run.batch as ThreadCallers; // `#propose` has made all proposals of this engine
+  const { index, term, batch: callers, position, count } = run;
+  if (!(callers instanceof ThreadCallers)) throw new Error(`entry ${index} was not proposed by the application`);
   callers.handOver(run);
   return { index, term, batch: callers.id, position, count };
 }

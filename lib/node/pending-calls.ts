@@ -8,6 +8,8 @@ import type { NodeLimits } from "../engine/options.js";
 /** A batch this large leaves at once, so that the engine can work on it while the application fills the next one. */
 const BATCH_BYTES = 256 << 10;
 const BATCH_COMMANDS = 1024;
+/** The time limit of a batch runs from its last command, so its first one may get this much more time than it asked for. */
+const OPEN_SHARE = 0.01;
 
 /** `SETTLED.then(f)` runs `f` in the next microtask, like `queueMicrotask`, at a third of the cost. */
 const SETTLED = Promise.resolve();
@@ -21,6 +23,7 @@ export class PendingCalls {
   bytes = 0;
   reads = 0;
   private open: CommandBatch | null = null;
+  private openedAt = 0;
 
   /** @param send hands a batch to the backend. If it throws, the error is the answer to all commands of the batch. */
   constructor(
@@ -42,22 +45,25 @@ export class PendingCalls {
     traceparent: string | null,
   ): void {
     this.count(payload.length);
+    const now = this.clock.now();
     let batch = this.open;
-    if (batch?.timeoutMs !== timeoutMs || batch.signal !== signal || batch.traceparent !== traceparent) {
+    const isAlike = batch?.timeoutMs === timeoutMs && batch.signal === signal && batch.traceparent === traceparent;
+    if (batch === null || !isAlike || now - this.openedAt > OPEN_SHARE * timeoutMs) {
       if (batch === null) void SETTLED.then(this.flush);
       this.flush();
       batch = this.open = new CommandBatch(this, timeoutMs, signal, traceparent);
+      this.openedAt = now;
     }
+    batch.startedAt = now;
     batch.add(payload, command, caller);
     if (batch.bytes >= BATCH_BYTES || batch.unanswered >= BATCH_COMMANDS) this.flush();
   }
 
-  /** Sends the open batch, whose time begins to run. Call this before any call that must not overtake it. */
+  /** Sends the open batch. Call this before any call that must not overtake it. */
   readonly flush = (): void => {
     const batch = this.open;
     if (batch === null) return;
     this.open = null;
-    batch.startedAt = this.clock.now();
     try {
       batch.signal?.throwIfAborted();
       this.send(batch);

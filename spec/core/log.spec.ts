@@ -249,7 +249,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 function inOneBuffer(commands: readonly Entry[]): Entries {
   const bytes: number[] = [];
   const bounds = commands.flatMap(({ payload }) => [bytes.push(0xff), bytes.push(...payload)]);
-  return new Entries([Run.within(commands[0]!.index, commands[0]!.term, "command", Uint8Array.from(bytes), bounds)]);
+  return new Entries([Run.within(commands[0]?.index ?? 0, commands[0]?.term ?? 0, "command", Uint8Array.from(bytes), bounds)]);
 }
 
 describe("EntryList", () => {

@@ -138,11 +138,12 @@ describe("the callers in the application's thread", () => {
   it("learn that their result is lost if the application has applied their command without knowing whose it was", () => {
     const node = { refuse: jest.fn(), forget: jest.fn() };
     const callers = new ThreadCallers(7, 2, node);
-    const [first, second] = [0, 1].map((position) => ({ position, count: 1, index: 10 + position, term: 1 }));
-    callers.handOver(first!);
-    callers.applied(first!);
+    const first = { position: 0, count: 1, index: 10, term: 1 };
+    const second = { ...first, position: 1, index: 11 };
+    callers.handOver(first);
+    callers.applied(first);
     expect(node.forget).not.toHaveBeenCalled();
-    callers.applied(second!);
+    callers.applied(second);
     expect(node.refuse.mock.calls).toMatchObject([[7, 1, 1, { reason: "resultLost" }]]);
     expect(node.forget.mock.calls).toEqual([[7]]);
   });

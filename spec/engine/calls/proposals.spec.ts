@@ -156,7 +156,7 @@ describe("ProposalTable", () => {
   test("the commands of a proposal that is split for forwarding each get their own result", async () => {
     const proposal = proposalOf(3);
     const singles = [proposal, ...proposal.splitAll()];
-    [9, 5, 7].forEach((index, at) => table.expect(singles[at]!, index, 2));
+    singles.forEach((single, at) => table.expect(single, [9, 5, 7][at] ?? 0, 2));
     apply(entries(5, 2, 2, 2, 2, 2));
     expect(await settled(proposal.outcomes)).toMatchObject([{ value: "r9" }, { value: "r5" }, { value: "r7" }]);
   });
