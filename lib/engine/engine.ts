@@ -182,6 +182,7 @@ export class Engine {
         .subscribe((exposedAddress) => report({ type: "ExposureChanged", term: core.term, exposedAddress })),
     );
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
+    this.snapshots.isSnapshotDamaged = damage !== null;
     this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
     this.subscriptions.add(
       storage.space?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),

@@ -1,8 +1,9 @@
-import { existsSync, promises, readdirSync, rmSync, statfsSync, statSync } from "node:fs";
+import { existsSync, promises, readdirSync, rmSync, statfsSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { createRaftNode, MemoryNetwork, waitFor } from "../../lib/index.js";
+import { createRaftNode, MemoryNetwork, MemoryStorage, waitFor } from "../../lib/index.js";
 import { FileStorage } from "../../lib/storage/file.js";
 import { prometheusName, prometheusSeries, READINGS } from "../../lib/telemetry/instruments.js";
+import { metaOf } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { ListMachine } from "../support/list-machine.js";
 import type { ListNode } from "../support/memory-cluster.js";
@@ -29,6 +30,8 @@ afterEach(async () => {
   jest.restoreAllMocks();
   rmSync(path, { recursive: true });
 });
+
+const noSpace = (): Promise<void> => Promise.reject(Object.assign(new Error("no space"), { code: "ENOSPC" }));
 
 const logFileBytes = (): number =>
   readdirSync(path)
@@ -76,4 +79,51 @@ it("a snapshot on a disk that another program has filled gets the reserve, also 
   jest.spyOn(promises, "statfs").mockResolvedValue({ ...statfsSync(path), bavail: 0 });
   await node.takeSnapshot();
   expect(existsSync(reserve)).toBe(false);
+});
+
+it("a snapshot that is under way gets the reserve when the disk fills", async () => {
+  await node.stop();
+  const reserve = join(path, "rxraft.reserve");
+  writeFileSync(reserve, new Uint8Array(1024));
+  storage = new FileStorage({ path, aroundWrite: (write) => (existsSync(reserve) ? noSpace() : write()) });
+  const { hardState, lastLog } = await storage.open({ clusterId: "rxraft", nodeId: "a" });
+  async function* chunks(): AsyncGenerator<Uint8Array> {
+    yield new Uint8Array(10);
+    await storage.append({ id: 0, hardState, truncateAfter: null, entries: [] });
+  }
+  await storage.saveSnapshot(metaOf(lastLog.index, lastLog.term), chunks(), { replaceLog: false });
+  await storage.close();
+  expect(existsSync(reserve)).toBe(false);
+});
+
+it("a follower whose appends wait for space takes a snapshot ahead of its log, and restarts from it", async () => {
+  await node.stop();
+  const network = new MemoryNetwork();
+  const partsOf = (id: string) => ({ id, transport: network.transport(), drainTimeoutMs: 1 });
+  const leader = createRaftNode({
+    ...partsOf("a"),
+    peers: { a: "a:1" },
+    storage: new MemoryStorage(),
+    stateMachine: new ListMachine(),
+  });
+  let isFull = false;
+  const startFollower = async (stateMachine: ListMachine): Promise<void> => {
+    storage = new FileStorage({ path: join(path, "b"), aroundWrite: (write) => (isFull ? noSpace() : write()) });
+    node = createRaftNode({ ...partsOf("b"), storage, stateMachine });
+    await node.start();
+  };
+  await Promise.all([leader.start(), startFollower(new ListMachine())]);
+  await leader.changeMembership({ add: { b: { address: "b:1", autoPromote: false } } });
+  const long = await leader.propose("x".repeat(1_100_000));
+  await waitFor(node, ({ persisted }) => persisted.index === long.index);
+  isFull = true;
+  const { index } = await leader.propose("not in the log");
+  await waitFor(node, ({ isStorageFull, applied }) => isStorageFull && applied.index === index);
+  await node.takeSnapshot(); // this may be the node's own, which began earlier
+  expect([(await node.takeSnapshot()).last.index, node.metrics.value.persisted.index]).toEqual([index, long.index]);
+  await Promise.all([leader.stop(), node.stop()]);
+  isFull = false;
+  const machine = new ListMachine();
+  await startFollower(machine);
+  expect([machine.words.length, machine.words.at(-1)]).toEqual([2, "not in the log"]);
 });

@@ -99,6 +99,18 @@ describe("a node with more than 1 MiB of log", () => {
     expect((await cluster.start(follower.id)).machine.words).toEqual(["before", LONG]);
   });
 
+  test("frees it even if the state machine is ahead of the disk when the disk fills", async () => {
+    const disk = cluster.disk(follower.id);
+    disk.holdSync();
+    const { index } = await leader.node.propose(LONG);
+    await cluster.until(() => follower.node.metrics.value.applied.index === index);
+    await report("ENOSPC", follower);
+    expect(positions(follower)).toEqual([0, 0]);
+    disk.releaseSync();
+    await cluster.advance(200);
+    expect(positions(follower)).toEqual([index, index]);
+  });
+
   test("drops the log behind its snapshot to make room for the next one", async () => {
     const { index } = await leader.node.propose(LONG);
     await leader.node.takeSnapshot();

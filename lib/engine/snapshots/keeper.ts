@@ -28,6 +28,8 @@ export class SnapshotKeeper {
    * restore a snapshot from the leader: the node still counts the entries of that snapshot as applied.
    */
   outdated: OutdatedError | null = null;
+  /** True from the discovery of damage in the stored snapshot until a new snapshot is saved. */
+  isSnapshotDamaged = false;
   /** The last entry that the state machine has applied. */
   applied: LogId;
   /** Null if only `takeSnapshot()` takes snapshots. */
@@ -94,7 +96,7 @@ export class SnapshotKeeper {
   dropLeftoverLog(): void {
     const { core, loop } = this.node;
     const through = this.policy?.leftoverIndex(core.snapshot?.last.index ?? 0) ?? null;
-    if (through !== null) loop.enqueue({ type: "compact", through });
+    if (through !== null && !this.isLogLastCopy) loop.enqueue({ type: "compact", through });
   }
 
   /**
@@ -102,18 +104,19 @@ export class SnapshotKeeper {
    * of the log with a new snapshot, if that fits.
    */
   async freeSpace(): Promise<void> {
-    const { core } = this.node;
-    await this.dropObsoleteLog(core.snapshot);
-    const { index } = this.applied;
-    // A snapshot that is ahead of the log on disk would wait for an append that itself waits for space.
-    if (index > core.persistedIndex || (this.policy?.obsoleteIndex(index) ?? null) === null) return;
+    await this.dropObsoleteLog(this.node.core.snapshot);
+    // A snapshot that is under way may be old, or may have met the full disk. Its caller has the error.
+    await this.taking?.catch(() => undefined);
+    if ((this.policy?.obsoleteIndex(this.applied.index) ?? null) === null) return;
     await this.dropObsoleteLog(await this.take("policy"));
   }
 
   /** Compacts the log through an index that a durable snapshot covers. Resolves when the space is free. */
   async compact(through: LogIndex): Promise<void> {
-    this.node.loop.enqueue({ type: "compact", through });
-    while (this.node.core.compactedIndex < through) await this.waits.pause(RETRY_MS);
+    const { core, loop } = this.node;
+    while (core.persistedIndex < through) await this.waits.pause(RETRY_MS);
+    loop.enqueue({ type: "compact", through });
+    while (core.compactedIndex < through) await this.waits.pause(RETRY_MS);
     await this.waits.unlessEnded(this.compacting);
   }
 
@@ -159,6 +162,11 @@ export class SnapshotKeeper {
     return restoring === null && committedMembership.index <= this.applied.index;
   }
 
+  /** True while a restart would need the whole log, because it takes the place of a damaged snapshot. */
+  private get isLogLastCopy(): boolean {
+    return this.isSnapshotDamaged && this.node.core.compactedIndex === 0;
+  }
+
   private describeState(): Omit<SnapshotMeta, "bytes"> {
     if (this.outdated !== null) throw this.outdated;
     if (this.applied.index === 0)
@@ -186,8 +194,9 @@ export class SnapshotKeeper {
   }
 
   private async dropObsoleteLog(snapshot: SnapshotMeta | null): Promise<void> {
-    const through = this.policy?.obsoleteIndex(snapshot?.last.index ?? 0) ?? null;
-    if (through !== null) await this.compact(through);
+    const covered = Math.min(snapshot?.last.index ?? 0, this.node.core.persistedIndex);
+    const through = this.policy?.obsoleteIndex(covered) ?? null;
+    if (through !== null && !this.isLogLastCopy) await this.compact(through);
   }
 
   private async save(meta: Omit<SnapshotMeta, "bytes">, trigger: Trigger): Promise<SnapshotMeta> {
@@ -201,7 +210,8 @@ export class SnapshotKeeper {
     let chunks: AsyncGenerator<Uint8Array, void> | undefined;
     try {
       chunks = pacedSnapshot(stateMachine.snapshot(), clock);
-      const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last.index), { replaceLog: false });
+      const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last), { replaceLog: false });
+      this.isSnapshotDamaged = false;
       // If the indexes differ, storage has saved a newer snapshot from the leader in the meantime. `SnapshotReceiver`
       // tells the core about that snapshot.
       if (saved.last.index !== last.index) return saved;
@@ -228,11 +238,21 @@ export class SnapshotKeeper {
   }
 
   /**
-   * Yields `chunks`, then holds the stream open until the log is durable through `index`. Storage completes the
-   * snapshot when the stream ends, and a snapshot must never be ahead of the log on disk.
+   * Yields `chunks`, then holds the stream open until the log is durable through `last`. Storage completes the
+   * snapshot when the stream ends, and as a rule a snapshot must not be ahead of the log on disk.
    */
-  private async *untilDurable(chunks: AsyncIterable<Uint8Array>, index: LogIndex): AsyncGenerator<Uint8Array> {
+  private async *untilDurable(chunks: AsyncIterable<Uint8Array>, last: LogId): AsyncGenerator<Uint8Array> {
     yield* chunks;
-    while (this.node.core.persistedIndex < index) await this.waits.pause(RETRY_MS);
+    while (this.node.core.persistedIndex < last.index && !this.mayOvertakeLog(last)) await this.waits.pause(RETRY_MS);
+  }
+
+  /**
+   * On a full disk, the appends wait for the space that only the snapshot can free. The snapshot may go first if its term
+   * is durable. After a crash, it then replaces the shorter log, like one from the leader. `FileStorage`, the only
+   * storage with `space`, is known to allow that.
+   */
+  private mayOvertakeLog({ term }: LogId): boolean {
+    const { core, storage } = this.node;
+    return core.isStorageFull && storage.space !== undefined && core.termAt(core.persistedIndex) === term;
   }
 }

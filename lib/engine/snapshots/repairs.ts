@@ -35,6 +35,7 @@ export class Repairs {
     const taken = await this.keeper.take("manual");
     const damage = taken === stored ? await this.findDamage() : null;
     if (damage === null) return taken;
+    this.keeper.isSnapshotDamaged = true;
     const saved = await this.rewrite(); // only once: the caller gets the error
     this.report("snapshot", damage.index, "memory");
     return saved;
@@ -43,6 +44,7 @@ export class Repairs {
   /** @param from where the state in memory has come from. */
   async repairSnapshot(damage: CorruptLogError, from: "memory" | "log" = "memory"): Promise<void> {
     const isFirst = this.repairing === null;
+    this.keeper.isSnapshotDamaged = true;
     await this.rewriteUntilSaved();
     if (isFirst) this.report("snapshot", damage.index, from);
   }

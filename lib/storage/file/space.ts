@@ -23,7 +23,7 @@ export class Space implements StorageSpace {
   /** The number of snapshots that are being written. */
   #saving = 0;
   #isMeasuring = false;
-  #growing: Promise<unknown> = Promise.resolve();
+  #resizing: Promise<unknown> = Promise.resolve();
 
   constructor(
     private readonly directory: string,
@@ -49,7 +49,7 @@ export class Space implements StorageSpace {
 
   async close(): Promise<void> {
     this.#store = null;
-    await this.#growing;
+    await this.#resizing;
   }
 
   /** Notes that the latest snapshot now has this size. */
@@ -60,7 +60,7 @@ export class Space implements StorageSpace {
 
   /**
    * Gives up the reserve if a snapshot may need it. Then counts the bytes of `chunks` as those of an unfinished snapshot,
-   * until `save` has settled.
+   * until `save` has settled. Also gives it up if the disk fills meanwhile.
    */
   async whileSaving<T>(
     chunks: AsyncIterable<Uint8Array>,
@@ -80,11 +80,15 @@ export class Space implements StorageSpace {
       }
     }
     this.#saving += 1;
+    const watching = this.disk.shortages.full.subscribe((error) => {
+      if (error !== null) this.#resize((reserve) => reserve.release());
+    });
     try {
-      const isNeeded = this.#reserve.bytes > 0 && this.#isTight(await this.#measure());
-      if (isNeeded && this.#store !== null) await this.#reserve.release();
+      if (this.#reserve.bytes > 0 && this.#isTight(await this.#measure())) this.#resize((reserve) => reserve.release());
+      await this.#resizing;
       return await save(counting());
     } finally {
+      watching.unsubscribe();
       this.#saving -= 1;
       add(-counted);
     }
@@ -105,12 +109,16 @@ export class Space implements StorageSpace {
       this.#availableBytes = await this.#measure();
     }
     this.#isMeasuring = false;
-    const store = this.#store;
     const { logBytes } = this.#usage.value;
     const wanted = Math.min(MAX_RESERVE_BYTES, logBytes - (logBytes % STEP_BYTES));
     const missing = wanted - this.#reserve.bytes;
-    if (store === null || missing <= 0 || this.#saving > 0 || this.#isTight(this.#availableBytes - missing)) return;
-    this.#growing = this.#reserve.growTo(wanted).catch((error: unknown) => store.writer.fail(error));
+    if (missing <= 0 || this.#saving > 0 || this.#isTight(this.#availableBytes - missing)) return;
+    this.#resize((reserve) => reserve.growTo(wanted));
+  }
+
+  #resize(change: (reserve: Reserve) => Promise<void>): void {
+    const store = this.#store;
+    if (store !== null) this.#resizing = change(this.#reserve).catch((error: unknown) => store.writer.fail(error));
   }
 
   #isTight(availableBytes: number): boolean {

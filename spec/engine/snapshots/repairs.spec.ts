@@ -1,3 +1,4 @@
+import { NEVER } from "rxjs";
 import { StorageFullError } from "../../../lib/index.js";
 import { chunked } from "../../../lib/testing/storage-fixture.js";
 import { defined } from "../../support/defined.js";
@@ -62,6 +63,33 @@ describe("a damaged snapshot", () => {
     expect(repairsOf("a")).toEqual(["snapshot from log"]);
     expect(cluster.disk("a").image.isSnapshotCorrupt).toBe(false);
   });
+
+  it.each(["at the start", "by takeSnapshot"])(
+    "that is found %s keeps its whole log on a full disk, because that log is the last good copy",
+    async (when) => {
+      const long = "x".repeat(1_100_000);
+      cluster = await MemoryCluster.started({ ids: ["a"] });
+      let run = await cluster.leader();
+      const { index } = await run.node.propose(long);
+      await run.node.takeSnapshot();
+      await cluster.settle();
+      cluster.disk("a").corruptSnapshot();
+      if (when === "at the start") {
+        cluster.crash("a");
+        run = cluster.create("a");
+        // So much log behind the snapshot would be dropped at the start.
+        const logBytesAfter = (after: number): number => (after < index ? 50 << 20 : 0);
+        Object.assign(run.options.storage, { space: { usage: NEVER, freeBytes: 0, logBytesAfter } });
+      }
+      jest.spyOn(run.options.storage, "saveSnapshot").mockRejectedValue(new StorageFullError("no space"));
+      outcomeOf<unknown>(when === "at the start" ? run.node.start() : run.node.takeSnapshot());
+      await cluster.advance(200);
+      run.full.next("ENOSPC");
+      await cluster.advance(200);
+      expect(cluster.eventsOf("a", "SnapshotFailed")).not.toEqual([]);
+      expect((await wordsAfterPowerCut("a")).map(({ length }) => length)).toEqual([long.length]);
+    },
+  );
 
   it("is never mixed with its replacement on a peer that has received a part of it", async () => {
     const fixture = await SnapshotFixture.opened();
