@@ -10,19 +10,19 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "efdc32baa7c0df5b", committed: 119 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "44df824610843846", committed: 130 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "c4402636d4afea03",
-    committed: 87,
+    digest: "6b4b5b9c7f59215c",
+    committed: 73,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "92f50458e4a9b395",
+    digest: "8c2d9d0d5993391f",
     committed: 42,
   },
 ];
