@@ -1,3 +1,4 @@
+import { ofType } from "../../lib/index.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 
@@ -19,11 +20,12 @@ test.each(["leader", "follower"])("commands that are proposed in one go on a %s 
 });
 
 test("a later call does not overtake the commands before it", async () => {
-  const before = outcomeOf(leader.node.propose("before"));
-  const { index } = leader.node.metrics.value.lastLog;
+  const types: string[] = [];
+  leader.node.events.pipe(ofType("ProposalsAccepted", "RoleChanged")).subscribe(({ type }) => types.push(type));
+  outcomeOf(leader.node.propose("before"));
   leader.node.stepDown();
-  await cluster.advance(5_000);
-  expect(before).toMatchObject({ state: "resolved", value: { index: index + 1 } });
+  await cluster.advance(1);
+  expect(types).toEqual(["ProposalsAccepted", "RoleChanged"]);
 });
 
 test("a command's time limit runs from its call, even if the caller goes on to block the thread", async () => {
