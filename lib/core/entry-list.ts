@@ -14,7 +14,7 @@ export class EntryList {
   /** The first run is at `#head`. The places before it hold undefined. */
   #runs: (Run | undefined)[] = [];
   #head = 0;
-  /** The entries that were last appended or sliced. A turn asks for the same ones for its write and for each peer. */
+  /** The entries that were last added or asked for. A turn asks for the same ones for its write and for each peer. */
   #recent = Entries.NONE;
   #next: LogIndex;
   #bytes = 0;
@@ -56,7 +56,7 @@ export class EntryList {
   }
 
   /** Adds entries that follow the last one. */
-  append(entries: Entries): void {
+  add(entries: Entries): void {
     for (const run of entries.runs) {
       if (run.count === 1 || run.count >= FEW_ENTRIES || run.bytes < LONG_BYTES) this.#runs.push(run);
       else for (let at = 0; at < run.count; at += 1) this.#runs.push(...Entries.of([run.entryAt(at)]).runs);
@@ -70,7 +70,7 @@ export class EntryList {
    * Returns the entries from `from` through `to`, which must be in the list. Stops before `maxBytes` are exceeded, but
    * returns at least one entry.
    */
-  slice(from: LogIndex, to: LogIndex, maxBytes: number): Entries {
+  range(from: LogIndex, to: LogIndex, maxBytes: number): Entries {
     const recent = this.#recent;
     if (recent.firstIndex === from && recent.length === to + 1 - from && recent.bytes <= maxBytes) return recent;
     const runs: Run[] = [];
@@ -93,7 +93,7 @@ export class EntryList {
       const last = this.#runs.pop() as Run;
       this.#bytes -= last.bytes;
       this.#next = last.index;
-      if (last.index <= index) this.append(new Entries([last.slice(0, index + 1 - last.index)]));
+      if (last.index <= index) this.add(new Entries([last.slice(0, index + 1 - last.index)]));
     }
     this.#recent = Entries.NONE;
   }

@@ -67,7 +67,7 @@ export class RaftLog {
       term = run.term;
     }
     this.last = { index, term };
-    this.#cache.append(entries);
+    this.#cache.add(entries);
   }
 
   /** Removes every entry after `index`. */
@@ -103,7 +103,7 @@ export class RaftLog {
    * object, so that a transport can encode it once for several peers.
    */
   slice(from: LogIndex, to: LogIndex, maxBytes: number): Entries | null {
-    return from < this.#cache.first ? null : this.#cache.slice(from, Math.min(to, this.last.index), maxBytes);
+    return from < this.#cache.first ? null : this.#cache.range(from, Math.min(to, this.last.index), maxBytes);
   }
 
   /** The size of the entries in memory. */

@@ -98,6 +98,7 @@ const metrics = like(initialMetrics(), {
   }),
   replication: byNode(fields({ state: text, matched: number, next: number, rttMs: orNull(number) })),
   unreachable: byNode(text),
+  storage: unlessOlder(orNull(fields({ logBytes: number, snapshotBytes: number, stateBytes: number }))),
   exposedAddress: unlessOlder(orNull(text)),
   lastQuorumAckAt: orNull(number),
 });

@@ -2,10 +2,10 @@ import { refuseUnknownOptions } from "../base/check.js";
 import { CorruptLogError, StorageError } from "../base/errors.js";
 import type { Clock, IdentifiedState, StorageIdentity, StoredCommit } from "../base/ports.js";
 import { entriesOf } from "../core/entries.js";
-import { EntryList } from "../core/entry-list.js";
 import { type Entry, type Incarnation, type LogId, type LogIndex, ORIGIN } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
+import { ImageEntries } from "./image-entries.js";
 import { LogSummary } from "./log-summary.js";
 
 /** `RESOLVED.then(f)` calls `f` in the next microtask, like `queueMicrotask`, at a third of the cost. */
@@ -272,7 +272,7 @@ class MemoryImage {
   compacted: LogId = ORIGIN;
   commit: StoredCommit | null = null;
   /** The entries after `compacted`. Their payloads are those that were appended, not copies. */
-  readonly entries = new EntryList(1);
+  readonly entries = new ImageEntries(1);
   /** The indexes of the entries that `corruptEntry` has damaged. */
   readonly corruptEntries = new Set<LogIndex>();
   isSnapshotCorrupt = false;
@@ -332,7 +332,7 @@ class MemoryImage {
     if (first !== undefined && first.index !== this.lastLog.index + 1) {
       throw new StorageError("append", `entry ${first.index} does not follow the last entry, ${this.lastLog.index}`);
     }
-    this.entries.append(entries);
+    this.entries.add(entries);
     if (write.hardState !== null) this.hardState = write.hardState;
   }
 

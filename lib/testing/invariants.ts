@@ -1,6 +1,5 @@
 import { RaftError } from "../base/errors.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
-import type { EntryList } from "../core/entry-list.js";
 import {
   type Entry,
   type Incarnation,
@@ -19,6 +18,7 @@ import type { HardState } from "../core/turn.js";
 import type { ObservedTurn } from "../engine/turn-loop.js";
 import { MetricsFold } from "../events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../events/metrics.js";
+import type { ImageEntries } from "../storage/image-entries.js";
 import { AgreedLog, isSame, nameOf } from "./invariants/agreed-log.js";
 import {
   eventsAreGapless,
@@ -357,7 +357,7 @@ export interface DiskImage {
   readonly hardState: HardState;
   readonly compacted: LogId;
   /** The log after `compacted`. */
-  readonly entries: EntryList;
+  readonly entries: ImageEntries;
   readonly lastLog: LogId;
   readonly snapshot: { readonly meta: SnapshotMeta } | null;
 }

@@ -249,7 +249,9 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 function inOneBuffer(commands: readonly Entry[]): Entries {
   const bytes: number[] = [];
   const bounds = commands.flatMap(({ payload }) => [bytes.push(0xff), bytes.push(...payload)]);
-  return new Entries([Run.within(commands[0]?.index ?? 0, commands[0]?.term ?? 0, "command", Uint8Array.from(bytes), bounds)]);
+  return new Entries([
+    Run.within(commands[0]?.index ?? 0, commands[0]?.term ?? 0, "command", Uint8Array.from(bytes), bounds),
+  ]);
 }
 
 describe("EntryList", () => {
@@ -264,7 +266,7 @@ describe("EntryList", () => {
           const first = next - model.length;
           if (what.type === "append") {
             const more = entries(next, what.sizes);
-            list.append(more.length % 2 === 0 ? Entries.of(more) : inOneBuffer(more));
+            list.add(more.length % 2 === 0 ? Entries.of(more) : inOneBuffer(more));
             handedOut.push({ slice: more, was: [...more] });
             model.push(...more);
             next += more.length;
@@ -285,9 +287,9 @@ describe("EntryList", () => {
               model = model.slice(list.first - first);
             } else if (index < next) {
               const to = Math.min(index + what.length, next - 1);
-              const slice = list.slice(index, to, what.maxBytes).toArray();
+              const slice = list.range(index, to, what.maxBytes).toArray();
               expect(slice).toEqual(within(what.maxBytes, model.slice(index - first, to + 1 - first)));
-              expect(list.slice(index, to, what.maxBytes).checksum()).toBe(Entries.of(slice).checksum());
+              expect(list.range(index, to, what.maxBytes).checksum()).toBe(Entries.of(slice).checksum());
               handedOut.push({ slice, was: [...slice] });
             }
           }
@@ -313,27 +315,27 @@ describe("EntryList", () => {
     const list = new EntryList(1);
     const batch = Entries.of(entries(1, zeros(64)));
     const later = Entries.of(entries(65, zeros(64)));
-    list.append(batch);
-    list.append(later);
-    expect(list.slice(65, 128, Infinity)).toBe(later);
-    expect(list.slice(1, 64, Infinity).runs[0]).toBe(batch.runs[0]);
-    expect(list.slice(1, 128, Infinity)).toHaveLength(128);
-    expect(list.slice(1, 128, Infinity)).toBe(list.slice(1, 128, Infinity));
+    list.add(batch);
+    list.add(later);
+    expect(list.range(65, 128, Infinity)).toBe(later);
+    expect(list.range(1, 64, Infinity).runs[0]).toBe(batch.runs[0]);
+    expect(list.range(1, 128, Infinity)).toHaveLength(128);
+    expect(list.range(1, 128, Infinity)).toBe(list.range(1, 128, Infinity));
   });
 
   it("finds its entries after thousands of runs have come and gone", () => {
     const list = new EntryList(1);
     for (let index = 1; index <= 3_000; index += 1) {
-      list.append(Entries.of(entries(index, [1])));
+      list.add(Entries.of(entries(index, [1])));
       list.dropRuns(index - 100, 0);
-      assert.equal(list.slice(list.first, index, Infinity).length, Math.min(index, 100));
+      assert.equal(list.range(list.first, index, Infinity).length, Math.min(index, 100));
     }
     expect([list.first, list.at(2_950)?.index, list.at(2_900)]).toEqual([2_901, 2_950, undefined]);
   });
 
   it("drops only whole batches, and keeps at least the requested number of bytes", () => {
     const list = new EntryList(1);
-    for (const first of [1, 11, 21]) list.append(Entries.of(entries(first, zeros(10))));
+    for (const first of [1, 11, 21]) list.add(Entries.of(entries(first, zeros(10))));
     const batchBytes = list.bytes / 3;
     const firstAfter = (through: number, keptBytes: number): number => {
       list.dropRuns(through, keptBytes);
@@ -346,9 +348,9 @@ describe("EntryList", () => {
 
   it("never changes a returned slice when more entries are appended one by one", () => {
     const list = new EntryList(1);
-    list.append(Entries.of(entries(1, [0])));
-    const slice = list.slice(1, 1, Infinity);
-    for (let index = 2; index <= 3_000; index += 1) list.append(Entries.of(entries(index, [0])));
+    list.add(Entries.of(entries(1, [0])));
+    const slice = list.range(1, 1, Infinity);
+    for (let index = 2; index <= 3_000; index += 1) list.add(Entries.of(entries(index, [0])));
     expect(slice).toHaveLength(1);
     expect(
       list
