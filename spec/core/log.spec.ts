@@ -354,7 +354,7 @@ describe("EntryList", () => {
     expect(slice).toHaveLength(1);
     expect(
       list
-        .slice(1, 3_000, Infinity)
+        .range(1, 3_000, Infinity)
         .toArray()
         .map(({ index }) => index),
     ).toEqual(zeros(3_000).map((_, i) => i + 1));
