@@ -89,6 +89,7 @@ test("the operator removes a corrupt voter when only a bare majority is left and
 test.each([
   ["a backlog refuses a forwarded command that arrives twice", 380249370],
   ["a founder loses its first entry, and writes a different one", 380249456],
+  ["a leader has stopped, and its busy application has not heard of that", 642724750],
 ])("the invariants hold when %s", async (_, seed) => {
   await expect(simulate({ seed, turns: 1000 })).resolves.toMatchObject({ seed });
 });

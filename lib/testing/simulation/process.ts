@@ -239,6 +239,7 @@ export class ProcessTransport implements Transport {
     process: Process,
     readonly maxPayloadBytes: number,
     private readonly onSend: (to: NodeId, message: PeerMessage) => void,
+    private readonly onStop: () => void,
   ) {
     this.rejections = transport.rejections;
     this.drops = transport.drops;
@@ -264,6 +265,7 @@ export class ProcessTransport implements Transport {
   }
 
   async stop(): Promise<void> {
+    this.onStop();
     await this.transport.stop();
     this.#messages.complete();
     this.#connections.complete();

@@ -206,8 +206,13 @@ export class SimulatedServer {
         () => this.#losePoisonedWrites(),
         () => commits.chance(skippedShare),
       ),
-      transport: new ProcessTransport(this.#transport, process, cluster.maxPayloadBytes, (to, message) =>
-        cluster.observeMessage(id, to, message),
+      transport: new ProcessTransport(
+        this.#transport,
+        process,
+        cluster.maxPayloadBytes,
+        (to, message) => cluster.observeMessage(id, to, message),
+        // The engine has ended, and with it its lease. A busy application hears of that only later.
+        () => cluster.invariants.suspend(id),
       ),
       ...machineOptions(cluster.machine, this, process, application),
       reporter: {
