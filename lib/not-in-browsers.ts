@@ -17,4 +17,5 @@ export {
   refuse as realClock,
   refuse as TcpTransport,
   refuse as userPath,
+  refuse as addressProblems,
 };

@@ -69,6 +69,8 @@ async function bundle(files, options) {
     platform: "node",
     tsconfig: "tsconfig.json",
     preserveEntrySignatures: "allow-extension",
+    // An inlined constant leaves an import without names behind, about which bundlers warn.
+    optimization: { inlineConst: false },
   });
   // The declarations have the docstrings. The comments that name each source file stay.
   const { output } = await build.generate({

@@ -7,6 +7,10 @@ export interface Address {
   readonly port: number;
 }
 
+/** The engine gets these from a transport with sockets, so that a bundle without one does not carry them. */
+export const SOCKET_ADDRESSES = { parseAddress, addressFault, isSameAddress, addressProblems } as const;
+export type SocketAddresses = typeof SOCKET_ADDRESSES;
+
 /** Splits `host:port` or `[ipv6]:port`. Returns null if the text has neither form or the port is too high. */
 export function parseAddress(text: string): Address | null {
   const match = /^(?:\[([0-9A-Fa-f:.]+(?:%\w+)?)\]|([^:\s[\]]+)):(\d{1,5})$/.exec(text);

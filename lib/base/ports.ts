@@ -4,6 +4,7 @@ import type { EventBodies, RaftEvent } from "../core/events.js";
 import type { MessageHeader, RaftMessage, SnapshotMeta } from "../core/messages.js";
 import type { Move } from "../core/move.js";
 import type { DurableWrite, HardState } from "../core/turn.js";
+import type { SocketAddresses } from "./address.js";
 import { lentPrepare } from "./deprecated.js";
 import { EncodingError } from "./errors.js";
 
@@ -443,10 +444,10 @@ export interface Transport {
    */
   readonly maxPayloadBytes?: number;
   /**
-   * True if every address must be `host:port`. Other transports give their addresses any form.
+   * The checks of addresses, if every address must be `host:port`. Other transports give their addresses any form.
    * @internal
    */
-  readonly hasSocketAddresses?: boolean;
+  readonly socketAddresses?: SocketAddresses | undefined;
   /**
    * Begins to listen and to deliver messages.
    * @throws {Error} if the transport can't listen on its address.

@@ -130,7 +130,7 @@ export class Engine {
     const transport: NodeContext["transport"] = {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
       maxPayloadBytes: options.transport.maxPayloadBytes ?? Infinity,
-      hasSocketAddresses: options.transport.hasSocketAddresses ?? false,
+      socketAddresses: options.transport.socketAddresses,
       flush: () => options.transport.flush(),
     };
     const { loop } = this;

@@ -1,4 +1,3 @@
-import { addressProblems, parseAddress } from "../base/address.js";
 import { ConfigError } from "../base/errors.js";
 import type { Transport } from "../base/ports.js";
 import { type Configuration, NO_CONFIGURATION } from "../core/configuration.js";
@@ -15,11 +14,11 @@ export function foundersOf(peers: Readonly<Record<NodeId, NewNode>>): Configurat
  * Only for a node without data. A node with data ignores `peers`, and must start with what an earlier release accepted.
  * @throws {ConfigError} if a host is malformed, or if no node could receive the configuration.
  */
-export function checkFounders(founders: Configuration, { hasSocketAddresses }: Transport): void {
-  const sockets = Object.entries(hasSocketAddresses === true ? founders.nodes : {})
+export function checkFounders(founders: Configuration, { socketAddresses }: Transport): void {
+  const sockets = Object.entries(founders.nodes)
     .map(([id, { address }]) => [id, address] as const)
-    .filter(([, address]) => parseAddress(address) !== null); // a lone node needs no address
-  const problems = addressProblems("peers", sockets, { allowsAnyPort: true });
+    .filter(([, address]) => socketAddresses?.parseAddress(address) !== null); // a lone node needs no address
+  const problems = socketAddresses?.addressProblems("peers", sockets, { allowsAnyPort: true }) ?? [];
   const tooLarge = sizeFault(NO_CONFIGURATION, founders);
   if (tooLarge !== null)
     problems.push({ option: "peers", value: founders.nodes, allowed: `less, because ${tooLarge}` });

@@ -139,8 +139,8 @@ export class BackpressureTransport implements Transport {
     return this.options.inner.maxPayloadBytes ?? Infinity;
   }
 
-  get hasSocketAddresses(): boolean {
-    return this.options.inner.hasSocketAddresses ?? false;
+  get socketAddresses(): Transport["socketAddresses"] {
+    return this.options.inner.socketAddresses;
   }
 
   start(identity: TransportIdentity): Promise<void> {

@@ -2,7 +2,6 @@
  * Checks the options of the functions in open.ts, before anything is opened. Types are checked too, because the caller
  * may be plain JavaScript. Each exported function throws a ConfigError that lists the problems.
  */
-import { addressProblems } from "../base/address.js";
 import { collectProblems, nearestName, unknownOptions } from "../base/check.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import { isRecord } from "../core/membership.js";
@@ -114,7 +113,7 @@ export function checkStoreOptions(options: unknown): void {
 }
 
 async function networkProblems({ peers, listen, secret, tls }: Unchecked): Promise<ConfigProblem[]> {
-  const { tcpSettings } = await import("../transport/tcp/options.js");
+  const { addressProblems, tcpSettings } = await import("../transport/tcp/options.js");
   const addresses = Object.entries(isRecord(peers) ? peers : {}).flatMap(([id, peer]) => {
     const address = isRecord(peer) ? peer["address"] : peer;
     return typeof address === "string" ? [[id, address] as const] : [];

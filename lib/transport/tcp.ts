@@ -1,5 +1,5 @@
 import { BehaviorSubject, distinctUntilChanged, type Observable, Subject } from "rxjs";
-import { parseAddress } from "../base/address.js";
+import { parseAddress, SOCKET_ADDRESSES } from "../base/address.js";
 import { TransportError } from "../base/errors.js";
 import type { ConnectionChange, Inbound, PeerMessage, Rejection, Transport, TransportIdentity } from "../base/ports.js";
 import { isValidId, type NodeId } from "../core/entry.js";
@@ -70,7 +70,7 @@ export class TcpTransport implements Transport {
   readonly exposure: Observable<string | null> = this.#exposure.pipe(distinctUntilChanged());
 
   /** @internal */
-  readonly hasSocketAddresses: boolean = true;
+  readonly socketAddresses: Transport["socketAddresses"] = SOCKET_ADDRESSES;
 
   #state: State = { type: "new" };
   #stopping: Promise<void> | null = null;

@@ -1,4 +1,4 @@
-import { addressFault, isSameAddress } from "../../base/address.js";
+import type { SocketAddresses } from "../../base/address.js";
 import { unknownOptions } from "../../base/check.js";
 import { describeProblem } from "../../base/errors.js";
 import type { Configuration } from "../../core/configuration.js";
@@ -21,8 +21,8 @@ export function changeFault(
   const plan = planChange(current, change);
   const target = "target" in plan ? plan.target : current; // the core gives its own refusals
   const tooLarge = sizeFault(current, target, transport.maxPayloadBytes);
-  if (tooLarge !== null || transport.hasSocketAddresses !== true) return tooLarge;
-  return addressesFault(newAddresses(change, current), core.id, target);
+  if (tooLarge !== null || transport.socketAddresses === undefined) return tooLarge;
+  return addressesFault(newAddresses(change, current), core.id, target, transport.socketAddresses);
 }
 
 /** The core would silently ignore a misspelt name. It does check the values of known fields. */
@@ -50,7 +50,12 @@ function newAddresses(change: unknown, current: Configuration): [NodeId, string]
  * An address may be that of another member, because a new node may replace a dead one on the same machine. But this node
  * is alive, so its own address is taken.
  */
-function addressesFault(addresses: readonly [NodeId, string][], self: NodeId, target: Configuration): string | null {
+function addressesFault(
+  addresses: readonly [NodeId, string][],
+  self: NodeId,
+  target: Configuration,
+  { addressFault, isSameAddress }: SocketAddresses,
+): string | null {
   const taken = new Map([[self, target.nodes[self]?.address ?? ""]]);
   for (const [id, address] of addresses) {
     const owner = [...taken].find(([other, used]) => other !== id && isSameAddress(address, used))?.[0];

@@ -4,6 +4,8 @@ import { ConfigError, type ConfigProblem, messageOf } from "../../base/errors.js
 import { parseSecrets, readSecret, SECRET_RULE, type SecretSource } from "./secret.js";
 import { checkTls, readTls, type TlsSource } from "./tls.js";
 
+export { addressProblems } from "../../base/address.js";
+
 /** Options of `TcpTransport`. The defaults suit a few nodes in one region. */
 export interface TcpTransportOptions {
   /**
