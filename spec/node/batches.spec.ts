@@ -11,13 +11,16 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.stop());
 
-test.each(["leader", "follower"])("commands that are proposed in one go on a %s each get their own index", async (role) => {
-  const { node } = role === "leader" ? leader : defined(cluster.others(leader)[0]);
-  const outcomes = Array.from({ length: 50 }, (_, i) => outcomeOf(node.propose(`word ${i}`)));
-  await cluster.advance(50);
-  const first = leader.node.metrics.value.lastLog.index - 49;
-  expect(outcomes).toMatchObject(outcomes.map((_, i) => ({ state: "resolved", value: { index: first + i } })));
-});
+test.each(["leader", "follower"])(
+  "commands that are proposed in one go on a %s each get their own index",
+  async (role) => {
+    const { node } = role === "leader" ? leader : defined(cluster.others(leader)[0]);
+    const outcomes = Array.from({ length: 50 }, (_, i) => outcomeOf(node.propose(`word ${i}`)));
+    await cluster.advance(50);
+    const first = leader.node.metrics.value.lastLog.index - 49;
+    expect(outcomes).toMatchObject(outcomes.map((_, i) => ({ state: "resolved", value: { index: first + i } })));
+  },
+);
 
 test("a later call does not overtake the commands before it", async () => {
   const types: string[] = [];
