@@ -308,8 +308,13 @@ export class NodeProcess {
    * Asks the process to stop by closing its IPC channel, and kills it if it still runs after `deadlineMs`. SIGTERM would
    * not do: on Windows, it ends a process at once.
    */
-  async stop(deadlineMs: number): Promise<Exit & { readonly wasKilled: boolean }> {
+  stop(deadlineMs: number): Promise<Exit & { readonly wasKilled: boolean }> {
     if (this.#child.connected) this.#child.disconnect();
+    return this.exitWithin(deadlineMs);
+  }
+
+  /** Waits for the process to end, and kills it after `deadlineMs`. */
+  async exitWithin(deadlineMs: number): Promise<Exit & { readonly wasKilled: boolean }> {
     let wasKilled = false;
     const timer = setTimeout(() => {
       wasKilled = true;

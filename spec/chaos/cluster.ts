@@ -135,7 +135,7 @@ export class ChaosCluster {
     this.#mayExit.add(member.id);
     const process = this.#processes.processOf(member.id);
     process.signal("SIGTERM");
-    const { wasKilled, ...exit } = await process.stop(deadlineMs);
+    const { wasKilled, ...exit } = await process.exitWithin(deadlineMs);
     if (wasKilled) return `node ${member.id} did not stop within ${deadlineMs} ms of SIGTERM`;
     return exit.code === 0 ? null : `node ${member.id} ${exitText(exit)} after SIGTERM`;
   }

@@ -113,7 +113,8 @@ function handleRequests(node: KvNode, store: StoreHost, onFailed: (error: unknow
 }
 
 function send(message: ChildMessage): void {
-  if (process.connected) process.send?.(message);
+  // If the parent has just closed the channel, the error is no news: `disconnect` follows.
+  if (process.connected) process.send?.(message, () => undefined);
 }
 
 function difference(metrics: RaftMetrics, folded: RaftMetrics): string | null {
