@@ -379,7 +379,18 @@ export const MUTANTS: readonly Mutant[] = [
     name: "takes the length of its lease from its own timeout, not from the promises of the voters",
     file: "lib/core/lease.ts",
     edits: [["Math.min(promiseMs, electionTimeoutMinMs)", "electionTimeoutMinMs"]],
-    circumstances: UNEQUAL_TIMEOUTS,
+    // A leader with a long timeout must be cut off from a majority with short ones. Few calls leave the turns for that.
+    circumstances: {
+      turns: 1000,
+      plan: {
+        ...UNEQUAL_TIMEOUTS.plan,
+        timeoutFactors: [1, 1, 6],
+        faults: ["coup", "isolation"],
+        operations: ["transfer to one", "campaign"],
+        operationGapMs: [200, 1500],
+        callGapMs: [50, 200],
+      },
+    },
     expectedFailure: /leases exclude|reads see/,
   },
   {
