@@ -4,7 +4,6 @@ import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
 import type { Entry, LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
-import { Queue } from "../core/queue.js";
 import type { RaftCore } from "../core/raft.js";
 import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../core/turn.js";
 import { NO_VERSIONS } from "../core/versions.js";
@@ -24,6 +23,7 @@ import { SnapshotReceiver } from "./snapshots/receiver.js";
 import { Repairs } from "./snapshots/repairs.js";
 import { SnapshotSender } from "./snapshots/sender.js";
 import { TurnLoop, type TurnObserver } from "./turn-loop.js";
+import { WriteWatch } from "./write-watch.js";
 
 /**
  * If receiving and installing a snapshot takes longer than this, the node starts to refuse proposals and reads, so that
@@ -496,40 +496,5 @@ function halt(core: RaftCore, now: number, reason: "stopped" | "fatalError"): re
     return core.turn(now, [{ type: "halt", reason }]).events;
   } catch {
     return [];
-  }
-}
-
-/** Detects slow writes before they complete. */
-export class WriteWatch {
-  /** The start times of all writes that are not complete, oldest first. Writes complete in order. */
-  private readonly starts = new Queue<number>();
-  /** True from the time `check` finds a stalled write until that write completes. */
-  isStalled = false;
-
-  constructor(private readonly stallMs: number) {}
-
-  begin(now: number): void {
-    this.starts.push(now);
-  }
-
-  complete(): void {
-    this.starts.shift();
-    this.isStalled = false;
-  }
-
-  /** How long the oldest incomplete write has been running, in ms; 0 if there is none. */
-  waitedMs(now: number): number {
-    return now - (this.starts.first ?? now);
-  }
-
-  /**
-   * Returns how long the oldest incomplete write has been running, in ms. Returns 0 if that is less than `stallMs`, or
-   * if this stall was already reported.
-   */
-  check(now: number): number {
-    const started = this.starts.first;
-    if (started === undefined || this.isStalled || now - started < this.stallMs) return 0;
-    this.isStalled = true;
-    return now - started;
   }
 }

@@ -1,4 +1,4 @@
-import { WriteWatch } from "../../lib/engine/engine.js";
+import { WriteWatch } from "../../lib/engine/write-watch.js";
 import { MemoryCluster } from "../support/memory-cluster.js";
 
 describe("WriteWatch", () => {
