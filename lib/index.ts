@@ -23,6 +23,7 @@ export {
 } from "./core/events.js";
 export type { CoreOptions } from "./core/options.js";
 export {
+  AccessError,
   ActionRefusedError,
   CommandTooLargeError,
   ConfigError,
@@ -31,6 +32,8 @@ export {
   EncodingError,
   FatalError,
   JobError,
+  KeyReusedError,
+  LockLostError,
   MembershipChangeError,
   NotLeaderError,
   OutdatedError,
@@ -47,8 +50,21 @@ export {
   TransferError,
   TransportError,
 } from "./base/errors.js";
-export { onSchedule, type ScheduleNode, type ScheduleOptions, type SlotContext } from "./store/jobs/on-schedule.js";
-export { type Job, type JobContext, type JobOptions, whileLeader } from "./store/jobs/while-leader.js";
+export type { Lock, LockOptions } from "./coordination/lock.js";
+export type { Connection, Dispatched, DispatchOptions, Store } from "./store/interface.js";
+export { type CronCoordinator, cronCoordinator } from "./store/jobs/cron-coordinator.js";
+export type { Job } from "./store/jobs/job-runner.js";
+export type { JobOptions } from "./store/jobs/job-settings.js";
+export {
+  type AnywhereOptions,
+  type HoldingSlotContext,
+  onSchedule,
+  type ScheduleNode,
+  type ScheduleOptions,
+  type SlotContext,
+} from "./store/jobs/on-schedule.js";
+export { type HoldingContext, type HoldingOptions, whileHolding } from "./store/jobs/while-holding.js";
+export { type JobContext, whileLeader } from "./store/jobs/while-leader.js";
 export {
   bufferEvents,
   type BufferEventsOptions,
@@ -120,13 +136,7 @@ export {
   type Transport,
   type TransportIdentity,
 } from "./base/ports.js";
-export {
-  type ActionsOptions,
-  type CommittedAction,
-  type Dispatched,
-  type ReplicatedNode,
-  ReplicatedStore,
-} from "./store/store.js";
+export { type ActionsOptions, type CommittedAction, type ReplicatedNode, ReplicatedStore } from "./store/store.js";
 export { type Reduced, type Reducer, replicatedMachine, type ReplicatedMachine } from "./store/replicated-machine.js";
 export {
   ClientSession,
@@ -134,7 +144,7 @@ export {
   type OpenSessionOptions,
   type SessionNode,
 } from "./store/sessions/client-session.js";
-export type { ScheduleCommand, ScheduleProgress } from "./store/sessions/schedule-table.js";
+export type { ScheduleCommand, ScheduleProgress } from "./coordination/schedule-table.js";
 export { sessionCodec } from "./store/sessions/session-codec.js";
 export type { SessionCommand, SessionId, SessionRefusal, SessionResult } from "./store/sessions/session-command.js";
 export {

@@ -144,6 +144,50 @@ export class ResultLostError extends RaftError {
 }
 
 /**
+ * A lock is no longer held. This is the reason of the lock's `signal`. If `dispatch` fails with this error, the action
+ * had no effect.
+ */
+export class LockLostError extends RaftError {
+  override readonly name = "LockLostError";
+  override readonly code = "RAFT_LOCK_LOST";
+
+  constructor(
+    readonly lock: string,
+    readonly reason: string,
+    options?: ErrorOptions,
+  ) {
+    super(`the lock ${JSON.stringify(lock)} is no longer held: ${reason}`, options);
+  }
+}
+
+/** The `key` of a `dispatch` was used for a different action before. The new action had no effect. */
+export class KeyReusedError extends RaftError {
+  override readonly name = "KeyReusedError";
+  override readonly code = "RAFT_KEY_REUSED";
+
+  constructor(readonly key: string) {
+    super(`the key ${JSON.stringify(key)} belongs to a different action; give each action a key of its own`);
+  }
+}
+
+/**
+ * The members have refused a client. The call had no effect.
+ * - `unauthorized`: they accept no credentials of the client.
+ * - `forbidden`: the client's role or grant does not allow the call.
+ */
+export class AccessError extends RaftError {
+  override readonly name = "AccessError";
+  override readonly code = "RAFT_ACCESS";
+
+  constructor(
+    readonly reason: "unauthorized" | "forbidden",
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+/**
  * A job could not run as planned. The job's `onError` receives this error. A slot is one scheduled run of a job.
  * - `stuck`: the previous run keeps running although its signal has aborted, so the next run can't start or the job
  *   can't stop. Or a scheduled run has kept the next slot waiting for a minute.
@@ -208,11 +252,12 @@ export class OverloadedError extends RaftError {
   constructor(
     readonly resource: string,
     readonly limit: number,
+    advice = "retry later or raise the limit",
   ) {
     super(
       limit === Infinity
         ? `${resource} is overloaded; retry later`
-        : `the limit of ${limit} is reached (${resource}); retry later or raise the limit`,
+        : `the limit of ${limit} is reached (${resource}); ${advice}`,
     );
   }
 }
@@ -333,8 +378,8 @@ export class CorruptLogError extends RaftError {
 }
 
 /**
- * A transport can't start, for example because its port is in use. `cause` holds the operating system's error, if there
- * is one.
+ * A transport can't start, for example because its port is in use, or a client gets no answer from a member. `cause`
+ * holds the operating system's error, if there is one.
  */
 export class TransportError extends RaftError {
   override readonly name = "TransportError";
@@ -437,6 +482,9 @@ recogniseAcrossCopies({
   SessionExpiredError,
   ActionRefusedError,
   ResultLostError,
+  LockLostError,
+  KeyReusedError,
+  AccessError,
   JobError,
   OutdatedError,
   OverloadedError,

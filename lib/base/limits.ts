@@ -13,6 +13,9 @@ export interface Limits {
     | "keepAlive"
     | "close"
     | "schedule"
+    | "lock"
+    | "release"
+    | "connect"
     | "upgrade"
     | "takeSnapshot"
     | "exportSnapshot";

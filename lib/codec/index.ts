@@ -110,6 +110,12 @@ export function encodeInSlices(value: unknown, keepsBuffers = false): Iterable<U
   return new Encoder(Infinity).slices(value, SLICE_BYTES, keepsBuffers);
 }
 
+/** Like `msgpackCodec().decode`, but deeply freezes the value. */
+export function frozenDecoder(): (bytes: Uint8Array) => unknown {
+  const decoder = new Decoder(MAX_COMMAND_VALUES, "frozen");
+  return (bytes) => decoder.decode(bytes);
+}
+
 /** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
 export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>): Promise<unknown> {
   const decoder = new Decoder(Infinity, "frozen");

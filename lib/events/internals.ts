@@ -18,6 +18,10 @@ export interface NodeInternals {
   readonly hasSessions: boolean;
   /** Waits until the cluster has agreed on the version that a command needs. Returns null if it has already. */
   readonly whenAgreed?: (command: unknown, limits: Limits) => Promise<unknown> | null;
+  /** Waits until the cluster has agreed on a format of rxraft. Returns null if it has already. */
+  readonly whenFormat?: (format: number, limits: Limits) => Promise<unknown> | null;
+  /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
+  readonly ended?: Observable<never>;
   readonly encoded?: EncodedProposals;
   /** Call it once the node has started. */
   readonly restart: () => Restart;

@@ -1,4 +1,4 @@
-import { defer, type Observable } from "rxjs";
+import { defer, ignoreElements, type Observable } from "rxjs";
 import {
   type Applied,
   type CallOptions,
@@ -9,6 +9,7 @@ import {
 } from "../base/call.js";
 import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
+import { companionOf } from "../base/companion.js";
 import { ConfigError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
 import { type Clock, type Committed, type ExportedSnapshot, prepareCommand, systemClock } from "../base/ports.js";
@@ -119,11 +120,15 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       const needed = this.unagreedVersions(command as C);
       return needed && this.agreeOn(needed, limits);
     };
+    const whenFormat = (format: number, limits: Limits): Promise<Versions> | null =>
+      format > stream.fold.current.versions.agreed.format ? this.agreeOn({ machine: 0, format }, limits) : null;
+    const ended = stream.folds.pipe(ignoreElements());
     const { electionTimeoutMaxMs } = resolved.core;
     const restart = (): Restart => ({ recall: backend.recall, electionTimeoutMaxMs });
     const { failures } = stream;
     const encoded = this.encodedProposals();
-    attachInternals(stream.metrics, { clock, lease, failures, hasSessions, whenAgreed, encoded, restart });
+    const waits = { whenAgreed, whenFormat, ended };
+    attachInternals(stream.metrics, { clock, lease, failures, hasSessions, encoded, restart, ...waits });
     this.stream = stream;
     this.backend = backend;
     this.events = stream.events;
@@ -134,6 +139,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
     const read = this.readOnce.bind(this);
     this.reader = wrapRead?.(this, read) ?? read;
+    companionOf(options.stateMachine)?.(this);
   }
 
   start(): Promise<void> {

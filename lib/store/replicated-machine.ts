@@ -61,6 +61,8 @@ export interface LocalOutcomes {
   readonly exceptions: ReadonlyMap<LogIndex, unknown>;
   /** The format of rxraft that the actions should have, as soon as the cluster has agreed on it. */
   readonly format: number;
+  /** True if every state is deeply frozen plain data. */
+  readonly isFrozen: boolean;
 }
 
 /** From this format on, the state may contain a `Buffer`. An older action that returns one stays refused. */
@@ -100,6 +102,7 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
     format: codec === undefined ? BUFFER_FORMAT : 0,
+    isFrozen: codec === undefined,
     apply(batch: readonly Committed<A>[]): Reduced[] {
       dropOldest(exceptions, KEPT_EXCEPTIONS);
       let { state, index } = current.value;

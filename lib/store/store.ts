@@ -1,8 +1,23 @@
-import { BehaviorSubject, defer, filter, ignoreElements, map, Observable } from "rxjs";
-import type { Applied, CallOptions, CommittedOptions, ReadOptions } from "../base/call.js";
+import {
+  BehaviorSubject,
+  catchError,
+  defer,
+  distinctUntilChanged,
+  EMPTY,
+  endWith,
+  filter,
+  ignoreElements,
+  map,
+  Observable,
+} from "rxjs";
+import type { Applied, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
-import { ActionRefusedError, ResultLostError, StorageError } from "../base/errors.js";
+import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
+import { requireDesk } from "../coordination/desk.js";
+import type { Lock, LockOptions } from "../coordination/lock.js";
+import { Locker } from "../coordination/locker.js";
+import { secureRandom } from "../coordination/persist.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
@@ -10,6 +25,7 @@ import { CurrentValue } from "../events/guard.js";
 import { guardedLike, internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
+import type { Connection, Dispatched, DispatchOptions, Store } from "./interface.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./replicated-machine.js";
 import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
 import type { SessionMachine } from "./sessions/session-machine.js";
@@ -24,7 +40,7 @@ interface ReplicatedStoreParts<S, A> {
   /** The reducer as a state machine. */
   readonly reduced: ReplicatedMachine<S, A> & Partial<LocalOutcomes>;
   /** The state machine of the node: `reduced` with client sessions. */
-  readonly machine: Pick<SessionMachine<A, Reduced, void, S>, "hasEffect" | "effectsKnownFrom">;
+  readonly machine: Pick<SessionMachine<A, Reduced, void, S>, "hasEffect" | "effectsKnownFrom" | "versioning">;
   readonly actionCodec: Codec<A>;
   /** The node's clock. */
   readonly clock?: Clock | undefined;
@@ -38,8 +54,17 @@ interface ReplicatedStoreParts<S, A> {
   readonly hasSessionCodec?: boolean;
 }
 
-/** What `dispatch` resolves with: the action's position in the log, and its `value` if the store has a `result`. */
-export type Dispatched<R = never> = [R] extends [never] ? Omit<Applied<void>, "value"> : Applied<R>;
+/** What a member needs to serve its store to clients. */
+export interface Served<S, A> {
+  /** The state, and the index of its last action. It never goes back. */
+  readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
+  /** True if the reducer may change a state in place, as it may with a `stateCodec`. */
+  readonly isMutable: boolean;
+  /** True if the store has a `result` function. */
+  readonly hasResult: boolean;
+  readonly actionCodec: Codec<A>;
+  readonly version: number;
+}
 
 /** A committed action and its position in the log. */
 export interface CommittedAction<A> {
@@ -61,7 +86,7 @@ export type ActionsOptions = CommittedOptions;
  * counter.state.subscribe({ next: console.log, error: console.error });
  * await counter.dispatch(1);
  */
-export class ReplicatedStore<S, A, R = never> {
+export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
   /** The store's node. Use it for membership and leadership. `node.read` waits for a leader, like `store.read`. */
   readonly node: ReplicatedNode<S, A>;
   /**
@@ -70,12 +95,17 @@ export class ReplicatedStore<S, A, R = never> {
    * the node had before. After a crash, and without a leader, that state may lack the last second.
    */
   readonly state: LiveValue<S>;
+  /** `live` while the node runs, knows a leader, and can apply its entries. */
+  readonly connection: LiveValue<Connection>;
   /** The events of the store's node. To get those of its start too, use the option `reporter` or `onCreated`. */
   readonly events: Observable<RaftEvent>;
   /** The metrics of the store's node. */
   readonly metrics: LiveValue<RaftMetrics>;
+  /** @internal */
+  readonly served: Served<S, A>;
 
-  private readonly shown: BehaviorSubject<{ readonly state: S; readonly index: LogIndex }>;
+  private readonly surroundings: { readonly clock: Clock; readonly requestTimeoutMs: number };
+  private madeLocker: Locker | null = null;
   private readonly readState: ReplicatedNode<S, A>["read"];
   private readonly session: StoreSession<A, Reduced, Dispatched<R>>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
@@ -114,7 +144,11 @@ export class ReplicatedStore<S, A, R = never> {
     // The node resets the state machine before it restores a snapshot. The reset emits the initial state with index 0.
     // The filter drops this emission, because subscribers must never see an older state.
     reduced.current.pipe(filter(({ index }) => index > shown.value.index)).subscribe((current) => shown.next(current));
-    this.shown = shown;
+    const version = machine.versioning?.version ?? 0;
+    const hasResult = (reduced.resultCodec ?? null) !== null;
+    this.served = { shown, isMutable: reduced.isFrozen !== true, hasResult, actionCodec, version };
+    this.surroundings = { clock, requestTimeoutMs };
+    this.connection = connectionOf(node.metrics);
     const states = new Observable<S>((subscriber) => {
       // Subscribe to `shown` first, so that a subscriber gets the last state even after the node has ended.
       subscriber.add(shown.subscribe(({ state }) => subscriber.next(state)));
@@ -131,6 +165,7 @@ export class ReplicatedStore<S, A, R = never> {
    * @throws {ActionRefusedError} if the reducer threw or returned no valid state. Without a `stateCodec`, also if the
    * reducer changed the old state. `cause` is the exception.
    * @throws {ResultLostError} if `result` threw or returned no plain data: the action has taken effect.
+   * @throws {LockLostError | KeyReusedError} see the options `lock` and `key`: the action has no effect.
    * @throws {OutdatedError} if the cluster needs a higher `version` than this node has: the action has no effect.
    * @throws {ConfigError} if `versionOf` returns no whole number up to `version`: the action has no effect.
    * @throws {ProposalIndeterminateError} if the outcome is unknown: the action may or may not take effect.
@@ -140,7 +175,7 @@ export class ReplicatedStore<S, A, R = never> {
    * @throws {TimeoutError | OverloadedError | StoppedError} the action has no effect. The same holds if the call
    * rejects with the signal's abort reason.
    */
-  dispatch(action: A, options: CallOptions = {}): Promise<Dispatched<R>> {
+  dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
     return this.session.dispatch(action, options);
   }
 
@@ -156,6 +191,33 @@ export class ReplicatedStore<S, A, R = never> {
     return this.readState(undefined, options);
   }
 
+  async lock(name: string, options?: LockOptions): Promise<Lock> {
+    return this.locker.lock(name, options);
+  }
+
+  async tryLock(name: string, options?: LockOptions): Promise<Lock | null> {
+    return this.locker.tryLock(name, options);
+  }
+
+  /**
+   * Made at the first use. It stops with the node.
+   * @internal
+   */
+  get locker(): Locker {
+    if (this.madeLocker !== null) return this.madeLocker;
+    const { clock, requestTimeoutMs } = this.surroundings;
+    const desk = requireDesk(this.metrics);
+    const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
+    const locker = new Locker(
+      coordinator,
+      { clock, random: secureRandom },
+      requestTimeoutMs,
+      internalsOf(this.metrics)?.failures,
+    );
+    desk.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
+    return (this.madeLocker = locker);
+  }
+
   /**
    * Emits each action once, in log order: first the existing actions from index `from` on, then every new action.
    * Without `from`, emits only actions that this node has not applied yet. Actions that the reducer refused are
@@ -167,7 +229,8 @@ export class ReplicatedStore<S, A, R = never> {
    *   several times, and the node skips the duplicates. It remembers at least the last 4,096 skipped commands.
    */
   actions(options: ActionsOptions = {}): Observable<CommittedAction<A>> {
-    const { machine, node, shown } = this;
+    const { machine, node } = this;
+    const { shown } = this.served;
     const actions = defer(() => {
       refuseUnknownOptions(options, ["from", "signal"]);
       // By default, start after the last applied entry. The metrics have its index, but only from the next turn on.
@@ -193,11 +256,12 @@ export class ReplicatedStore<S, A, R = never> {
     return guardedLike(node.metrics, actions);
   }
 
-  /** Closes the client session if a leader is known, then stops the node. */
+  /** Ends the locks. If a leader is known, releases them and closes the client session. Then stops the node. */
   async stop(): Promise<void> {
-    if (this.node.metrics.value.leaderId !== null && this.node.metrics.value.runningState === "running") {
-      await this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined); // if this fails, the session expires
-    }
+    const hasLeader = (): boolean =>
+      this.metrics.value.leaderId !== null && this.metrics.value.runningState === "running";
+    if (this.madeLocker !== null) await this.madeLocker.stop(new StoppedError("stopping"), hasLeader());
+    if (hasLeader()) await this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined); // or else it expires
     await this.node.stop();
   }
 
@@ -205,6 +269,18 @@ export class ReplicatedStore<S, A, R = never> {
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
   }
+}
+
+function connectionOf(metrics: LiveValue<RaftMetrics>): LiveValue<Connection> {
+  const of = ({ runningState, leaderId, isOutdated }: RaftMetrics): Connection =>
+    runningState === "running" && leaderId !== null && !isOutdated ? "live" : "stale";
+  const changes = metrics.pipe(
+    map(of),
+    catchError(() => EMPTY), // `state` and `events` report the failure of the node
+    endWith("stale" as const),
+    distinctUntilChanged(),
+  );
+  return new CurrentValue(changes, () => of(metrics.value), internalsOf(metrics)?.failures);
 }
 
 /** Turns the outcome of an action into the value or the error of its `dispatch`. */

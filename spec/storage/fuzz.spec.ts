@@ -12,7 +12,7 @@ import { POOL } from "../../lib/storage/file/disk.js";
 import { BlockReader, encodeBlock, splitIntoBlocks } from "../../lib/storage/file/log-block.js";
 import { decodeState, encodeState } from "../../lib/storage/file/log-record.js";
 import { openSnapshot, prepareSnapshot } from "../../lib/storage/file/snapshots.js";
-import { decodeTable, encodeTable } from "../../lib/store/sessions/session-table.js";
+import { decodeTable, encodeTable } from "../../lib/store/sessions/table-codec.js";
 import { bytesOf, chunked, commands, metaOf } from "../../lib/testing/storage-fixture.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
 import { type Decode, fuzz } from "../support/fuzz.js";
@@ -74,6 +74,8 @@ describe("given damaged or random bytes, the following functions return valid da
       sessionTimeoutMs: 7,
       maxResultsPerSession: 9,
       lastActiveAt: 5,
+      activeIndex: 0,
+      remote: null,
       ackedThrough: 0,
       results,
       generation: 0,

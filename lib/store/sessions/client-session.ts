@@ -10,6 +10,8 @@ import {
 } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
+import { deskOf } from "../../coordination/desk.js";
+import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { DEFAULT_LIMITS } from "../../engine/options.js";
 import { internalsOf } from "../../events/internals.js";
 import type { ObservedNode } from "../../events/operators.js";
@@ -18,7 +20,8 @@ import { estimateBytes, PendingBytes } from "../pending-bytes.js";
 import { type FirstAttempt, indeterminate, type Retried, Retrier } from "../retry.js";
 import { KeepAlive } from "./keep-alive.js";
 import { SequenceWindow } from "./sequence-window.js";
-import type { NumberedCommand, SessionCommand, SessionId, SessionResult } from "./session-command.js";
+import type { LoggedResult, NumberedCommand, SessionCommand, SessionId, SessionResult } from "./session-command.js";
+import { errorOfTerms, type Terms } from "./terms.js";
 
 /** The part of a `RaftNode` that a session uses. The node's state machine must be created with `withSessions`. */
 export type SessionNode<C, R> = Pick<RaftNode<SessionCommand<C>, SessionResult<R>>, "propose" | "serverMetrics"> &
@@ -95,7 +98,7 @@ export interface SessionSettings {
   readonly maxWaiting: number;
   /** The option that raises `maxWaiting`, for the OverloadedError. */
   readonly maxWaitingOption: string;
-  /** The format of rxraft that the commands get, once the cluster has agreed on it. Default 0. */
+  /** 1 if the commands should get format 1 of rxraft while the cluster has agreed on no more. Default 0. */
   readonly format?: number;
 }
 
@@ -107,7 +110,8 @@ export async function open<C, R>(
 ): Promise<ClientSession<C, R>> {
   try {
     const { result } = await retrier.retry(
-      (attempt) => node.propose({ type: "openSession", wallTime: settings.clock.wallTime() }, attempt),
+      (attempt) =>
+        node.propose({ type: "openSession", wallTime: settings.clock.wallTime(), ...stampOf(node) }, attempt),
       limits,
     );
     const opened = result.value;
@@ -120,6 +124,15 @@ export async function open<C, R>(
     if (error.reason !== "timeout") throw new StoppedError(node.metrics.value.runningState);
     throw new TimeoutError("openSession", limits.timeoutMs, { diagnosis: retrier.diagnose(error) });
   }
+}
+
+/**
+ * The first command of format 2 ends the expiry of sessions by `wallTime`. So a node stamps its commands only if it has a
+ * desk, which then ends idle sessions. A wrapper of the state machine that drops its `notices` leaves it without one.
+ */
+function stampOf({ metrics }: Pick<ObservedNode, "metrics">): { readonly format?: typeof COORDINATION_FORMAT } {
+  const isAgreed = (metrics.value.versions?.agreed.format ?? 0) >= COORDINATION_FORMAT;
+  return isAgreed && deskOf(metrics) !== undefined ? { format: COORDINATION_FORMAT } : {};
 }
 
 const FIX_CODEC =
@@ -147,7 +160,8 @@ export class ClientSession<C, R> {
   private readonly keepAlive: KeepAlive;
   private readonly pendingBytes: PendingBytes;
   private readonly stopFollowing: () => void;
-  private isFormatAgreed = false;
+  /** The format of the commands. It never falls. */
+  private format: 0 | 1 | 2 = 0;
   private closing: Promise<void> | null = null;
 
   constructor(private readonly parts: ClientSessionParts<C, R>) {
@@ -212,14 +226,16 @@ export class ClientSession<C, R> {
     const { session, clock } = this.parts;
     const { ackedThrough } = this.window;
     const wallTime = clock.wallTime();
-    return this.mayUseFormat()
-      ? { type: "command", session, sequence, ackedThrough, wallTime, command, format: 1 }
+    const format = this.currentFormat();
+    return format !== 0
+      ? { type: "command", session, sequence, ackedThrough, wallTime, command, format }
       : { type: "command", session, sequence, ackedThrough, wallTime, command };
   }
 
   /**
    * Proposes a command until it has a result, then frees its sequence number.
    * @param first the first attempt, if the caller has made it.
+   * @param terms the caller has waited until the cluster allows them.
    * @internal
    */
   async deliver(
@@ -227,15 +243,17 @@ export class ClientSession<C, R> {
     commandOf: () => C,
     limits: Limits,
     first?: FirstAttempt<Applied<SessionResult<R>>>,
+    terms?: Terms,
   ): Promise<Applied<R>> {
     const { clock, node, retrier } = this.parts;
     let builtAt = 0;
     const propose = (attempt: CallOptions): Promise<Applied<SessionResult<R>>> => {
       builtAt = clock.now();
-      return node.propose(this.numbered(sequence, commandOf()), attempt);
+      const numbered = this.numbered(sequence, commandOf());
+      return node.propose(terms ? { ...numbered, format: COORDINATION_FORMAT, terms } : numbered, attempt);
     };
     try {
-      const applied = this.appliedFrom(await retrier.retry(propose, limits, first), limits);
+      const applied = this.appliedFrom(await retrier.retry(propose, limits, first), limits, terms);
       this.keepAlive.noteActive(builtAt);
       return applied;
     } finally {
@@ -285,10 +303,11 @@ export class ClientSession<C, R> {
     this.keepAlive.stop();
   }
 
-  private mayUseFormat(): boolean {
+  private currentFormat(): 0 | 1 | 2 {
+    if (this.format === COORDINATION_FORMAT) return this.format;
     const { format = 0, node } = this.parts;
-    this.isFormatAgreed ||= format > 0 && (node.metrics.value.versions?.agreed.format ?? 0) >= format;
-    return this.isFormatAgreed;
+    if (format > 0 && (node.metrics.value.versions?.agreed.format ?? 0) >= format) this.format = 1;
+    return (this.format = stampOf(node).format ?? this.format);
   }
 
   private async finish(limits: Limits): Promise<void> {
@@ -328,7 +347,13 @@ export class ClientSession<C, R> {
     const { result } = await retrier.retry(
       (attempt) =>
         node.propose(
-          { type: "keepAlive", session, ackedThrough: this.window.ackedThrough, wallTime: clock.wallTime() },
+          {
+            type: "keepAlive",
+            session,
+            ackedThrough: this.window.ackedThrough,
+            wallTime: clock.wallTime(),
+            ...stampOf(node),
+          },
           { ...attempt, traceparent: null },
         ),
       limits,
@@ -337,10 +362,13 @@ export class ClientSession<C, R> {
   }
 
   private appliedFrom(
-    { result: { value }, isUncertain }: Retried<Applied<SessionResult<R>>>,
+    { result: { value }, isUncertain }: Retried<Applied<LoggedResult<R>>>,
     limits: Limits,
+    terms: Terms | undefined,
   ): Applied<R> {
     if (value.type === "applied") return { index: value.index, term: value.term, value: value.value };
+    const unmet = terms && errorOfTerms(value, terms);
+    if (unmet) throw unmet;
     if (value.type !== "refused")
       throw new ProposalRejectedError(`the command was answered with '${value.type}'`, NEEDS_SESSIONS);
     if (value.reason === "resultLost") throw new ProposalIndeterminateError("resultLost", { advice: FIX_CODEC });

@@ -1,8 +1,9 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import type { Codec } from "../../base/ports.js";
-import { boundedEncode, encodeCommand } from "../../codec/index.js";
+import { boundedEncode, encodeCommand, msgpackCodec } from "../../codec/index.js";
+import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { FORMAT } from "../../core/versions.js";
-import { isSessionCommand, LIMITS, type SessionCommand } from "./session-command.js";
+import { isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } from "./session-command.js";
 
 /*
  * A session command as bytes, big-endian. The first byte is the type. The other numbers are float64, which is exact for
@@ -17,6 +18,10 @@ import { isSessionCommand, LIMITS, type SessionCommand } from "./session-command
  *   startSlot     7  slot  attempt  term  name…
  *   finishSlot    8  slot  name…
  *   command       9  like 2, with `format` 1
+ *   any other    10  length u32  all fields but `command`, as MessagePack  command…
+ *
+ * Type 10 is for the commands that only format 2 has: those of locks and of expiry, and all with `terms`. The types 1 to
+ * 4 add 64 to their first byte if they have `format` 2.
  *
  * A `command` or `plain` with `isUnchecked` (see `Committed`) adds 128 to its first byte. A build that doesn't know the
  * mark can't decode such an entry, so it stops instead of applying the action by other rules.
@@ -34,6 +39,9 @@ const KINDS = [
   "command",
 ] as const;
 const COMMAND_OF_FORMAT_1 = 9;
+const GENERAL = 10;
+const GENERAL_HEAD_BYTES = 5;
+const OF_FORMAT_2 = 64;
 const FIELDS = {
   openSession: ["wallTime", ...LIMITS],
   command: ["wallTime", "session", "ackedThrough", "sequence", "version"],
@@ -58,15 +66,30 @@ export const COMMAND_HEAD_BYTES = headBytesOf("command");
  * its format, so the codec leaves the field `command` undefined. Default: all commands are decoded.
  */
 export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<SessionCommand<C>> {
+  const fieldsCodec = msgpackCodec<Record<string, unknown>>();
+  const withPayload = (command: Record<string, unknown>, payload: Uint8Array): void => {
+    const isNewer = ((command["version"] as number | undefined) ?? NaN) > version;
+    command["command"] = isNewer ? undefined : inner.decode(payload);
+  };
+  const decodeGeneral = (bytes: Uint8Array): Record<string, unknown> => {
+    if (bytes.length < GENERAL_HEAD_BYTES) throw notACommand();
+    const end = GENERAL_HEAD_BYTES + new DataView(bytes.buffer, bytes.byteOffset, bytes.length).getUint32(1);
+    const command = { ...fieldsCodec.decode(bytes.subarray(GENERAL_HEAD_BYTES, end)) };
+    if (command["type"] === "command") withPayload(command, bytes.subarray(end));
+    else if (end !== bytes.length) throw notACommand();
+    return command;
+  };
   return {
     encode: boundedEncode((command, freeBytes, maxBytes) => {
       checkCommand(command);
+      if (isGeneral(command)) return encodeGeneral(command, inner, fieldsCodec, freeBytes, maxBytes);
       const bytes = encodeBody(command, inner, freeBytes + headBytesOf(command.type), maxBytes);
       writeHead(command, freeBytes === 0 ? bytes : bytes.subarray(freeBytes));
       return bytes;
     }),
     decode(bytes) {
       const first = bytes[0] ?? 0;
+      if (first === GENERAL) return decoded(decodeGeneral(bytes));
       const type = typeOf(first);
       const headBytes = headBytesOf(type);
       const hasPayload = type === "command" || type === "plain";
@@ -76,13 +99,41 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       const command = readFields(type, new DataView(bytes.buffer, bytes.byteOffset, headBytes));
       if (first > UNCHECKED) command["isUnchecked"] = true;
       if (first % UNCHECKED === COMMAND_OF_FORMAT_1) command["format"] = 1;
+      if (first % UNCHECKED > OF_FORMAT_2) command["format"] = COORDINATION_FORMAT;
       if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
-      const isNewer = ((command["version"] as number | undefined) ?? NaN) > version;
-      if (hasPayload) command["command"] = isNewer ? undefined : inner.decode(bytes.subarray(headBytes));
-      if (!isSessionCommand(command)) throw new EncodingError("a field of this session command is out of range");
-      return command as SessionCommand<C>;
+      if (hasPayload) withPayload(command, bytes.subarray(headBytes));
+      return decoded(command);
     },
   };
+}
+
+function decoded<C>(command: Record<string, unknown>): SessionCommand<C> {
+  if (!isSessionCommand(command)) throw new EncodingError("a field of this session command is out of range");
+  return command as SessionCommand<C>;
+}
+
+function isGeneral(command: LoggedCommand<unknown>): boolean {
+  return (
+    "format" in command && command.format === COORDINATION_FORMAT && ("terms" in command || !(command.type in FIELDS))
+  );
+}
+
+function encodeGeneral<C>(
+  logged: LoggedCommand<C>,
+  inner: Codec<C>,
+  fieldsCodec: Codec<Record<string, unknown>>,
+  freeBytes: number,
+  maxBytes: number,
+): Uint8Array {
+  const { command, ...others } = logged as LoggedCommand<C> & { readonly command: C };
+  const fields = fieldsCodec.encode(others);
+  const headBytes = freeBytes + GENERAL_HEAD_BYTES + fields.length;
+  const bytes =
+    logged.type === "command" ? encodeCommand(inner, command, maxBytes, headBytes) : new Uint8Array(headBytes);
+  bytes[freeBytes] = GENERAL;
+  new DataView(bytes.buffer, bytes.byteOffset, bytes.length).setUint32(freeBytes + 1, fields.length);
+  bytes.set(fields, freeBytes + GENERAL_HEAD_BYTES);
+  return bytes;
 }
 
 /**
@@ -110,8 +161,7 @@ function encodeBody<C>(command: SessionCommand<C>, inner: Codec<C>, headBytes: n
 export function writeHead(command: SessionCommand<unknown>, bytes: Uint8Array): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const isUnchecked = "command" in command && command.isUnchecked === true;
-  const hasFormat = command.type === "command" && command.format === 1;
-  bytes[0] = (hasFormat ? COMMAND_OF_FORMAT_1 : 1 + KINDS.indexOf(command.type)) + (isUnchecked ? UNCHECKED : 0);
+  bytes[0] = kindOf(command) + (isUnchecked ? UNCHECKED : 0);
   if (command.type !== "command") {
     const numbers = command as unknown as Readonly<Record<string, number>>;
     return FIELDS[command.type].forEach((field, i) => view.setFloat64(1 + 8 * i, numbers[field] ?? NaN));
@@ -122,6 +172,13 @@ export function writeHead(command: SessionCommand<unknown>, bytes: Uint8Array): 
   view.setFloat64(17, command.ackedThrough);
   view.setFloat64(25, command.sequence);
   view.setFloat64(33, command.version ?? NaN);
+}
+
+function kindOf(command: SessionCommand<unknown>): number {
+  const kind = 1 + KINDS.indexOf(command.type);
+  if (!("wallTime" in command)) return kind;
+  if (command.format === COORDINATION_FORMAT) return kind + OF_FORMAT_2;
+  return command.format === 1 && command.type === "command" ? COMMAND_OF_FORMAT_1 : kind;
 }
 
 function readFields(type: CommandType, view: DataView): Record<string, unknown> {
@@ -147,7 +204,8 @@ function readFields(type: CommandType, view: DataView): Record<string, unknown> 
 
 function typeOf(firstByte: number): CommandType {
   if (firstByte === 0) throw notACommand();
-  const type = KINDS[(firstByte % UNCHECKED) - 1];
+  const kind = firstByte % UNCHECKED;
+  const type = KINDS[(kind > OF_FORMAT_2 && kind <= OF_FORMAT_2 + 4 ? kind - OF_FORMAT_2 : kind) - 1];
   if (type !== undefined) return type;
   const cause = new OutdatedError(FORMAT, FORMAT + 1, null, "the command");
   throw new EncodingError("the bytes are not a session command that this rxraft knows", { cause });

@@ -1,18 +1,21 @@
+import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount } from "../../coordination/fields.js";
+import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../../coordination/schedule-table.js";
+import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../../coordination/tables.js";
 import type { LogIndex, Term } from "../../core/entry.js";
-import { isScheduleName, type ScheduleCommand, type ScheduleProgress } from "./schedule-table.js";
 import type { SessionLimits } from "./session-table.js";
+import { isTerms, type Terms, type TermsRefusal } from "./terms.js";
 
 /** The log index of the entry that opened the session. It is unique in the cluster. */
 export type SessionId = LogIndex;
 
 /**
- * A command of a state machine with sessions. `wallTime` is the proposer's time, ms since 1970. To decide when sessions
- * expire, the state machine treats the highest `wallTime` in the log as the current time. The proposing node fills in
- * the `SessionLimits` and the `version` (see `prepare`).
+ * A command of a state machine with sessions. `wallTime` is the proposer's time, ms since 1970. Until the cluster uses
+ * format 2 of rxraft, sessions expire by the highest `wallTime` in the log. The proposing node fills in the
+ * `SessionLimits` and the `version` (see `prepare`). The log also has commands of rxraft's own, such as those of locks.
  */
 export type SessionCommand<C> =
-  | ({ readonly type: "openSession"; readonly wallTime: number } & Partial<SessionLimits>)
-  | {
+  | ({ readonly type: "openSession"; readonly wallTime: number } & Partial<SessionLimits> & Stamped)
+  | ({
       readonly type: "command";
       readonly session: SessionId;
       /** The client numbers the commands of a session from 1. A retry has the same number as the first attempt. */
@@ -23,22 +26,17 @@ export type SessionCommand<C> =
       readonly ackedThrough: number;
       readonly wallTime: number;
       readonly version?: number;
-      /**
-       * The format of rxraft by whose rules this command and all later ones are applied.
-       * @internal
-       */
-      readonly format?: 1;
       /** @internal */
       readonly isUnchecked?: true;
       readonly command: C;
-    }
-  | {
+    } & Stamped)
+  | ({
       readonly type: "keepAlive";
       readonly session: SessionId;
       readonly ackedThrough: number;
       readonly wallTime: number;
-    }
-  | { readonly type: "closeSession"; readonly session: SessionId; readonly wallTime: number }
+    } & Stamped)
+  | ({ readonly type: "closeSession"; readonly session: SessionId; readonly wallTime: number } & Stamped)
   /** A command without a session. If the log contains the command twice, it is applied twice. */
   | {
       readonly type: "plain";
@@ -48,6 +46,39 @@ export type SessionCommand<C> =
       readonly command: C;
     }
   | ScheduleCommand;
+
+interface Stamped {
+  /**
+   * The format of rxraft by whose rules this command and all later ones are applied.
+   * @internal
+   */
+  readonly format?: 1 | 2;
+  /**
+   * Counts only with format 2.
+   * @internal
+   */
+  readonly terms?: Terms;
+}
+
+/** Ends idle sessions, each unless it was used after the given entry. `minute` is for the `KeyTable`. */
+export interface ExpiryCommand {
+  readonly type: "expire";
+  readonly format: typeof COORDINATION_FORMAT;
+  readonly sessions: readonly (readonly [id: SessionId, activeIndex: LogIndex])[];
+  readonly minute?: number;
+}
+
+/** Every command in the log of a state machine with sessions. */
+export type LoggedCommand<C> = SessionCommand<C> | CoordinationCommand | ExpiryCommand;
+
+/** The result of a `LoggedCommand`. */
+export type LoggedResult<R> =
+  | SessionResult<R>
+  | CoordinationResult
+  | { readonly type: "expired" }
+  | { readonly type: "refused"; readonly reason: TermsRefusal }
+  /** The action of this key was applied before, but its result was too large to keep. */
+  | { readonly type: "forgotten"; readonly index: LogIndex; readonly term: Term };
 
 /** A command of the application that a session has numbered. */
 export type NumberedCommand<C> = Extract<SessionCommand<C>, { readonly type: "command" }>;
@@ -85,10 +116,11 @@ export const LIMITS = ["sessionTimeoutMs", "maxSessions", "maxResultsPerSession"
 /**
  * True if a decoded value is a session command. The check is deterministic, so all nodes agree.
  */
-export function isSessionCommand(value: unknown): value is SessionCommand<unknown> {
-  if (typeof value !== "object" || value === null) return false;
-  const command = value as Readonly<Record<string, unknown>>;
-  switch (command["type"] as SessionCommand<unknown>["type"]) {
+export function isSessionCommand(value: unknown): value is LoggedCommand<unknown> {
+  const command = fieldsOf(value);
+  const isCurrent = command["format"] === COORDINATION_FORMAT;
+  if (isCurrent && command["terms"] !== undefined && !isTerms(command["terms"])) return false;
+  switch (command["type"] as LoggedCommand<unknown>["type"]) {
     case "openSession":
       return (
         isTime(command["wallTime"]) && LIMITS.every((name) => isOptionalCount(command[name]) && command[name] !== 0)
@@ -110,26 +142,26 @@ export function isSessionCommand(value: unknown): value is SessionCommand<unknow
     case "plain":
       return isOptionalCount(command["version"]) && "command" in command;
     case "openSchedule":
-    case "finishSlot":
-      return isScheduleName(command["name"]) && isCount(command["slot"]);
     case "startSlot":
-      return (
-        isScheduleName(command["name"]) &&
-        isCount(command["slot"]) &&
-        isCount(command["attempt"]) &&
-        isCount(command["term"])
-      );
+    case "finishSlot":
+      return isScheduleStep(command);
+    case "locks":
+    case "slots":
+      return isCoordinationCommand(command);
+    case "expire":
+      return isCurrent && isListOfPairs(command["sessions"]) && isOptionalCount(command["minute"]);
     default:
       return false;
   }
 }
 
-export function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
+/** The terms of a valid command. */
+export function termsOf({ format, terms }: Stamped): Terms | undefined {
+  return format === COORDINATION_FORMAT ? terms : undefined;
 }
 
-function isOptionalCount(value: unknown): boolean {
-  return value === undefined || isCount(value);
+function isListOfPairs(value: unknown): boolean {
+  return Array.isArray(value) && value.every((pair) => Array.isArray(pair) && pair.length === 2 && pair.every(isCount));
 }
 
 function isTime(value: unknown): value is number {

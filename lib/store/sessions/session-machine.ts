@@ -1,6 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
+import { attachCompanion } from "../../base/companion.js";
 import { lendPrepare } from "../../base/deprecated.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
 import { checkCommandFormat, hasNewerFormat } from "../../base/formats.js";
@@ -13,12 +14,25 @@ import {
   type StateMachine,
   type Versioning,
 } from "../../base/ports.js";
+import type { DeskNode } from "../../coordination/desk.js";
+import { COORDINATION_FORMAT, isCount } from "../../coordination/fields.js";
 import type { LogIndex } from "../../core/entry.js";
 import { commandVersions } from "./command-versions.js";
 import { ResultEncoder } from "./result-encoder.js";
-import { applyToSchedules } from "./schedule-table.js";
-import { isCount, isSessionCommand, LIMITS, type SessionCommand, type SessionResult } from "./session-command.js";
-import { type CachedResult, decodeTable, encodeTable, type SessionLimits, SessionTable } from "./session-table.js";
+import {
+  isSessionCommand,
+  LIMITS,
+  type LoggedCommand,
+  type LoggedResult,
+  type NumberedCommand,
+  type SessionCommand,
+  type SessionResult,
+  termsOf,
+} from "./session-command.js";
+import { TableWatch } from "./table-watch.js";
+import { type CachedResult, type SessionLimits, SessionTable } from "./session-table.js";
+import { decodeTable, encodeTable } from "./table-codec.js";
+import type { Terms } from "./terms.js";
 
 export const DEFAULT_SESSION_LIMITS: SessionLimits = Object.freeze({
   sessionTimeoutMs: 300_000,
@@ -77,8 +91,8 @@ export interface SessionMachine<C, R, Q = never, A = never> extends StateMachine
  * applied. The later entries return the stored result of the first. Sessions and results are part of the replicated
  * state, so they survive restarts and are included in snapshots.
  *
- * The state machine stays deterministic, because it takes the time from the commands and not from a clock. Clients open
- * a session with `openSession`. The returned state machine also stores the progress of `onSchedule` jobs.
+ * The state machine stays deterministic, because only entries end a session. Clients open a session with
+ * `openSession`. The returned state machine also stores locks, and the progress of `onSchedule` jobs.
  *
  * @throws {ConfigError} if a limit is out of range.
  * @example
@@ -108,10 +122,10 @@ export function withSessions<C, R, Q = never, A = never>(
  * applies the batch. The verdict is already the `SessionResult`, except for a new command and for a retry.
  */
 type Verdict<R> =
-  | SessionResult<R>
+  | LoggedResult<R>
   | typeof FIRST
-  /** The command is a retry. `record` holds the result of the original command. */
-  | { readonly type: "again"; readonly record: CachedResult };
+  /** The command is a retry, or its key is known. `record` holds the result of the original command. */
+  | { readonly type: "again"; readonly record: CachedResult; readonly hasKey: boolean };
 
 /** The command is new, and is the next one in the inner machine's batch. */
 const FIRST = { type: "first" } as const;
@@ -127,6 +141,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   readonly versioning: Versioning<SessionCommand<C>>;
   private readonly noticed = new Subject<MachineNotice>();
   private readonly resultEncoder: ResultEncoder<R>;
+  private readonly watch = new TableWatch(() => this.table);
   private table: SessionTable;
 
   constructor(
@@ -142,6 +157,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     lendPrepare<SessionCommand<C>>(this.notices, (command) =>
       isSessionCommand(command) && command.type === "openSession" ? this.prepare(command) : command,
     );
+    attachCompanion(this.notices, (node: DeskNode) => this.watch.openDesk(node));
     this.table = this.emptyTable();
   }
 
@@ -177,6 +193,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     }
     const inner: InnerBatch<C> = { entries: [], records: [] };
     const verdicts = batch.map((entry) => this.judge(entry, inner));
+    this.watch.publish();
     if (inner.entries.length === 0) return this.conclude(verdicts, inner, []);
     const results = this.machine.apply(inner.entries);
     if (isPromise(results)) return results.then((late) => this.conclude(verdicts, inner, late));
@@ -205,6 +222,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
       if (view.neededVersion > this.version) throw new OutdatedError(this.version, view.neededVersion, null);
       await this.machine.restore(reader.rest());
       this.table = new SessionTable((notice) => this.noticed.next(notice), view);
+      this.watch.publishAll();
     } finally {
       await reader.close();
     }
@@ -227,47 +245,100 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
    * command to `inner`, the batch that the inner machine will apply.
    */
   private judge(entry: Committed<SessionCommand<C>>, inner: InnerBatch<C>): Verdict<R> {
-    const { table } = this;
-    const { index, term, command } = entry;
+    const { table, watch } = this;
+    const { index, term } = entry;
+    const command = entry.command as LoggedCommand<C>;
     if (!isSessionCommand(command)) return this.refuse(index, "malformed"); // a client may have sent anything
     table.neededVersion = Math.max(table.neededVersion, versionOf(command));
-    if (command.type === "command" && command.format === 1) table.format = 1;
+    if (formatOf(command) > table.format) {
+      table.format = formatOf(command);
+      watch.haveSessionsChanged = true;
+    }
     if (hasTime(command)) table.advanceTime(command.wallTime, index);
     switch (command.type) {
-      case "openSession": {
-        const limits = checkedLimits(command);
-        const { sessionTimeoutMs, maxResultsPerSession } = limits;
-        return { type: "opened", session: table.open(index, limits), sessionTimeoutMs, maxResultsPerSession };
-      }
+      case "command":
+        return this.judgeNumbered(entry, command, inner);
+      case "plain":
+        return this.pass(entry, command, null, inner);
+      case "openSession":
+        watch.haveSessionsChanged = true;
+        return this.open(index, checkedLimits(command), termsOf(command));
       case "keepAlive":
-        return table.keepAlive(command.session, command.ackedThrough)
+        return table.keepAlive(command.session, command.ackedThrough, index)
           ? { type: "kept" }
           : { type: "refused", reason: "noSession" };
       case "closeSession":
-        table.close(command.session, index);
+        table.close(command.session, index, termsOf(command)?.secret);
         return { type: "closed" };
-      case "plain":
-        inner.entries.push(innerEntry(entry, command, table.format));
-        inner.records.push(null);
-        return FIRST;
-      case "command": {
-        const admission = table.admit(command.session, command.sequence, command.ackedThrough, index, term);
-        if (admission.kind === "first") {
-          inner.entries.push(innerEntry(entry, command, table.format));
-          inner.records.push(admission.result);
-          return FIRST;
-        }
-        if (admission.kind !== "again") return this.refuse(index, admission.kind);
-        table.skipped.add(index);
-        return { type: "again", record: admission.result };
-      }
+      case "expire":
+        for (const [session, activeIndex] of command.sessions) table.expireIdle(session, activeIndex, index);
+        if (command.minute !== undefined) table.keys.endMinute(command.minute);
+        return { type: "expired" };
+      case "locks":
+      case "slots":
+        watch.haveLocksChanged ||= command.type === "locks";
+        return table.coordination.apply(command, index);
       case "openSchedule":
       case "startSlot":
       case "finishSlot":
-        return { type: "schedule", ...applyToSchedules(table.schedules, command, term) };
+        return { type: "schedule", ...table.coordination.applyOfLeader(command, term) };
       default:
         return command satisfies never;
     }
+  }
+
+  private open(index: LogIndex, limits: SessionLimits, { secret, user = "" }: Terms = {}): LoggedResult<R> {
+    const { table } = this;
+    const opened = secret === undefined ? table.open(index, limits) : table.openRemote(index, limits, { secret, user });
+    if (typeof opened === "string")
+      return { type: "refused", reason: opened === "all" ? "sessions" : "sessionsOfUser" };
+    const { id: session, sessionTimeoutMs, maxResultsPerSession } = opened;
+    return { type: "opened", session, sessionTimeoutMs, maxResultsPerSession };
+  }
+
+  private judgeNumbered(entry: Committed<unknown>, command: NumberedCommand<C>, inner: InnerBatch<C>): Verdict<R> {
+    const { table } = this;
+    const { index, term } = entry;
+    const terms = termsOf(command);
+    const admission = table.admit(command.session, command.sequence, command.ackedThrough, index, term, terms?.secret);
+    if (admission.kind !== "first" && admission.kind !== "again") return this.refuse(index, admission.kind);
+    let record = admission.result;
+    if (admission.kind === "first") {
+      const instead = terms === undefined ? null : this.weigh(terms, record);
+      if (instead === null) return this.pass(entry, command, record, inner);
+      table.replaceResult(command.session, command.sequence, (record = instead));
+    }
+    table.skipped.add(index);
+    return { type: "again", record, hasKey: terms?.key !== undefined };
+  }
+
+  /**
+   * Returns the result that a new command gets instead of being applied; null if its terms are met. A known key comes
+   * first: its action has taken effect, even if the lock has been lost since.
+   */
+  private weigh({ user = "", key, lock }: Terms, record: CachedResult): CachedResult | null {
+    const { keys, coordination } = this.table;
+    const known = key && keys.find(user, key.name);
+    if (known !== undefined) return known.hash === key?.hash ? known.result : { ...record, refusal: "keyReused" };
+    if (lock !== undefined && !coordination.locks.isHeldBy(lock)) return { ...record, refusal: "lockLost" };
+    if (key === undefined) return null;
+    this.watch.haveSessionsChanged = true;
+    const exceeded = keys.add(user, key, record);
+    return exceeded === null ? null : { ...record, refusal: exceeded === "all" ? "keys" : "keysOfUser" };
+  }
+
+  private pass(
+    { index, term }: Committed<unknown>,
+    { command, isUnchecked }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+    record: CachedResult | null,
+    inner: InnerBatch<C>,
+  ): typeof FIRST {
+    // Only the machine of a store has rules that depend on the format.
+    const format = "format" in this.machine ? this.table.format : 0;
+    const entry = format === 0 ? { index, term, command } : { index, term, command, format };
+    inner.entries.push(isUnchecked === true ? { ...entry, isUnchecked } : entry);
+    inner.records.push(record);
+    return FIRST;
   }
 
   private refuse(
@@ -290,30 +361,35 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
       );
     }
     let position = 0;
-    return verdicts.map((verdict): SessionResult<R> => {
-      if (verdict.type === "again") return this.repeat(verdict.record);
+    const logged = verdicts.map((verdict): LoggedResult<R> => {
+      if (verdict.type === "again") return this.repeat(verdict.record, verdict.hasKey);
       if (verdict.type !== "first") return verdict;
       const { index, term } = entries[position] as Committed<C>;
       const record = records[position];
       const value = results[position] as R; // there is one result for each command, as checked above
       position += 1;
-      if (record) record.bytes = this.resultEncoder.encode(value);
+      if (record) {
+        record.bytes = this.resultEncoder.encode(value);
+        this.table.keys.noteResult(record);
+      }
       return { type: "applied", index, term, value };
     });
+    return logged as SessionResult<R>[]; // only rxraft's own commands have other results
   }
 
   /**
    * Returns the stored result of a command that was applied before. The table stores results as bytes, so that no
    * caller can change them.
    */
-  private repeat({ index, term, bytes }: CachedResult): SessionResult<R> {
+  private repeat({ index, term, bytes, refusal }: CachedResult, hasKey: boolean): LoggedResult<R> {
+    if (refusal !== undefined) return { type: "refused", reason: refusal };
     try {
       if (bytes !== null) return { type: "applied", index, term, value: this.resultCodec.decode(bytes) };
     } catch {
       // The codec can't decode its own output, so the result is lost. The replicas stay consistent, because decoding
       // fails on all of them.
     }
-    return { type: "refused", reason: "resultLost" };
+    return hasKey ? { type: "forgotten", index, term } : { type: "refused", reason: "resultLost" };
   }
 
   private emptyTable(): SessionTable {
@@ -321,16 +397,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 }
 
-function innerEntry<C>(
-  { index, term }: Committed<unknown>,
-  { command, isUnchecked }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
-  format: number,
-): Committed<C> {
-  const entry = format === 0 ? { index, term, command } : { index, term, command, format };
-  return isUnchecked === true ? { ...entry, isUnchecked } : entry;
+/** Format 1 only has a rule for `command`s. */
+function formatOf(command: LoggedCommand<unknown>): number {
+  const format = "format" in command ? command.format : 0;
+  return format === COORDINATION_FORMAT || (format === 1 && command.type === "command") ? format : 0;
 }
 
-function hasTime<C>(command: SessionCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
+function hasTime<C>(command: LoggedCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
   const { type } = command;
   return type === "command" || type === "keepAlive" || type === "openSession" || type === "closeSession";
 }

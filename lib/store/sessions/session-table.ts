@@ -1,9 +1,12 @@
-import type { ByteReader } from "../../base/chunks.js";
-import { EncodingError, OutdatedError } from "../../base/errors.js";
 import type { MachineNotice } from "../../base/ports.js";
+import type { Lapsing } from "../../coordination/countdown.js";
+import { COORDINATION_FORMAT } from "../../coordination/fields.js";
+import { CoordinationTables, type CoordinationView } from "../../coordination/tables.js";
+import { type Capacity, Tally } from "../../coordination/tally.js";
 import type { LogIndex, Term } from "../../core/entry.js";
-import type { ScheduleProgress } from "./schedule-table.js";
+import { KeyTable, type KeysView } from "./key-table.js";
 import type { SessionId } from "./session-command.js";
+import { MAX_REMOTE_SESSIONS, type TermsRefusal } from "./terms.js";
 
 /**
  * The limits of client sessions. Nodes may be configured with different limits. To keep the replicas consistent, the
@@ -12,13 +15,13 @@ import type { SessionId } from "./session-command.js";
  */
 export interface SessionLimits {
   /**
-   * A session expires after being idle for this long. Must be much larger than the clock skew between nodes.
-   * Default 300 000.
+   * A session expires after being idle for this long. Time without a leader does not count. Until the cluster has
+   * format 2 (see `upgrade`), it does count, and so does the difference between the nodes' clocks. Default 300 000.
    */
   readonly sessionTimeoutMs: number;
   /**
    * The maximum number of open sessions in the cluster. Opening a session evicts the least recently used sessions until
-   * the new session fits. Default 10 000.
+   * the new session fits. The sessions of remote stores are counted apart, and evict nothing. Default 10 000.
    */
   readonly maxSessions: number;
   /**
@@ -34,12 +37,24 @@ export interface CachedResult {
   readonly term: Term;
   /** The encoded result. Null until the command is applied. Stays null if the result can't be encoded. */
   bytes: Uint8Array | null;
+  /** Why the command had no effect. A late copy of the command must be refused too, even if the reason has gone. */
+  readonly refusal?: TermsRefusal;
 }
 
-interface Session extends Omit<SessionLimits, "maxSessions"> {
+/** The client of a remote session. Only a command with the `secret` can use the session. */
+export interface RemoteOwner {
+  readonly secret: string;
+  readonly user: string;
+}
+
+export interface Session extends Omit<SessionLimits, "maxSessions"> {
   readonly id: SessionId;
   /** When the session was last used, in ms since 1970. The time comes from the log (see `SessionTable.time`). */
   lastActiveAt: number;
+  /** The entry that has used the session last. Before format 2 it is 0, because older snapshots don't have it. */
+  activeIndex: LogIndex;
+  /** Null for a session of a member. */
+  readonly remote: RemoteOwner | null;
   /** Results up to and including this sequence number were deleted. */
   ackedThrough: number;
   /** The stored results by sequence number. All these numbers are above `ackedThrough`. */
@@ -52,7 +67,7 @@ interface Session extends Omit<SessionLimits, "maxSessions"> {
 }
 
 /** The state of the table at one moment, for a snapshot. */
-interface TableView {
+export interface TableView {
   readonly neededVersion: number;
   /** Default 0. */
   readonly format?: number;
@@ -61,7 +76,10 @@ interface TableView {
   readonly sessions: readonly Session[];
   readonly skippedFrom: LogIndex;
   readonly entriesWithoutEffect: readonly LogIndex[];
-  readonly schedules: readonly (readonly [name: string, progress: ScheduleProgress])[];
+  readonly schedules: CoordinationView["schedules"];
+  /** These two exist from format 2 on. */
+  readonly claims?: CoordinationView["claims"];
+  readonly keys?: KeysView;
 }
 
 /**
@@ -74,25 +92,30 @@ type CommandAdmission =
   | { readonly kind: "first" | "again"; readonly result: CachedResult }
   | { readonly kind: "noSession" | "acknowledged" | "beyondWindow" };
 
+/** A remote session has a smaller window, because a cluster has many more clients than members. */
+const MAX_REMOTE_RESULTS = 256;
+
 /**
  * The open sessions and their cached results (thesis §6.3). The table is part of the replicated state, so
  * only log entries may change it.
  */
 export class SessionTable {
   readonly skipped: SkippedEntries;
-  /** The progress of each schedule, by name. */
-  readonly schedules: Map<string, ScheduleProgress>;
+  readonly coordination: CoordinationTables;
+  readonly keys: KeyTable;
   /** The highest state machine version required by any command so far. */
   neededVersion: number;
   /**
    * The highest format of rxraft that any command has used. It also holds for a later command of a lower format, whose
-   * proposer had not heard of the agreement yet: the state may already contain what only the higher format allows.
+   * proposer had not heard of the agreement yet: the state may already contain what only the higher format allows. From
+   * format 2 on, only `expireIdle` ends idle sessions.
    */
   format: number;
   /** Replicated time, ms since 1970: the greatest `wallTime` in the log so far. */
   private time: number;
   /** Least recently used first: `touch` moves a session to the end. */
   private readonly sessions: Map<SessionId, Session>;
+  private readonly remoteSessions = new Tally(MAX_REMOTE_SESSIONS);
   /** The last of `sessions`, if `touch` has put it there. A session that is used again and again need not move. */
   private newest: Session | null = null;
   /** The number of `view` calls so far. */
@@ -114,7 +137,9 @@ export class SessionTable {
     this.neededVersion = from.neededVersion;
     this.format = from.format ?? 0;
     this.time = from.time;
-    this.schedules = new Map(from.schedules);
+    this.coordination = new CoordinationTables({ claims: from.claims ?? [], schedules: from.schedules });
+    this.keys = new KeyTable(from.keys);
+    for (const { remote } of from.sessions) if (remote !== null) this.remoteSessions.add(remote.user);
     this.sessions = new Map(from.sessions.map((session) => [session.id, session]));
     this.skipped = new SkippedEntries(from.skippedFrom, from.entriesWithoutEffect);
   }
@@ -123,7 +148,7 @@ export class SessionTable {
   advanceTime(wallTime: number, index: LogIndex): void {
     if (wallTime <= this.time) return;
     this.time = wallTime;
-    if (wallTime <= this.nextExpiryAt) return;
+    if (wallTime <= this.nextExpiryAt || this.format >= COORDINATION_FORMAT) return;
     this.nextExpiryAt = Infinity;
     for (const session of this.sessions.values()) {
       const expiresAt = session.lastActiveAt + session.sessionTimeoutMs;
@@ -132,30 +157,47 @@ export class SessionTable {
     }
   }
 
-  /** Opens a session for the entry at `index`. First evicts the least recently used sessions to make room. */
-  open(index: LogIndex, { sessionTimeoutMs, maxSessions, maxResultsPerSession }: SessionLimits): SessionId {
+  /** The sessions that a `Countdown` watches. */
+  *lapsing(): IterableIterator<Lapsing & { readonly id: SessionId }> {
+    if (this.format < COORDINATION_FORMAT) return;
+    for (const { id, activeIndex, sessionTimeoutMs } of this.sessions.values())
+      yield { id, index: activeIndex, ttlMs: sessionTimeoutMs };
+  }
+
+  /** Ends a session with the entry at `index`, unless it was used after the entry at `activeIndex`. */
+  expireIdle(id: SessionId, activeIndex: LogIndex, index: LogIndex): void {
+    const session = this.sessions.get(id);
+    if (session?.activeIndex === activeIndex) this.expire(session, index, "idle", session.sessionTimeoutMs);
+  }
+
+  /** Opens a member's session for the entry at `index`. First evicts the least recently used ones to make room. */
+  open(index: LogIndex, limits: SessionLimits): Session {
     for (const session of this.sessions.values()) {
-      if (this.sessions.size < maxSessions) break;
-      this.expire(session, index, "evicted");
+      if (this.sessions.size - this.remoteSessions.size < limits.maxSessions) break;
+      if (session.remote === null) this.expire(session, index, "evicted");
     }
-    this.nextExpiryAt = Math.min(this.nextExpiryAt, this.time + sessionTimeoutMs);
-    this.sessions.set(index, {
-      id: index,
-      sessionTimeoutMs,
-      maxResultsPerSession,
-      lastActiveAt: this.time,
-      ackedThrough: 0,
-      results: new Map(),
-      generation: this.generation,
-    });
-    this.newest = null;
-    this.notify({ type: "SessionOpened", session: index });
-    return index;
+    return this.add(index, limits, null);
+  }
+
+  /** Opens a client's session, or names the limit that it would exceed. A client must not end the session of another. */
+  openRemote(index: LogIndex, limits: SessionLimits, remote: RemoteOwner): Session | keyof Capacity {
+    const exceeded = this.remoteSessions.exceeded(remote.user);
+    if (exceeded !== null) return exceeded;
+    this.remoteSessions.add(remote.user);
+    const maxResultsPerSession = Math.min(limits.maxResultsPerSession, MAX_REMOTE_RESULTS);
+    return this.add(index, { ...limits, maxResultsPerSession }, remote);
   }
 
   /** Decides whether the command of the entry at `index` is new. Also keeps the session alive, like `keepAlive`. */
-  admit(id: SessionId, sequence: number, ackedThrough: number, index: LogIndex, term: Term): CommandAdmission {
-    const session = this.touch(id, ackedThrough);
+  admit(
+    id: SessionId,
+    sequence: number,
+    ackedThrough: number,
+    index: LogIndex,
+    term: Term,
+    secret?: string,
+  ): CommandAdmission {
+    const session = this.touch(id, ackedThrough, index, secret);
     if (session === null) return { kind: "noSession" };
     if (sequence <= session.ackedThrough) return { kind: "acknowledged" };
     const known = session.results.get(sequence);
@@ -166,14 +208,22 @@ export class SessionTable {
     return { kind: "first", result };
   }
 
+  /** Gives the command that `admit` has just found to be new another result, because it will not be applied. */
+  replaceResult(id: SessionId, sequence: number, result: CachedResult): void {
+    this.sessions.get(id)?.results.set(sequence, result);
+  }
+
   /** Keeps a session alive and deletes its acknowledged results. Returns false if the session does not exist. */
-  keepAlive(id: SessionId, ackedThrough: number): boolean {
-    return this.touch(id, ackedThrough) !== null;
+  keepAlive(id: SessionId, ackedThrough: number, index: LogIndex): boolean {
+    return this.touch(id, ackedThrough, index, undefined) !== null;
   }
 
   /** Closes a session, if it exists. */
-  close(id: SessionId, index: LogIndex): void {
-    if (this.sessions.delete(id)) this.notify({ type: "SessionClosed", session: id, index });
+  close(id: SessionId, index: LogIndex, secret?: string): void {
+    const session = this.sessions.get(id);
+    if (session === undefined || session.remote?.secret !== secret) return;
+    this.remove(session);
+    this.notify({ type: "SessionClosed", session: id, index });
   }
 
   /**
@@ -189,18 +239,40 @@ export class SessionTable {
       sessions: [...this.sessions.values()],
       skippedFrom: this.skipped.knownFrom,
       entriesWithoutEffect: this.skipped.toArray(),
-      schedules: [...this.schedules],
+      ...this.coordination.view(),
+      keys: this.keys.view(),
     };
   }
 
-  private touch(id: SessionId, ackedThrough: number): Session | null {
+  private add(index: LogIndex, limits: SessionLimits, remote: RemoteOwner | null): Session {
+    const { sessionTimeoutMs, maxResultsPerSession } = limits;
+    const session: Session = {
+      id: index,
+      sessionTimeoutMs,
+      maxResultsPerSession,
+      lastActiveAt: this.time,
+      activeIndex: this.format >= COORDINATION_FORMAT ? index : 0,
+      remote,
+      ackedThrough: 0,
+      results: new Map(),
+      generation: this.generation,
+    };
+    this.nextExpiryAt = Math.min(this.nextExpiryAt, this.time + sessionTimeoutMs);
+    this.sessions.set(index, session);
+    this.newest = null;
+    this.notify({ type: "SessionOpened", session: index });
+    return session;
+  }
+
+  private touch(id: SessionId, ackedThrough: number, index: LogIndex, secret: string | undefined): Session | null {
     const found = this.sessions.get(id);
-    if (found === undefined) return null;
+    if (found === undefined || found.remote?.secret !== secret) return null;
     const session =
       found.generation === this.generation
         ? found
         : { ...found, results: new Map(found.results), generation: this.generation };
     session.lastActiveAt = this.time;
+    if (this.format >= COORDINATION_FORMAT) session.activeIndex = index;
     if (ackedThrough > session.ackedThrough) acknowledge(session, ackedThrough);
     if (session !== this.newest) {
       this.sessions.delete(id);
@@ -210,15 +282,19 @@ export class SessionTable {
     return session;
   }
 
-  private expire(session: Session, index: LogIndex, reason: "idle" | "evicted"): void {
-    this.sessions.delete(session.id);
-    this.notify({
-      type: "SessionExpired",
-      session: session.id,
-      index,
-      reason,
-      idleMs: this.time - session.lastActiveAt,
-    });
+  private expire(
+    session: Session,
+    index: LogIndex,
+    reason: "idle" | "evicted",
+    idleMs = this.time - session.lastActiveAt,
+  ): void {
+    this.remove(session);
+    this.notify({ type: "SessionExpired", session: session.id, index, reason, idleMs });
+  }
+
+  private remove({ id, remote }: Session): void {
+    this.sessions.delete(id);
+    if (remote !== null) this.remoteSessions.remove(remote.user);
   }
 }
 
@@ -276,194 +352,5 @@ class SkippedEntries {
 
   toArray(): readonly LogIndex[] {
     return [...this.indexes];
-  }
-}
-
-/*
- * A session table as bytes, big-endian. All f64 values except the times are whole numbers below 2^53. A row marked
- * "× n" is repeated n times. Each session is followed by its own results. Sessions and schedules are sorted with the
- * least recently used first.
- *
- *   header   'RXSE' u32  version u32  neededVersion f64  time f64  skippedFrom f64  skipped u32  sessions u32
- *   skipped  index f64                                                      × skipped
- *   session  id f64  sessionTimeoutMs f64  maxResultsPerSession f64
- *            lastActiveAt f64  ackedThrough f64  results u32                × sessions
- *   result   sequence f64  index f64  term f64  length u32  bytes           × results
- *
- * Version 3 adds the schedules. A table without schedules is written as version 2, which older builds can read:
- *
- *   count    schedules u32
- *   schedule slot f64  attempt f64  term f64  length u32  name in UTF-8     × schedules
- *
- * Version 4 has the layout of version 3, and says that a command has used format 1 of rxraft.
- *
- * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The table has no checksum,
- * because the storage adds one. Two nodes in the same state write the same bytes.
- */
-const MAGIC = 0x52585345;
-const VERSION = 4;
-const VERSION_OF_FORMAT_0 = 3;
-const VERSION_WITHOUT_SCHEDULES = 2;
-const HEADER_BYTES = 40;
-const SESSION_BYTES = 44;
-const RESULT_BYTES = 28;
-const SCHEDULE_BYTES = 28;
-const NO_RESULT = 0xffffffff;
-const CHUNK_BYTES = 64 * 1024;
-
-/**
- * Encodes a `TableView` in chunks of at most 64 KiB. If a result does not fit into such a chunk, it gets a larger chunk
- * of its own.
- */
-export function* encodeTable({
-  neededVersion,
-  format = 0,
-  time,
-  sessions,
-  skippedFrom,
-  entriesWithoutEffect: skipped,
-  schedules,
-}: TableView): IterableIterator<Uint8Array> {
-  const chunk = new Chunk();
-  const version = format > 0 ? VERSION : schedules.length > 0 ? VERSION_OF_FORMAT_0 : VERSION_WITHOUT_SCHEDULES;
-  chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
-  for (const index of skipped) {
-    if (!chunk.hasRoomFor(8)) yield chunk.take();
-    chunk.f64(index);
-  }
-  for (const { id, sessionTimeoutMs, maxResultsPerSession, lastActiveAt, ackedThrough, results } of sessions) {
-    if (!chunk.hasRoomFor(SESSION_BYTES)) yield chunk.take();
-    chunk.f64(id).f64(sessionTimeoutMs).f64(maxResultsPerSession);
-    chunk.f64(lastActiveAt).f64(ackedThrough).u32(results.size);
-    for (const [sequence, { index, term, bytes }] of results) {
-      const isLarge = bytes !== null && bytes.length > CHUNK_BYTES - RESULT_BYTES;
-      if (!chunk.hasRoomFor(RESULT_BYTES + (isLarge ? 0 : (bytes?.length ?? 0)))) yield chunk.take();
-      chunk
-        .f64(sequence)
-        .f64(index)
-        .f64(term)
-        .u32(bytes?.length ?? NO_RESULT);
-      if (isLarge) {
-        yield chunk.take();
-        yield bytes;
-      } else if (bytes !== null) {
-        chunk.bytes(bytes);
-      }
-    }
-  }
-  yield chunk.take();
-  if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
-}
-
-function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<Uint8Array> {
-  const chunk = new Chunk().u32(schedules.length);
-  for (const [name, { slot, attempt, term }] of schedules) {
-    const bytes = new TextEncoder().encode(name);
-    if (!chunk.hasRoomFor(SCHEDULE_BYTES + bytes.length)) yield chunk.take();
-    chunk.f64(slot).f64(attempt).f64(term).u32(bytes.length).bytes(bytes);
-  }
-  yield chunk.take();
-}
-
-/**
- * Reads the bytes that `encodeTable` has written. The bytes after the table stay in `reader`.
- * @throws {Error} if the bytes are not a table of a known version.
- */
-export async function decodeTable(reader: ByteReader): Promise<TableView> {
-  await reader.need(8);
-  if (reader.u32() !== MAGIC)
-    throw new EncodingError("the snapshot has no session table: it was taken by a state machine without sessions");
-  const version = reader.u32();
-  if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the session table of the snapshot");
-  if (version < VERSION_WITHOUT_SCHEDULES)
-    throw new EncodingError(
-      `the session table of the snapshot has format version ${version}; this build reads version ${VERSION_WITHOUT_SCHEDULES} to ${VERSION}`,
-    );
-  await reader.need(HEADER_BYTES - 8);
-  const neededVersion = reader.count();
-  const time = reader.f64();
-  const skippedFrom = reader.count();
-  const skippedCount = reader.u32();
-  const sessionCount = reader.u32();
-  const skipped: number[] = [];
-  for (let i = 0; i < skippedCount; i += 1) {
-    await reader.need(8);
-    skipped.push(reader.count());
-  }
-  const sessions: Session[] = [];
-  for (let i = 0; i < sessionCount; i += 1) sessions.push(await decodeSession(reader));
-  const schedules = version > VERSION_WITHOUT_SCHEDULES ? await decodeSchedules(reader) : [];
-  const format = version === VERSION ? 1 : 0;
-  return { neededVersion, format, time, sessions, skippedFrom, entriesWithoutEffect: skipped, schedules };
-}
-
-async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {
-  const schedules: [string, ScheduleProgress][] = [];
-  await reader.need(4);
-  for (let left = reader.u32(); left > 0; left -= 1) {
-    await reader.need(SCHEDULE_BYTES);
-    const progress = { slot: reader.count(), attempt: reader.count(), term: reader.count() };
-    const length = reader.u32();
-    await reader.need(length);
-    schedules.push([new TextDecoder().decode(reader.bytes(length)), progress]);
-  }
-  return schedules;
-}
-
-async function decodeSession(reader: ByteReader): Promise<Session> {
-  await reader.need(SESSION_BYTES);
-  const id = reader.count();
-  const sessionTimeoutMs = reader.count();
-  const maxResultsPerSession = reader.count();
-  const lastActiveAt = reader.f64();
-  const ackedThrough = reader.count();
-  const resultCount = reader.u32();
-  const results = new Map<number, CachedResult>();
-  for (let i = 0; i < resultCount; i += 1) {
-    await reader.need(RESULT_BYTES);
-    const sequence = reader.count();
-    const index = reader.count();
-    const term = reader.count();
-    const length = reader.u32();
-    if (length !== NO_RESULT) await reader.need(length);
-    results.set(sequence, { index, term, bytes: length === NO_RESULT ? null : reader.bytes(length) });
-  }
-  return { id, sessionTimeoutMs, maxResultsPerSession, lastActiveAt, ackedThrough, results, generation: 0 };
-}
-
-/** A chunk that is being filled. */
-class Chunk {
-  private buffer = new Uint8Array(CHUNK_BYTES);
-  private view = new DataView(this.buffer.buffer);
-  private at = 0;
-
-  hasRoomFor(length: number): boolean {
-    return this.at + length <= CHUNK_BYTES;
-  }
-
-  u32(value: number): this {
-    this.view.setUint32(this.at, value);
-    this.at += 4;
-    return this;
-  }
-
-  f64(value: number): this {
-    this.view.setFloat64(this.at, value);
-    this.at += 8;
-    return this;
-  }
-
-  bytes(bytes: Uint8Array): void {
-    this.buffer.set(bytes, this.at);
-    this.at += bytes.length;
-  }
-
-  /** Returns the bytes so far and begins a new chunk. */
-  take(): Uint8Array {
-    const full = this.buffer.subarray(0, this.at);
-    this.buffer = new Uint8Array(CHUNK_BYTES);
-    this.view = new DataView(this.buffer.buffer);
-    this.at = 0;
-    return full;
   }
 }

@@ -1,15 +1,18 @@
-import type { Applied, CallOptions } from "../../base/call.js";
+import type { Applied } from "../../base/call.js";
 import { SessionExpiredError, TimeoutError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock, Codec } from "../../base/ports.js";
 import { encodeCommand } from "../../codec/index.js";
+import { type Desk, requireDesk } from "../../coordination/desk.js";
 import type { NodeLimits } from "../../engine/options.js";
 import { type EncodedProposals, internalsOf, type ProposalListener } from "../../events/internals.js";
+import { DISPATCH_OPTIONS, type DispatchOptions } from "../interface.js";
 import { PendingBytes } from "../pending-bytes.js";
 import { Retrier } from "../retry.js";
 import { type ClientSession, open, SESSION_OPTIONS, type SessionNode, type SessionSettings } from "./client-session.js";
 import { checkCommand, COMMAND_HEAD_BYTES, writeHead } from "./session-codec.js";
 import type { SessionCommand, SessionResult } from "./session-command.js";
+import { conditionsOf, hashed, type Terms } from "./terms.js";
 import { WaitingLine } from "./waiting-line.js";
 
 interface StoreSessionParts<A, R, T> extends Pick<
@@ -64,15 +67,20 @@ export class StoreSession<A, R, T> {
    * Replicates an action as it is now. It takes effect exactly once.
    * @throws the errors of `ClientSession.propose`, except SessionExpiredError.
    */
-  dispatch(action: A, options: CallOptions): Promise<T> {
+  dispatch(action: A, options: DispatchOptions): Promise<T> {
     return new Promise((resolve, reject) => {
       const { actionCodec, clock, requestTimeoutMs } = this.parts;
       const payload = encodeCommand(actionCodec, action, this.direct?.maxCommandBytes ?? Infinity, COMMAND_HEAD_BYTES);
       const copy = this.actionIn(payload);
       const now = clock.now();
-      const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now });
+      const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now }, DISPATCH_OPTIONS);
+      const conditions = conditionsOf(options);
+      const terms = conditions && hashed(conditions, payload.subarray(COMMAND_HEAD_BYTES));
+      const desk = terms && requireDesk(this.node.metrics);
       this.pendingBytes.add(payload.length - COMMAND_HEAD_BYTES);
-      this.begin({ payload, copy, limits, isHandedOver: false, resolve, reject }, now);
+      const call = { payload, copy, terms, limits, isHandedOver: false, resolve, reject };
+      if (desk === undefined) this.begin(call, now);
+      else this.beginWhenReady(call, desk);
     });
   }
 
@@ -82,6 +90,18 @@ export class StoreSession<A, R, T> {
     const limits = limitsOf("close", {}, timeoutMs, clock);
     const session = this.opener === null ? this.current : await this.waiting.wait(limits);
     await session?.close({ timeoutMs: Math.max(1, limits.deadline - clock.now()) });
+  }
+
+  /** Terms need a format that the cluster may not have agreed on yet. */
+  private beginWhenReady(call: Dispatch<A, T>, desk: Desk): void {
+    const fail = (error: unknown): void => this.fail(call, error);
+    try {
+      const agreeing = desk.whenReady(call.limits);
+      if (agreeing === null) this.begin(call);
+      else agreeing.then(() => this.begin(call), fail);
+    } catch (error) {
+      fail(error);
+    }
   }
 
   private begin(call: Dispatch<A, T>, now?: number): void {
@@ -119,10 +139,10 @@ export class StoreSession<A, R, T> {
   ): void {
     const { direct } = this;
     const { deadline, signal } = call.limits;
-    if (direct?.isAllowed() !== true || call.isHandedOver || deadline <= now)
+    if (direct?.isAllowed() !== true || call.isHandedOver || deadline <= now || call.terms !== undefined)
       return this.follow(
         call,
-        session.deliver(sequence, () => this.actionOf(call), call.limits),
+        session.deliver(sequence, () => this.actionOf(call), call.limits, undefined, call.terms),
       );
     const attempt = new DirectAttempt(call, session, sequence, now, this.onEnded);
     try {
@@ -223,6 +243,7 @@ interface Dispatch<A, T> {
   readonly payload: Uint8Array;
   /** The decoded action. */
   readonly copy: A;
+  readonly terms: Terms | undefined;
   readonly limits: Limits;
   /** True once the node has got `payload` and `copy`. The log may then keep the one, and the reducer change the other. */
   isHandedOver: boolean;

@@ -12,7 +12,7 @@ import {
   StorageFullError,
 } from "../../../lib/index.js";
 import { Slots } from "../../../lib/store/jobs/slots.js";
-import { applyToSchedules, MAX_SCHEDULES } from "../../../lib/store/sessions/schedule-table.js";
+import { applyToSchedules, MAX_SCHEDULES } from "../../../lib/coordination/schedule-table.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
 import { SessionCluster, type SessionRun } from "../../support/session-cluster.js";
 

@@ -1,0 +1,30 @@
+import type { CallSignal } from "../base/ports.js";
+import type { LogIndex } from "../core/entry.js";
+import type { ClaimId, ClaimRequest, ClaimState } from "./claim.js";
+import type { ScheduleProgress } from "./schedule-table.js";
+import type { ScheduleRequest } from "./tables.js";
+
+/** The limits of one attempt at a call. */
+export interface Attempt {
+  readonly timeoutMs: number;
+  readonly signal: CallSignal | undefined;
+}
+
+/** Asks for news of a queued claim. It writes nothing to the log, and renews nothing. */
+export interface WaitRequest extends ClaimId {
+  /** The `index` with which the claim was confirmed as queued. A member that lags may know an older claim of this id. */
+  readonly index: LogIndex;
+  readonly waitMs: number;
+}
+
+/**
+ * The cluster as a caller of locks and schedules sees it: the `Desk` of its own node, or the links of a client. Each
+ * call is one attempt, and is safe to repeat.
+ */
+export interface Coordinator {
+  claim(request: ClaimRequest, attempt: Attempt): Promise<ClaimState>;
+  /** Resolves with the token once the claim holds the lock. Resolves with null after `waitMs` at the latest. */
+  wait(request: WaitRequest, attempt: Attempt): Promise<number | null>;
+  release(claim: ClaimId, attempt: Attempt): Promise<void>;
+  schedule(request: ScheduleRequest, attempt: Attempt): Promise<ScheduleProgress>;
+}

@@ -1,0 +1,93 @@
+import { RaftError } from "../base/errors.js";
+import type { Clock } from "../base/ports.js";
+import type { LogIndex } from "../core/entry.js";
+import type { RaftMetrics } from "../events/metrics.js";
+
+/** Something in the replicated state that ends unless it is renewed: a claim, a session, or a minute. */
+export interface Lapsing {
+  /** The entry that has renewed it last. */
+  readonly index: LogIndex;
+  readonly ttlMs: number;
+}
+
+export interface CountdownRule<T extends Lapsing> {
+  /** The longest time between two looks at the items. An item ends up to twice this long after its TTL. */
+  readonly maxTickMs: number;
+  items(): Iterable<T>;
+  /** Proposes "end these items, unless they were renewed after their `index`". May leave some for a later call. */
+  expire(due: readonly T[]): Promise<unknown>;
+}
+
+/** If a tick comes later than this, the process was paused. Renewals may have waited meanwhile, so the rest is skipped. */
+const MAX_LATE_MS = 200;
+
+/**
+ * Ends items after their TTL, without a wall clock. Every member has a stopwatch, which runs only while the cluster can
+ * take renewals. It notes the reading when it first sees a renewal. Once the TTL has passed since then, the leader
+ * proposes the expiry. So an outage does not count, a new leader continues the count, and the expiry of a deposed
+ * leader is void. A restarted member counts afresh: a TTL is a minimum.
+ */
+export class Countdown<T extends Lapsing> {
+  private reading = 0;
+  /** For the `index` of each item, the reading at the first tick that has seen it. */
+  private seenAt = new Map<LogIndex, number>();
+  /** Null while there are no items. */
+  private cancelTick: (() => void) | null = null;
+  private isExpiring = false;
+  private isStopped = false;
+
+  constructor(
+    private readonly rule: CountdownRule<T>,
+    private readonly metrics: () => RaftMetrics,
+    private readonly clock: Clock,
+  ) {}
+
+  /** Call it when an item may have been added. */
+  wake(): void {
+    if (this.cancelTick === null && !this.isStopped) this.tickIn(0, false);
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    this.cancelTick?.();
+  }
+
+  private tickIn(delayMs: number, wasRunning: boolean): void {
+    const from = this.clock.now();
+    this.cancelTick = this.clock.schedule(delayMs, () => {
+      const { runningState, leaderId, isStorageFull, role } = this.metrics();
+      const isRunning = runningState === "running" && leaderId !== null && !isStorageFull;
+      if (wasRunning && isRunning) this.reading += Math.min(this.clock.now() - from, delayMs + MAX_LATE_MS);
+      const { due, shortestMs } = this.look();
+      this.cancelTick = null;
+      if (shortestMs < Infinity) this.tickIn(Math.max(10, Math.min(this.rule.maxTickMs, shortestMs / 10)), isRunning);
+      if (isRunning && role === "leader" && due.length > 0 && !this.isExpiring) void this.expire(due);
+    });
+  }
+
+  private look(): { due: T[]; shortestMs: number } {
+    const due: T[] = [];
+    const seenAt = new Map<LogIndex, number>();
+    let shortestMs = Infinity;
+    for (const item of this.rule.items()) {
+      const since = this.seenAt.get(item.index) ?? this.reading;
+      seenAt.set(item.index, since);
+      shortestMs = Math.min(shortestMs, item.ttlMs);
+      if (this.reading - since >= item.ttlMs) due.push(item);
+    }
+    this.seenAt = seenAt;
+    return { due, shortestMs };
+  }
+
+  private async expire(due: readonly T[]): Promise<void> {
+    this.isExpiring = true;
+    try {
+      await this.rule.expire(due);
+    } catch (error) {
+      // The items stay due, so this leader or the next one tries again. The node's events tell what is wrong.
+      if (!(error instanceof RaftError)) throw error;
+    } finally {
+      this.isExpiring = false;
+    }
+  }
+}

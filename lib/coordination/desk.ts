@@ -1,0 +1,212 @@
+import { type Observable, Subscription } from "rxjs";
+import { type Applied, type CallOptions, listen } from "../base/call.js";
+import { ConfigError, OverloadedError, StoppedError } from "../base/errors.js";
+import { type Limits, limitsOf, within } from "../base/limits.js";
+import { type Clock, systemClock } from "../base/ports.js";
+import { diagnoseMetrics } from "../events/diagnosis.js";
+import { internalsOf } from "../events/internals.js";
+import type { LiveValue, ObservableValue, RaftMetrics } from "../events/metrics.js";
+import { type ClaimState, MAX_CLAIMS } from "./claim.js";
+import type { Attempt, Coordinator, WaitRequest } from "./coordinator.js";
+import { Countdown, type CountdownRule, type Lapsing } from "./countdown.js";
+import { COORDINATION_FORMAT } from "./fields.js";
+import { LockEntries } from "./lock-entries.js";
+import type { Claim, Claimant, LockStep } from "./lock-table.js";
+import { MAX_SCHEDULES, type ScheduleProgress } from "./schedule-table.js";
+import type { CoordinationCommand, CoordinationResult, CoordinationTables, ScheduleRequest } from "./tables.js";
+
+/** A node whose state machine applies `CoordinationCommand`s. */
+export interface DeskNode {
+  readonly metrics: LiveValue<RaftMetrics>;
+  propose(command: never, options?: CallOptions): Promise<Applied<unknown>>;
+}
+
+/** A state machine that has locks and schedules. */
+export interface CoordinatedMachine {
+  /** A restore may replace the object. */
+  readonly coordination: CoordinationTables;
+  /** Emits after a batch that has changed the locks, and after a restore. */
+  readonly locksChanged: Observable<void>;
+}
+
+/** A client of this member, as the dashboard lists it. */
+export interface ConnectedClient extends Claimant {
+  /** True if the client follows the state. */
+  readonly hasStream: boolean;
+}
+
+const DESK = Symbol.for("rxraft.desk");
+const TICK_MS = 100;
+/** The time limit of an entry. Each of its callers has a limit of its own, too. */
+const ENTRY_MS = 5_000;
+const MAX_WAITS = 2 * MAX_CLAIMS.all;
+
+/** Returns the desk of the node that has these metrics; undefined if its state machine has no locks. */
+export function deskOf(metrics: Observable<unknown>): Desk | undefined {
+  return (metrics as { readonly [DESK]?: Desk })[DESK];
+}
+
+/** @throws {ConfigError} if the node has no desk. */
+export function requireDesk(metrics: ObservableValue<RaftMetrics>): Desk {
+  const desk = deskOf(metrics);
+  if (desk !== undefined) return desk;
+  const allowed = "a node whose state machine was created with withSessions; a wrapper must pass on its `notices`";
+  throw new ConfigError([{ option: "node", value: metrics.value.nodeId, allowed }]);
+}
+
+/**
+ * Serves the locks and schedules on one member, for its own callers and for its clients. It proposes their requests,
+ * tells waiting claims of their turn, and ends what has lapsed. It lives as long as its node.
+ */
+export class Desk {
+  readonly clock: Clock;
+  /** Closes when the node ends. */
+  readonly lifetime = new Subscription();
+  /** For each schedule that runs on this member: returns its first slot after a time. */
+  readonly plans = new Map<string, (after: number) => number>();
+  /** Each of them lists the clients of one handler. */
+  readonly clientLists = new Set<() => Iterable<ConnectedClient>>();
+  private readonly entries: LockEntries;
+  /** The callers of `wait`, by the name of the lock and the id of the claim. */
+  private readonly waits = new Map<string, Map<string, () => void>>();
+  private waitCount = 0;
+
+  constructor(
+    readonly node: DeskNode,
+    private readonly machine: CoordinatedMachine,
+  ) {
+    const internals = internalsOf(node.metrics);
+    Object.defineProperty(node.metrics, DESK, { value: this });
+    this.clock = internals?.clock ?? systemClock;
+    const maxCommandBytes = internals?.encoded?.maxCommandBytes ?? Infinity;
+    this.entries = new LockEntries((steps) => this.proposeSteps(steps), this.clock, maxCommandBytes);
+    const end = (): void => this.lifetime.unsubscribe();
+    internals?.ended?.subscribe({ error: end, complete: end });
+    this.lifetime.add(machine.locksChanged.subscribe(() => this.tellHolders()));
+    this.lifetime.add(() => this.endWaits());
+    this.countDown<Claim>(machine.locksChanged, {
+      maxTickMs: TICK_MS,
+      items: () => this.tables.locks.claims(),
+      expire: (due) =>
+        Promise.all(due.map(({ name, id, index }) => this.entries.add({ type: "expire", name, id, index }, true))),
+    });
+  }
+
+  /** The tables as this member has applied them. */
+  get tables(): CoordinationTables {
+    return this.machine.coordination;
+  }
+
+  /** Ends the items of `rule` after their TTL. @param changes emits when an item may have been added. */
+  countDown<T extends Lapsing>(changes: Observable<unknown>, rule: CountdownRule<T>): void {
+    const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock);
+    this.lifetime.add(changes.subscribe(() => countdown.wake()));
+    this.lifetime.add(() => countdown.stop());
+  }
+
+  /** The calls of one claimant. Their requests must be valid. */
+  coordinatorOf({ user, owner }: Claimant): Coordinator {
+    return {
+      claim: ({ name, id, ttlMs, token, isTry }, attempt) => {
+        const kind = token !== undefined ? { token } : isTry === true ? { isTry } : {};
+        const isNew = this.tables.locks.find({ name, id }) === undefined;
+        return this.take(
+          { type: "claim", name, id, user, owner, ttlMs, ...kind },
+          isNew && token === undefined,
+          attempt,
+        );
+      },
+      wait: (request, attempt) => this.wait(request, user, attempt),
+      release: async ({ name, id }, attempt) =>
+        void (await this.take({ type: "release", name, id, user }, true, attempt)),
+      schedule: (request, attempt) => this.schedule(request, attempt),
+    };
+  }
+
+  /** Waits until every member can apply the commands of locks, keys and clients. Returns null if they can already. */
+  whenReady(limits: Limits): Promise<unknown> | null {
+    return internalsOf(this.node.metrics)?.whenFormat?.(COORDINATION_FORMAT, limits) ?? null;
+  }
+
+  /** Proposes a command of `COORDINATION_FORMAT`, once the cluster has agreed on that format. */
+  async propose<R>(command: object, limits: Limits): Promise<Applied<R>> {
+    const agreeing = this.whenReady(limits);
+    if (agreeing !== null) await agreeing;
+    const { deadline, signal } = limits;
+    const options = { timeoutMs: Math.max(1, Math.round(deadline - this.clock.now())), traceparent: null };
+    return this.node.propose(command as never, signal ? { ...options, signal } : options) as Promise<Applied<R>>;
+  }
+
+  limitsOf(operation: Limits["operation"], { timeoutMs, signal }: Attempt): Limits {
+    return limitsOf(operation, signal === undefined ? {} : { signal }, timeoutMs, this.clock);
+  }
+
+  private async take(step: LockStep, isUrgent: boolean, attempt: Attempt): Promise<ClaimState> {
+    const limits = this.limitsOf(step.type === "release" ? "release" : "lock", attempt);
+    const agreeing = this.whenReady(limits);
+    if (agreeing !== null) await agreeing;
+    if (this.lifetime.closed) throw new StoppedError(this.node.metrics.value.runningState);
+    return within(this.entries.add(step, isUrgent), limits, this.clock, () => diagnoseMetrics(this.node.metrics.value));
+  }
+
+  private async proposeSteps(steps: readonly LockStep[]): Promise<readonly ClaimState[]> {
+    const limits = limitsOf("lock", {}, ENTRY_MS, this.clock);
+    const result = await this.apply({ type: "locks", format: COORDINATION_FORMAT, steps }, limits);
+    return result.states;
+  }
+
+  private async schedule({ step, claim, next }: ScheduleRequest, attempt: Attempt): Promise<ScheduleProgress> {
+    // Copy field by field, so that nothing else from a client enters the log.
+    const { type, name, slot, attempt: tries, term } = step as typeof step & Partial<ScheduleProgress>;
+    const numbers = type === "startSlot" ? { attempt: tries, term } : type === "takeSlot" ? { term } : {};
+    const known = { step: { type, name, slot, ...numbers }, ...(claim && { claim }), ...(next && { next }) };
+    const command = { type: "slots", format: COORDINATION_FORMAT, ...(known as ScheduleRequest) } as const;
+    const { progress } = await this.apply(command, this.limitsOf("schedule", attempt));
+    if (progress !== null) return progress;
+    throw new OverloadedError("schedules", MAX_SCHEDULES, "give the schedule a name that the cluster has already");
+  }
+
+  private async apply<C extends CoordinationCommand>(
+    command: C,
+    limits: Limits,
+  ): Promise<Extract<CoordinationResult, { type: C["type"] }>> {
+    const { value } = await this.propose<CoordinationResult | undefined>(command, limits);
+    if (value?.type === command.type) return value as Extract<CoordinationResult, { type: C["type"] }>;
+    const allowed = "a state machine that passes the commands and results of withSessions on unchanged";
+    throw new ConfigError([{ option: "stateMachine", value: this.machine, allowed }]);
+  }
+
+  private wait({ name, id, index, waitMs }: WaitRequest, user: string, { signal }: Attempt): Promise<number | null> {
+    const token = (): number | null => {
+      const claim = this.tables.locks.find({ name, id });
+      return claim?.user === user && claim.index >= index ? claim.token : null;
+    };
+    this.waits.get(name)?.get(id)?.(); // an earlier wait has lost its caller
+    if (token() !== null || waitMs <= 0 || signal?.aborted === true) return Promise.resolve(token());
+    if (this.lifetime.closed) return Promise.reject(new StoppedError(this.node.metrics.value.runningState));
+    if (this.waitCount >= MAX_WAITS) return Promise.reject(new OverloadedError("waits", MAX_WAITS, "retry later"));
+    return new Promise((resolve) => {
+      const waits = this.waits.get(name) ?? new Map<string, () => void>();
+      const answer = (): void => {
+        cancelTimer();
+        stopListening();
+        waits.delete(id);
+        this.waitCount -= 1;
+        if (waits.size === 0) this.waits.delete(name);
+        resolve(token());
+      };
+      const cancelTimer = this.clock.schedule(waitMs, answer);
+      const stopListening = listen(signal, answer);
+      this.waits.set(name, waits.set(id, answer));
+      this.waitCount += 1;
+    });
+  }
+
+  private tellHolders(): void {
+    for (const [name, waits] of this.waits) waits.get(this.tables.locks.holderOf(name)?.id ?? "")?.();
+  }
+
+  private endWaits(): void {
+    for (const waits of this.waits.values()) for (const answer of waits.values()) answer();
+  }
+}

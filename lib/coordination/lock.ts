@@ -1,0 +1,162 @@
+import { LockLostError } from "../base/errors.js";
+import type { CallSignal, Clock } from "../base/ports.js";
+import type { LockProof } from "./claim.js";
+import type { Coordinator } from "./coordinator.js";
+import { diagnosisOf, pause, persist, type Surroundings } from "./persist.js";
+
+/** A lock that this process has taken. It is renewed until it is released or lost. A lost lock never returns. */
+export interface Lock extends AsyncDisposable {
+  readonly name: string;
+  /**
+   * A number that grows with each new holder of the lock. A pause can follow any check of `held`, and a request can
+   * arrive late. So send the token with every write to an external system, which must refuse a smaller token than it has
+   * seen. The token needs a 64-bit column.
+   */
+  readonly fencingToken: number;
+  /**
+   * Aborts with a `LockLostError` when the lock ends. Unless this process is paused, that happens before anybody else
+   * can get the lock. If the cluster can't be reached, a fifth of the TTL is left to stop.
+   */
+  readonly signal: AbortSignal;
+  /**
+   * True while nobody else can hold the lock, if the machines' clocks run at rates that differ by less than 10 %. Unlike
+   * the signal, it is right even directly after a pause.
+   */
+  readonly held: boolean;
+  /**
+   * Aborts the signal, and passes the lock on. Never rejects: if the cluster can't be reached, the lock passes on after
+   * its TTL. `await using` calls this method.
+   */
+  release(): Promise<void>;
+}
+
+export interface LockOptions {
+  /**
+   * If the cluster hears nothing from this process for so many ms, it passes the lock on. From 1 000 to 3 600 000. Choose
+   * at least four times the length of an election, or an election may cost the lock. Default 10 000.
+   */
+  readonly ttlMs?: number;
+  /** Ends the wait. It has no effect once the call has resolved. */
+  readonly signal?: CallSignal;
+  /** The time limit of the wait. By default, the cluster has `requestTimeoutMs` to answer, and the queue an hour. */
+  readonly timeoutMs?: number;
+}
+
+/** The holder gives up at this share of the TTL, while the cluster waits for all of it. */
+export const TRUSTED_SHARE = 0.8;
+
+/** A claim is renewed after this share of its TTL. So a holder has nearly half the TTL to find a member that answers. */
+export const RENEWAL_SHARE = 1 / 3;
+
+/** A reading of both clocks. The monotonic clock may stand still while the machine sleeps. */
+export interface Moment {
+  readonly at: number;
+  readonly wallTime: number;
+}
+
+export function momentOf(clock: Clock): Moment {
+  return { at: clock.now(), wallTime: clock.wallTime() };
+}
+
+export function msSince({ at, wallTime }: Moment, clock: Clock): number {
+  return Math.max(clock.now() - at, clock.wallTime() - wallTime);
+}
+
+/** The time limit of a first attempt. Two members may be silent before a lock is lost. */
+export function attemptMsOf(ttlMs: number): number {
+  return Math.min(2_000, Math.max(200, ttlMs / 8));
+}
+
+interface HeldLockParts extends Surroundings {
+  readonly coordinator: Coordinator;
+  readonly proof: LockProof;
+  readonly ttlMs: number;
+  /** Tells the cluster that the claim has ended. Never rejects. */
+  readonly withdraw: () => Promise<void>;
+}
+
+/**
+ * Renews a claim that holds its lock. The holder counts from the moment at which it has *sent* the last confirmed
+ * request. The cluster counts from the moment at which it has *applied* that request, which is later.
+ */
+export class HeldLock implements Lock {
+  readonly name: string;
+  readonly fencingToken: number;
+  readonly signal: AbortSignal;
+  readonly #parts: HeldLockParts;
+  readonly #end = new AbortController();
+  #sent: Moment;
+  #cancelDeadline: () => void = () => undefined;
+  #lastError: unknown;
+  #releasing: Promise<void> | null = null;
+
+  constructor(parts: HeldLockParts, sent: Moment) {
+    this.name = parts.proof.name;
+    this.fencingToken = parts.proof.token;
+    this.signal = this.#end.signal;
+    this.#parts = parts;
+    this.#sent = sent;
+    void this.#keep();
+  }
+
+  get held(): boolean {
+    if (msSince(this.#sent, this.#parts.clock) >= TRUSTED_SHARE * this.#parts.ttlMs) this.#giveUp();
+    return !this.signal.aborted;
+  }
+
+  /** A method, so that the id of the claim appears in no log of this object. */
+  proof(): LockProof {
+    return this.#parts.proof;
+  }
+
+  release(): Promise<void> {
+    this.abort("it was released");
+    return (this.#releasing ??= this.#parts.withdraw());
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
+
+  /** Ends the renewals. The lock is not passed on before its TTL, because its work may still be stopping. */
+  abort(reason: string, cause?: unknown): void {
+    if (this.signal.aborted) return;
+    this.#cancelDeadline();
+    this.#end.abort(new LockLostError(this.name, reason, cause === undefined ? {} : { cause }));
+  }
+
+  async #keep(): Promise<void> {
+    const { clock, ttlMs } = this.#parts;
+    while (this.held) {
+      const ageMs = msSince(this.#sent, clock);
+      this.#cancelDeadline();
+      this.#cancelDeadline = clock.schedule(TRUSTED_SHARE * ttlMs - ageMs, () => this.#giveUp());
+      await pause(RENEWAL_SHARE * ttlMs - ageMs, clock, this.signal);
+      await this.#renew().catch((error: unknown) => this.abort("its renewal has failed", error));
+    }
+  }
+
+  /** Goes on after every error, until the deadline aborts the signal. */
+  #renew(): Promise<void> {
+    const { coordinator, proof, ttlMs, clock } = this.#parts;
+    const isTemporary = (error: unknown): boolean => ((this.#lastError = error), true);
+    return persist(
+      async (attempt) => {
+        if (!this.held) return;
+        const sent = momentOf(clock);
+        const state = await coordinator.claim({ ...proof, ttlMs }, attempt);
+        this.#lastError = undefined;
+        if (state.type !== "held") this.abort("the cluster has ended its claim");
+        else if (this.held) this.#sent = sent;
+      },
+      { operation: "lock", deadline: Infinity, timeoutMs: Infinity, signal: this.signal },
+      this.#parts,
+      { attemptMs: attemptMsOf(ttlMs), isTemporary },
+    );
+  }
+
+  #giveUp(): void {
+    const why = diagnosisOf(this.#lastError) ?? "this process was blocked or paused, or the cluster did not answer";
+    this.abort(`no renewal was confirmed for ${TRUSTED_SHARE * this.#parts.ttlMs} ms (${why})`, this.#lastError);
+  }
+}

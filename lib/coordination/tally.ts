@@ -1,0 +1,32 @@
+/** The most items of one kind that a table holds. They decide what a command does, so a change needs a new format. */
+export interface Capacity {
+  readonly all: number;
+  /** Keeps one user from filling the table. It does not apply to the user "". */
+  readonly ofUser: number;
+}
+
+/** Counts the items of a table, in all and for each user. */
+export class Tally {
+  size = 0;
+  private readonly users = new Map<string, number>();
+
+  constructor(private readonly capacity: Capacity) {}
+
+  /** Names the limit that one more item of this user would exceed; null if there is room. */
+  exceeded(user: string): keyof Capacity | null {
+    if (user !== "" && (this.users.get(user) ?? 0) >= this.capacity.ofUser) return "ofUser";
+    return this.size >= this.capacity.all ? "all" : null;
+  }
+
+  add(user: string): void {
+    this.size += 1;
+    this.users.set(user, (this.users.get(user) ?? 0) + 1);
+  }
+
+  remove(user: string): void {
+    this.size -= 1;
+    const left = (this.users.get(user) ?? 0) - 1;
+    if (left > 0) this.users.set(user, left);
+    else this.users.delete(user);
+  }
+}

@@ -1,0 +1,52 @@
+import { type Applied, CALL_OPTIONS, type CallOptions } from "../base/call.js";
+import type { Lock, LockOptions } from "../coordination/lock.js";
+import type { LiveValue } from "../events/metrics.js";
+
+/** What `dispatch` resolves with: the action's position in the log, and its `value` if the store has a `result`. */
+export type Dispatched<R = never> = [R] extends [never] ? Omit<Applied<void>, "value"> : Applied<R>;
+
+export interface DispatchOptions extends CallOptions {
+  /**
+   * Makes the action happen once, however many processes or pages dispatch it with this key: 1 to 256 characters. Each
+   * call gets the outcome of the first. The cluster keeps the keys of each user apart, for at least an hour. A different
+   * action with the same key is refused with a `KeyReusedError`.
+   */
+  readonly key?: string | undefined;
+  /** Refuses the action with a `LockLostError`, unless this lock is still held when the action is applied. */
+  readonly lock?: Lock | undefined;
+}
+
+export const DISPATCH_OPTIONS: readonly string[] = [...CALL_OPTIONS, "key", "lock"];
+
+/** Whether a store is in touch with the cluster. A `stale` state may be old. */
+export type Connection = "live" | "stale";
+
+/**
+ * What the store of a member (`openReplicated`) and a remote store (`connect`) have in common. `S` is the type of the
+ * state, `A` of an action, and `R` of an action's result.
+ */
+export interface Store<S, A, R = never> extends AsyncDisposable {
+  /** Emits the current state at once, and then newer ones. It may skip states, but never goes back. */
+  readonly state: LiveValue<S>;
+  readonly connection: LiveValue<Connection>;
+  /** Replicates an action, which takes effect exactly once. Resolves once `state` includes it. */
+  dispatch(action: A, options?: DispatchOptions): Promise<Dispatched<R>>;
+  /** Returns a state that includes every action whose `dispatch` has resolved before this call, in any process. */
+  read(options?: CallOptions): Promise<S>;
+  /**
+   * Waits for a lock, and resolves once this call holds it. Callers get a lock in the order of the log. A lock is not
+   * reentrant: a second call in the same process waits for the first.
+   *
+   * @param name 1 to 256 characters.
+   * @throws {TimeoutError} that names the holder, or says why the cluster did not answer.
+   * @throws {OverloadedError | AccessError | StoppedError | ConfigError} or the signal's reason.
+   * @example
+   * await using lock = await store.lock('invoice/42');
+   * await sendInvoice(42, { signal: lock.signal, token: lock.fencingToken });
+   */
+  lock(name: string, options?: LockOptions): Promise<Lock>;
+  /** Like `lock`, but resolves with null if somebody holds the lock. */
+  tryLock(name: string, options?: LockOptions): Promise<Lock | null>;
+  /** Ends the store's jobs, and aborts and releases its locks. Waits up to two seconds for that. */
+  stop(): Promise<void>;
+}

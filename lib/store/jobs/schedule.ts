@@ -1,0 +1,255 @@
+import { concat, isObservable, Observable, Subscription } from "rxjs";
+import { MAX_TIMER_MS } from "../../base/call.js";
+import { JobError } from "../../base/errors.js";
+import type { ScheduleCommand, ScheduleProgress } from "../../coordination/schedule-table.js";
+import { aborted } from "../../events/operators.js";
+import { classify, completion, isSubscription, iterate } from "./job-result.js";
+import { isAbort } from "./job-runner.js";
+import type { JobSettings } from "./job-settings.js";
+import type { Slots } from "./slots.js";
+
+export interface ScheduleSettings extends JobSettings {
+  readonly name: string;
+  readonly maxAttempts: number;
+  readonly catchUpMs: number;
+  readonly handoverMs: number;
+}
+
+/** The right under which slots run: a leadership, or a lock. */
+export interface Tenure {
+  readonly fencingToken: number;
+  readonly signal: AbortSignal;
+}
+
+/** Where a schedule keeps its progress. */
+export interface Ledger<G extends Tenure> {
+  /** Repeats a command until it is applied, or the signal aborts. */
+  record(command: ScheduleCommand, tenure: G, signal: AbortSignal): Promise<ScheduleProgress>;
+  /** Aborts the tenure's signal, if the tenure has ended. */
+  check(): void;
+  /** True once the node or the store has stopped. */
+  hasEnded(): boolean;
+}
+
+export interface Slot {
+  /**
+   * The planned time of this run, called its slot. It is the same in every attempt, so it can serve as an idempotency
+   * key.
+   */
+  readonly slot: Date;
+  /** The number of this attempt at the slot, from 1. Attempts in other processes count too. */
+  readonly attempt: number;
+}
+
+/** A waiting schedule reads the wall clock this often, because the clock may be adjusted during the wait. */
+const CLOCK_CHECK_MS = 10_000;
+/** If the last finished slot is more than this far in the future, the schedule reports that a clock is wrong. */
+const MAX_CLOCK_DIFFERENCE_MS = 60_000;
+/** The first pause before a new tenure looks again whether the former one has finished its slot. */
+const LOOK_AGAIN_MS = 100;
+/** The pause after a slot could not start, as when a process with `anywhere` has taken the schedule from the leader. */
+const REFUSED_MS = 250;
+/** A process that has lost its tenure gives up recording a slot as finished after trying for this long. */
+const FINISH_MS = 5_000;
+/** If a run has kept the next slot waiting for this long, `onError` receives a `JobError`. */
+const OVERRUN_MS = 60_000;
+
+/** One schedule in one process. */
+export class Schedule<G extends Tenure> {
+  private readonly createdAt: number;
+  /** The last slot whose job has returned in this process. The cluster may not have recorded it as finished yet. */
+  private completedSlot: number | null = null;
+  /** Ends the work of the last run, if the job has returned a function for this. */
+  private teardown: (() => unknown) | null = null;
+  /** Resolves when the last call of a teardown has ended. */
+  private tornDown: Promise<unknown> = Promise.resolve();
+
+  constructor(
+    private readonly ledger: Ledger<G>,
+    private readonly slots: Slots,
+    private readonly job: (context: G & Slot) => unknown,
+    private readonly settings: ScheduleSettings,
+  ) {
+    this.createdAt = Math.floor(settings.clock.wallTime());
+  }
+
+  /** Runs slots until the signal aborts. */
+  async lead(context: G): Promise<void> {
+    // The work must end with the tenure, but `runSlots` may go on recording the end of a slot for seconds.
+    context.signal.addEventListener("abort", () => void this.tearDown());
+    try {
+      await this.runSlots(context);
+    } finally {
+      await this.tearDown();
+    }
+  }
+
+  private async runSlots(context: G): Promise<void> {
+    const { signal } = context;
+    let progress = await this.takeOver(context);
+    while (!signal.aborted) {
+      const { slot, attempt } = progress; // `attempt` is 0 if no slot is unfinished
+      if (attempt === 0) progress = await this.run(await this.nextSlot(slot, signal), 1, context);
+      else if (slot === this.completedSlot) progress = await this.finish(slot, context);
+      else if (attempt < this.settings.maxAttempts) progress = await this.run(slot, attempt + 1, context);
+      else {
+        this.report(
+          "gaveUp",
+          `gives up the slot ${iso(slot)}: attempt ${attempt} has failed or was interrupted; check whether its work is done`,
+        );
+        progress = await this.finish(slot, context);
+      }
+    }
+  }
+
+  /**
+   * Reads the schedule's progress from the replicated state. If a slot is unfinished, gives the former tenure
+   * `handoverMs` to finish it.
+   */
+  private async takeOver(context: G): Promise<ScheduleProgress> {
+    const { clock, name, handoverMs } = this.settings;
+    const { signal } = context;
+    const deadline = clock.now() + handoverMs;
+    for (let pauseMs = LOOK_AGAIN_MS; ; pauseMs *= 2) {
+      const progress = await this.ledger.record({ type: "openSchedule", name, slot: this.createdAt }, context, signal);
+      if (progress.attempt === 0 || progress.slot === this.completedSlot || clock.now() >= deadline) return progress;
+      await this.pause(Math.min(pauseMs, deadline - clock.now()), signal);
+    }
+  }
+
+  /** Waits until a slot after `finished` is due, and returns that slot. */
+  private async nextSlot(finished: number, signal: AbortSignal): Promise<number> {
+    const { clock, catchUpMs } = this.settings;
+    if (finished > clock.wallTime() + MAX_CLOCK_DIFFERENCE_MS)
+      this.report(
+        "clock",
+        `waits, because its recorded progress is at ${iso(finished)}, which is in the future; correct the clocks, or give the schedule a new name`,
+      );
+    const first = this.slots.after(finished);
+    while (clock.wallTime() < first) await this.pause(Math.min(first - clock.wallTime(), CLOCK_CHECK_MS), signal);
+    const slot = this.slots.due(first, Math.floor(clock.wallTime()), catchUpMs);
+    if (slot > first)
+      this.report(
+        "skipped",
+        `skips from ${iso(first)} to ${iso(slot)}, because the earlier slots are more than ${catchUpMs} ms late; raise catchUpMs to run such slots`,
+      );
+    return slot;
+  }
+
+  /** Makes one attempt at a slot. */
+  private async run(slot: number, attempt: number, context: G): Promise<ScheduleProgress> {
+    const { name, maxAttempts, report, retryDelayMs } = this.settings;
+    const { signal, fencingToken: term } = context;
+    await this.tearDown();
+    const progress = await this.ledger.record({ type: "startSlot", name, slot, attempt, term }, context, signal);
+    this.ledger.check(); // another job may have blocked the thread since the slot was recorded
+    if (signal.aborted) return progress;
+    if (progress.slot !== slot || progress.attempt !== attempt || progress.term !== term) {
+      await this.pause(REFUSED_MS, signal);
+      return progress;
+    }
+    try {
+      await this.callJob({ ...context, slot: new Date(slot), attempt });
+    } catch (error) {
+      if (!isAbort(error, signal)) report(error);
+      if (attempt < maxAttempts) await this.pause(retryDelayMs(attempt), signal);
+      return progress;
+    }
+    this.completedSlot = slot;
+    return await this.finish(slot, context);
+  }
+
+  /**
+   * Calls the job with a new signal for each attempt. `context.signal` lasts as long as the tenure, so abort
+   * listeners that the job adds would pile up on it.
+   */
+  private async callJob(context: G & Slot): Promise<void> {
+    const controller = new AbortController();
+    const warning = this.warnIfOverrunning(context.slot.getTime());
+    const abort = (): void => {
+      warning.unsubscribe();
+      controller.abort(context.signal.reason);
+    };
+    context.signal.addEventListener("abort", abort);
+    try {
+      await this.endOf(this.job({ ...context, signal: controller.signal }), controller.signal);
+    } catch (error) {
+      abort();
+      throw error;
+    } finally {
+      warning.unsubscribe();
+      context.signal.removeEventListener("abort", abort);
+    }
+  }
+
+  /** Waits for the work that the job has returned. A result that stands for no work, such as a number, is ignored. */
+  private async endOf(returned: unknown, signal: AbortSignal): Promise<void> {
+    const result = classify(returned);
+    if (result.kind === "promise") {
+      const value = await result.promise;
+      if (isObservable(value) || isSubscription(value)) await this.endOf(value, signal);
+    } else if (result.kind === "observable") await completion(result.values, signal);
+    else if (result.kind === "iterator") await iterate(result.iterable, signal);
+    else if (result.kind === "teardown") {
+      const { end, onEnded } = result;
+      if (onEnded !== null)
+        await completion(new Observable((subscriber) => onEnded(() => subscriber.complete())), signal).finally(end);
+      // A function that needs arguments is no teardown, but the return value of a chainable call.
+      else if (end.length === 0) this.teardown = end;
+      if (signal.aborted) void this.tearDown();
+    }
+  }
+
+  /** Never rejects. */
+  private tearDown(): Promise<unknown> {
+    const { teardown } = this;
+    this.teardown = null;
+    if (teardown !== null) this.tornDown = new Promise((resolve) => resolve(teardown())).catch(this.settings.report);
+    return this.tornDown;
+  }
+
+  /** The run is not aborted: only the job knows whether its work can be abandoned. */
+  private warnIfOverrunning(slot: number): Subscription {
+    const now = this.settings.clock.wallTime();
+    const delayMs = Math.ceil(Math.min(this.slots.after(now) - now + OVERRUN_MS, MAX_TIMER_MS));
+    const text = `is stuck: the run for ${iso(slot)} has not ended after ${delayMs} ms, and later slots wait for it; give the job's calls a time limit`;
+    return new Subscription(this.settings.clock.schedule(delayMs, () => this.report("stuck", text)));
+  }
+
+  /**
+   * Records the end of a slot. Keeps trying for a while even if the signal aborts, so that the next tenure does not
+   * repeat the slot.
+   */
+  private async finish(slot: number, context: G): Promise<ScheduleProgress> {
+    const { name } = this.settings;
+    const givingUp = new AbortController();
+    const watch = concat(this.delay(FINISH_MS), aborted(context.signal)).subscribe({ error: () => givingUp.abort() });
+    try {
+      return await this.ledger.record({ type: "finishSlot", name, slot }, context, givingUp.signal);
+    } catch (error) {
+      if (!givingUp.signal.aborted && !this.ledger.hasEnded()) throw error;
+      const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
+      throw new JobError("unrecorded", message);
+    } finally {
+      watch.unsubscribe();
+    }
+  }
+
+  /** @throws the signal's reason. */
+  private pause(delayMs: number, signal: AbortSignal): Promise<void> {
+    return completion(this.delay(delayMs), signal);
+  }
+
+  /** Completes after `delayMs`. */
+  private delay(delayMs: number): Observable<never> {
+    return new Observable((subscriber) => this.settings.clock.schedule(delayMs, () => subscriber.complete()));
+  }
+
+  private report(reason: JobError["reason"], text: string): void {
+    this.settings.report(new JobError(reason, `the schedule "${this.settings.name}" ${text}`));
+  }
+}
+
+function iso(time: number): string {
+  return new Date(time).toISOString();
+}

@@ -1,0 +1,93 @@
+import type { Lapsing } from "../../coordination/countdown.js";
+import { type Capacity, Tally } from "../../coordination/tally.js";
+import type { CachedResult } from "./session-table.js";
+import { MAX_KEYS, type Terms } from "./terms.js";
+
+/** A key lasts for this many whole minutes, and for the rest of the minute in which it was made. */
+const KEPT_MINUTES = 60;
+/** A larger result is not kept with its key. So the table's size has a bound that no batching of entries can change. */
+const MAX_RESULT_BYTES = 4 << 10;
+
+interface Key {
+  readonly user: string;
+  readonly name: string;
+  readonly hash: number;
+  /** The table's `minute` when the key was made. */
+  readonly minute: number;
+  readonly result: CachedResult;
+}
+
+export interface KeysView {
+  readonly minute: number;
+  /** Oldest first. */
+  readonly keys: readonly Key[];
+}
+
+/**
+ * The keys of `dispatch` and their results, as part of the replicated state. While there are keys, the leader logs each
+ * minute that has passed. A stopwatch for each key would begin anew at every restart, and might never reach an hour.
+ */
+export class KeyTable {
+  private minute: number;
+  /** Oldest first. */
+  private readonly keys = new Map<string, Key>();
+  private readonly tally = new Tally(MAX_KEYS);
+  /** For the session's record of each command that is not applied yet: the record of its key. */
+  private readonly awaited = new Map<CachedResult, CachedResult>();
+
+  constructor({ minute, keys }: KeysView = { minute: 0, keys: [] }) {
+    this.minute = minute;
+    for (const key of keys) this.insert(key);
+  }
+
+  find(user: string, name: string): Key | undefined {
+    return this.keys.get(idOf(user, name));
+  }
+
+  /** Adds the key of the command that has `record`, or names the limit that it would exceed. */
+  add(user: string, { name, hash }: NonNullable<Terms["key"]>, record: CachedResult): keyof Capacity | null {
+    const exceeded = this.tally.exceeded(user);
+    if (exceeded !== null) return exceeded;
+    const result = { index: record.index, term: record.term, bytes: null };
+    this.insert({ user, name, hash, minute: this.minute, result });
+    this.awaited.set(record, result);
+    return null;
+  }
+
+  /** Call it when a session's record has got its bytes. */
+  noteResult(record: CachedResult): void {
+    const result = this.awaited.size === 0 ? undefined : this.awaited.get(record);
+    if (result === undefined) return;
+    this.awaited.delete(record);
+    if ((record.bytes?.length ?? 0) <= MAX_RESULT_BYTES) result.bytes = record.bytes;
+  }
+
+  /** The current minute, for a `Countdown`. Its number serves as the `index`. */
+  lapsing(): Lapsing[] {
+    return this.keys.size === 0 ? [] : [{ index: this.minute, ttlMs: 60_000 }];
+  }
+
+  /** Does nothing if the minute has ended already, as when two leaders have proposed its end. */
+  endMinute(minute: number): void {
+    if (minute !== this.minute) return;
+    this.minute += 1;
+    for (const [id, key] of this.keys) {
+      if (key.minute + KEPT_MINUTES >= this.minute) break;
+      this.keys.delete(id);
+      this.tally.remove(key.user);
+    }
+  }
+
+  view(): KeysView {
+    return { minute: this.minute, keys: [...this.keys.values()] };
+  }
+
+  private insert(key: Key): void {
+    this.keys.set(idOf(key.user, key.name), key);
+    this.tally.add(key.user);
+  }
+}
+
+function idOf(user: string, name: string): string {
+  return `${user.length}:${user}${name}`;
+}

@@ -1,0 +1,240 @@
+import type { ByteReader } from "../../base/chunks.js";
+import { EncodingError, OutdatedError } from "../../base/errors.js";
+import { COORDINATION_FORMAT } from "../../coordination/fields.js";
+import type { ScheduleProgress } from "../../coordination/schedule-table.js";
+import { decodeSection, encodeSection } from "../../coordination/section.js";
+import type { CoordinationView } from "../../coordination/tables.js";
+import type { KeysView } from "./key-table.js";
+import type { CachedResult, Session, TableView } from "./session-table.js";
+import { TERMS_REFUSALS } from "./terms.js";
+
+/*
+ * A session table as bytes, big-endian. All f64 values except the times are whole numbers below 2^53. A row marked
+ * "× n" is repeated n times. Each session is followed by its own results. Sessions and schedules are sorted with the
+ * least recently used first.
+ *
+ *   header   'RXSE' u32  version u32  neededVersion f64  time f64  skippedFrom f64  skipped u32  sessions u32
+ *   skipped  index f64                                                      × skipped
+ *   session  id f64  sessionTimeoutMs f64  maxResultsPerSession f64
+ *            lastActiveAt f64  ackedThrough f64  results u32                × sessions
+ *   result   sequence f64  index f64  term f64  length u32  bytes           × results
+ *
+ * Version 3 adds the schedules. A table without schedules is written as version 2, which older builds can read:
+ *
+ *   count    schedules u32
+ *   schedule slot f64  attempt f64  term f64  length u32  name in UTF-8     × schedules
+ *
+ * Version 4 has the layout of version 3, and says that a command has used format 1 of rxraft.
+ *
+ * Version 5 says that a command has used format 2. In place of the schedules, it has a `Section` (see `encodeSection`).
+ *
+ * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
+ * the `TERMS_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
+ * same bytes.
+ */
+const MAGIC = 0x52585345;
+const VERSION = 5;
+const VERSION_OF_FORMAT_1 = 4;
+const VERSION_OF_FORMAT_0 = 3;
+const VERSION_WITHOUT_SCHEDULES = 2;
+const HEADER_BYTES = 40;
+const SESSION_BYTES = 44;
+const RESULT_BYTES = 28;
+const SCHEDULE_BYTES = 28;
+const NO_RESULT = 0xffffffff;
+const CHUNK_BYTES = 64 * 1024;
+
+interface Section {
+  readonly coordination: CoordinationView;
+  readonly keys: KeysView;
+  /** One item for each session, in their order. */
+  readonly sessions: readonly (readonly [activeIndex: Session["activeIndex"], remote: Session["remote"]])[];
+}
+
+/**
+ * Encodes a `TableView` in chunks of at most 64 KiB. If a result does not fit into such a chunk, it gets a larger chunk
+ * of its own.
+ */
+export function* encodeTable({
+  neededVersion,
+  format = 0,
+  time,
+  sessions,
+  skippedFrom,
+  entriesWithoutEffect: skipped,
+  schedules,
+  claims = [],
+  keys = { minute: 0, keys: [] },
+}: TableView): IterableIterator<Uint8Array> {
+  const chunk = new Chunk();
+  const version = versionFor(format, schedules.length > 0);
+  chunk.u32(MAGIC).u32(version).f64(neededVersion).f64(time).f64(skippedFrom).u32(skipped.length).u32(sessions.length);
+  for (const index of skipped) {
+    if (!chunk.hasRoomFor(8)) yield chunk.take();
+    chunk.f64(index);
+  }
+  for (const { id, sessionTimeoutMs, maxResultsPerSession, lastActiveAt, ackedThrough, results } of sessions) {
+    if (!chunk.hasRoomFor(SESSION_BYTES)) yield chunk.take();
+    chunk.f64(id).f64(sessionTimeoutMs).f64(maxResultsPerSession);
+    chunk.f64(lastActiveAt).f64(ackedThrough).u32(results.size);
+    for (const [sequence, { index, term, bytes, refusal }] of results) {
+      const isLarge = bytes !== null && bytes.length > CHUNK_BYTES - RESULT_BYTES;
+      if (!chunk.hasRoomFor(RESULT_BYTES + (isLarge ? 0 : (bytes?.length ?? 0)))) yield chunk.take();
+      chunk
+        .f64(sequence)
+        .f64(index)
+        .f64(term)
+        .u32(bytes?.length ?? NO_RESULT - (refusal === undefined ? 0 : 1 + TERMS_REFUSALS.indexOf(refusal)));
+      if (isLarge) {
+        yield chunk.take();
+        yield bytes;
+      } else if (bytes !== null) {
+        chunk.bytes(bytes);
+      }
+    }
+  }
+  yield chunk.take();
+  if (version === VERSION) {
+    const activities = sessions.map(({ activeIndex, remote }) => [activeIndex, remote] as const);
+    yield* encodeSection({ coordination: { claims, schedules }, keys, sessions: activities } satisfies Section);
+  } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
+}
+
+/** The oldest version that can hold the table, so that older builds read it for as long as possible. */
+function versionFor(format: number, hasSchedules: boolean): number {
+  if (format >= COORDINATION_FORMAT) return VERSION;
+  if (format === 1) return VERSION_OF_FORMAT_1;
+  return hasSchedules ? VERSION_OF_FORMAT_0 : VERSION_WITHOUT_SCHEDULES;
+}
+
+function* encodeSchedules(schedules: TableView["schedules"]): IterableIterator<Uint8Array> {
+  const chunk = new Chunk().u32(schedules.length);
+  for (const [name, { slot, attempt, term }] of schedules) {
+    const bytes = new TextEncoder().encode(name);
+    if (!chunk.hasRoomFor(SCHEDULE_BYTES + bytes.length)) yield chunk.take();
+    chunk.f64(slot).f64(attempt).f64(term).u32(bytes.length).bytes(bytes);
+  }
+  yield chunk.take();
+}
+
+/**
+ * Reads the bytes that `encodeTable` has written. The bytes after the table stay in `reader`.
+ * @throws {Error} if the bytes are not a table of a known version.
+ */
+export async function decodeTable(reader: ByteReader): Promise<TableView> {
+  await reader.need(8);
+  if (reader.u32() !== MAGIC)
+    throw new EncodingError("the snapshot has no session table: it was taken by a state machine without sessions");
+  const version = reader.u32();
+  if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the session table of the snapshot");
+  if (version < VERSION_WITHOUT_SCHEDULES)
+    throw new EncodingError(
+      `the session table of the snapshot has format version ${version}; this build reads version ${VERSION_WITHOUT_SCHEDULES} to ${VERSION}`,
+    );
+  await reader.need(HEADER_BYTES - 8);
+  const neededVersion = reader.count();
+  const time = reader.f64();
+  const skippedFrom = reader.count();
+  const skippedCount = reader.u32();
+  const sessionCount = reader.u32();
+  const skipped: number[] = [];
+  for (let i = 0; i < skippedCount; i += 1) {
+    await reader.need(8);
+    skipped.push(reader.count());
+  }
+  const sessions: Session[] = [];
+  for (let i = 0; i < sessionCount; i += 1) sessions.push(await decodeSession(reader));
+  const table = { neededVersion, time, skippedFrom, entriesWithoutEffect: skipped };
+  if (version === VERSION) return { ...table, format: COORDINATION_FORMAT, ...(await readSection(reader, sessions)) };
+  const schedules = version > VERSION_WITHOUT_SCHEDULES ? await decodeSchedules(reader) : [];
+  return { ...table, format: version === VERSION_OF_FORMAT_1 ? 1 : 0, sessions, schedules };
+}
+
+async function readSection(
+  reader: ByteReader,
+  sessions: readonly Session[],
+): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "keys">> {
+  const section = (await decodeSection(reader)) as Partial<Section> | null;
+  const { coordination, keys } = section ?? {};
+  if (section?.sessions?.length !== sessions.length || coordination === undefined || keys === undefined)
+    throw new EncodingError("the locks and keys of the snapshot don't fit its sessions");
+  const completed = sessions.map((session, i) => {
+    const [activeIndex, remote] = section.sessions?.[i] ?? [0, null];
+    return { ...session, activeIndex, remote };
+  });
+  return { ...coordination, keys, sessions: completed };
+}
+
+async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {
+  const schedules: [string, ScheduleProgress][] = [];
+  await reader.need(4);
+  for (let left = reader.u32(); left > 0; left -= 1) {
+    await reader.need(SCHEDULE_BYTES);
+    const progress = { slot: reader.count(), attempt: reader.count(), term: reader.count() };
+    const length = reader.u32();
+    await reader.need(length);
+    schedules.push([new TextDecoder().decode(reader.bytes(length)), progress]);
+  }
+  return schedules;
+}
+
+async function decodeSession(reader: ByteReader): Promise<Session> {
+  await reader.need(SESSION_BYTES);
+  const id = reader.count();
+  const sessionTimeoutMs = reader.count();
+  const maxResultsPerSession = reader.count();
+  const lastActiveAt = reader.f64();
+  const ackedThrough = reader.count();
+  const resultCount = reader.u32();
+  const results = new Map<number, CachedResult>();
+  for (let i = 0; i < resultCount; i += 1) {
+    await reader.need(RESULT_BYTES);
+    const sequence = reader.count();
+    const index = reader.count();
+    const term = reader.count();
+    const length = reader.u32();
+    const refusal = TERMS_REFUSALS[NO_RESULT - 1 - length];
+    const hasBytes = length !== NO_RESULT && refusal === undefined;
+    if (hasBytes) await reader.need(length);
+    results.set(sequence, { index, term, bytes: hasBytes ? reader.bytes(length) : null, ...(refusal && { refusal }) });
+  }
+  const limits = { sessionTimeoutMs, maxResultsPerSession };
+  return { id, ...limits, lastActiveAt, activeIndex: 0, remote: null, ackedThrough, results, generation: 0 };
+}
+
+/** A chunk that is being filled. */
+class Chunk {
+  private buffer = new Uint8Array(CHUNK_BYTES);
+  private view = new DataView(this.buffer.buffer);
+  private at = 0;
+
+  hasRoomFor(length: number): boolean {
+    return this.at + length <= CHUNK_BYTES;
+  }
+
+  u32(value: number): this {
+    this.view.setUint32(this.at, value);
+    this.at += 4;
+    return this;
+  }
+
+  f64(value: number): this {
+    this.view.setFloat64(this.at, value);
+    this.at += 8;
+    return this;
+  }
+
+  bytes(bytes: Uint8Array): void {
+    this.buffer.set(bytes, this.at);
+    this.at += bytes.length;
+  }
+
+  /** Returns the bytes so far and begins a new chunk. */
+  take(): Uint8Array {
+    const full = this.buffer.subarray(0, this.at);
+    this.buffer = new Uint8Array(CHUNK_BYTES);
+    this.view = new DataView(this.buffer.buffer);
+    this.at = 0;
+    return full;
+  }
+}

@@ -1,0 +1,61 @@
+import { Subject } from "rxjs";
+import { type CoordinatedMachine, Desk, type DeskNode } from "../../coordination/desk.js";
+import { COORDINATION_FORMAT } from "../../coordination/fields.js";
+import type { CoordinationTables } from "../../coordination/tables.js";
+import type { ExpiryCommand } from "./session-command.js";
+import type { SessionTable } from "./session-table.js";
+
+const TICK_MS = 1_000;
+const EXPIRY_TIMEOUT_MS = 5_000;
+/** Keeps the entry below 4 kB. The other sessions follow at the next tick. */
+const MAX_SESSIONS_PER_ENTRY = 200;
+
+/** Connects the session table with what happens outside the log: the waits for locks, and the timers of expiry. */
+export class TableWatch implements CoordinatedMachine {
+  readonly locksChanged = new Subject<void>();
+  /** The state machine sets these two during a batch. Sessions count as changed if a session or a key may be new. */
+  haveLocksChanged = false;
+  haveSessionsChanged = false;
+  private readonly sessionsChanged = new Subject<void>();
+
+  constructor(private readonly table: () => SessionTable) {}
+
+  get coordination(): CoordinationTables {
+    return this.table().coordination;
+  }
+
+  /** Gives a node its desk, which also ends idle sessions and old keys. */
+  openDesk(node: DeskNode): void {
+    const desk = new Desk(node, this);
+    const expire = (what: Pick<ExpiryCommand, "sessions" | "minute">): Promise<unknown> =>
+      desk.propose(
+        { type: "expire", format: COORDINATION_FORMAT, ...what } satisfies ExpiryCommand,
+        desk.limitsOf("propose", { timeoutMs: EXPIRY_TIMEOUT_MS, signal: undefined }),
+      );
+    desk.countDown(this.sessionsChanged, {
+      maxTickMs: TICK_MS,
+      items: () => this.table().lapsing(),
+      expire: (due) => expire({ sessions: due.slice(0, MAX_SESSIONS_PER_ENTRY).map(({ id, index }) => [id, index]) }),
+    });
+    desk.countDown(this.sessionsChanged, {
+      maxTickMs: TICK_MS,
+      items: () => this.table().keys.lapsing(),
+      expire: ([minute]) => expire({ sessions: [], minute: minute?.index ?? 0 }),
+    });
+  }
+
+  /** Call it after each batch. */
+  publish(): void {
+    const { haveLocksChanged, haveSessionsChanged } = this;
+    this.haveLocksChanged = this.haveSessionsChanged = false;
+    if (this.table().format < COORDINATION_FORMAT) return;
+    if (haveLocksChanged) this.locksChanged.next();
+    if (haveSessionsChanged) this.sessionsChanged.next();
+  }
+
+  /** Call it after a restore. */
+  publishAll(): void {
+    this.haveLocksChanged = this.haveSessionsChanged = true;
+    this.publish();
+  }
+}

@@ -1,0 +1,102 @@
+import { crc32 } from "../../base/chunks.js";
+import {
+  ConfigError,
+  KeyReusedError,
+  LockLostError,
+  OverloadedError,
+  type RaftError,
+  ResultLostError,
+} from "../../base/errors.js";
+import { isLockProof, type LockProof } from "../../coordination/claim.js";
+import { fieldsOf, isCount, isName, isSecret, isUser, MAX_NAME } from "../../coordination/fields.js";
+import type { HeldLock } from "../../coordination/lock.js";
+import type { Capacity } from "../../coordination/tally.js";
+import type { DispatchOptions } from "../interface.js";
+import type { LoggedResult } from "./session-command.js";
+
+export const MAX_REMOTE_SESSIONS: Capacity = { all: 10_000, ofUser: 200 };
+export const MAX_KEYS: Capacity = { all: 100_000, ofUser: 5_000 };
+
+/** What a command of a session needs in order to take effect. */
+export interface Terms {
+  /** The secret of a remote session. */
+  readonly secret?: string;
+  /** Whose session or key this is. Default "". */
+  readonly user?: string;
+  /** The command takes effect only if the key is new. `hash` tells a repeated action from a different one. */
+  readonly key?: { readonly name: string; readonly hash: number };
+  readonly lock?: LockProof;
+}
+
+/** The options `key` and `lock` of a `dispatch`, as they travel to a member. */
+export interface Conditions {
+  readonly key?: string;
+  readonly lock?: LockProof;
+}
+
+/** Why the terms of a command are not met. The last four name a full table. Snapshots store the position in this list. */
+export const TERMS_REFUSALS = ["lockLost", "keyReused", "keys", "keysOfUser", "sessions", "sessionsOfUser"] as const;
+export type TermsRefusal = (typeof TERMS_REFUSALS)[number];
+
+/** Returns undefined if the options have no conditions. @throws {ConfigError} if one is wrong. */
+export function conditionsOf({ key, lock }: DispatchOptions): Conditions | undefined {
+  if (key === undefined && lock === undefined) return undefined;
+  if (key !== undefined && !isName(key))
+    throw new ConfigError([{ option: "key", value: key, allowed: `a text of 1 to ${MAX_NAME} characters` }]);
+  // Null is refused too: it is what a failed `tryLock` gives, and the action would run without the lock.
+  const proof = (lock as Partial<HeldLock> | null | undefined)?.proof?.();
+  if (lock !== undefined && proof === undefined)
+    throw new ConfigError([{ option: "lock", value: lock, allowed: "a lock that store.lock() has resolved with" }]);
+  return { ...(key !== undefined && { key }), ...(proof && { lock: proof }) };
+}
+
+/** @param action the action as the log has it. */
+export function hashed({ key, lock }: Conditions, action: Uint8Array): Terms {
+  return {
+    ...(key !== undefined && { key: { name: key, hash: crc32(action) } }),
+    ...(lock && { lock: { name: lock.name, id: lock.id, token: lock.token } }),
+  };
+}
+
+export function isTerms(value: unknown): value is Terms {
+  const { secret, user = "", key, lock } = fieldsOf(value);
+  const { name, hash } = fieldsOf(key);
+  return (
+    value === fieldsOf(value) &&
+    (secret === undefined || isSecret(secret)) &&
+    isUser(user) &&
+    (key === undefined || (isName(name) && isCount(hash))) &&
+    (lock === undefined || isLockProof(lock))
+  );
+}
+
+/** Returns the error for a result that is due to the terms of its command; null for any other result. */
+export function errorOfTerms(
+  result: LoggedResult<unknown>,
+  { key, lock }: { readonly key?: { readonly name: string } | undefined; readonly lock?: LockProof | undefined },
+): RaftError | null {
+  if (result.type === "forgotten") {
+    const cause = new Error("it is too large to be kept with the key");
+    return new ResultLostError(result.index, result.term, { cause });
+  }
+  switch (result.type === "refused" ? result.reason : null) {
+    case "lockLost":
+      return new LockLostError(lock?.name ?? "", "the cluster has ended its claim, so the action had no effect");
+    case "keyReused":
+      return new KeyReusedError(key?.name ?? "");
+    case "keys":
+      return new OverloadedError("keys of the last hour", MAX_KEYS.all, "retry later, or dispatch without a key");
+    case "keysOfUser":
+      return new OverloadedError("keys of one user in the last hour", MAX_KEYS.ofUser, "retry later");
+    case "sessions":
+      return new OverloadedError("clients that have dispatched lately", MAX_REMOTE_SESSIONS.all, "retry later");
+    case "sessionsOfUser":
+      return new OverloadedError(
+        "clients of one user that have dispatched lately",
+        MAX_REMOTE_SESSIONS.ofUser,
+        "retry later",
+      );
+    default:
+      return null;
+  }
+}
