@@ -229,7 +229,7 @@ function refuseForeignPage(exchange: Exchange): void {
   throw new HttpProblem(403, "cross_origin", message);
 }
 
-function unauthorized(exchange: Exchange): HttpProblem {
+export function unauthorized(exchange: Exchange): HttpProblem {
   const message =
     exchange.header("authorization") === undefined
       ? "the request has no accepted credentials; send a token as `Authorization: Bearer <token>`"

@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { ReadOptions } from "../base/call.js";
 import {
+  AccessError,
   CommandTooLargeError,
   NotLeaderError,
   OverloadedError,
@@ -182,7 +183,7 @@ export class Exchange {
     const { body } = this.request;
     if (body === undefined)
       throw new Error(
-        "the body was read before opsHandler got the request, but `request.body` is not set; set it, or with Fastify pass `request` instead of `request.raw`",
+        "the body was read before the handler got the request, but `request.body` is not set; set it, or with Fastify pass `request` instead of `request.raw`",
       );
     const isRaw = typeof body === "string" || body instanceof Uint8Array;
     const type = this.header("content-type") ?? "unknown";
@@ -195,6 +196,10 @@ export class Exchange {
       throw error instanceof RangeError ? new HttpProblem(400, "bad_request", "the body is nested too deeply") : error;
     }
   }
+}
+
+export function isBasePath(path: unknown): boolean {
+  return typeof path === "string" && /^(\/[^?#*\s]*)?$/.test(path);
 }
 
 function tooLarge(maxBytes: number): HttpProblem {
@@ -318,6 +323,8 @@ const RETRY_SOON = { "Retry-After": "1" } as const;
  */
 export function problemOf(error: unknown): HttpProblem {
   if (error instanceof HttpProblem) return error;
+  if (error instanceof AccessError)
+    return new HttpProblem(error.reason === "forbidden" ? 403 : 401, error.reason, error.message);
   if (error instanceof ProposalIndeterminateError) return new HttpProblem(504, "indeterminate", error.message);
   if (error instanceof ProposalRejectedError) return new HttpProblem(503, "rejected", error.message, RETRY_SOON);
   if (error instanceof CommandTooLargeError) return new HttpProblem(413, "too_large", error.message);

@@ -9,7 +9,7 @@ import { ADMIN_ROUTES } from "./admin-routes.js";
 import { Connections } from "./connections.js";
 import { Dashboard, DASHBOARD_IS_OFF } from "./dashboard.js";
 import { EventStreams } from "./event-streams.js";
-import { Exchange, HttpProblem, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
+import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "./exchange.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "./limits.js";
 import { Readiness, STATUS_ROUTES } from "./status-routes.js";
 
@@ -116,7 +116,7 @@ function checkOptions(node: NodeOrStore<OpsNode>, options: unknown): void {
     "a list of host names without ports",
     (list) => Array.isArray(list) && list.every(isHostPattern),
   );
-  check("basePath", "a path such as /raft", (path) => typeof path === "string" && /^(\/[^?#*\s]*)?$/.test(path));
+  check("basePath", "a path such as /raft", isBasePath);
   check("registry", "a Registry of prom-client", (value) => {
     const registry = value as Partial<MetricsRegistry> | null;
     return typeof registry?.metrics === "function" && typeof registry.contentType === "string";
@@ -314,6 +314,6 @@ function handlerOf(resource: Resource, { path, incoming: { method = "" } }: Exch
   throw new HttpProblem(405, "method_not_allowed", `${path} takes ${allowed}, not ${method}`, { Allow: allowed });
 }
 
-function warn(error: unknown): void {
+export function warn(error: unknown): void {
   process.emitWarning(error instanceof Error ? error : textOf(error));
 }

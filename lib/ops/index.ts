@@ -1,5 +1,5 @@
 /**
- * Health checks, metrics, events and administration of a node over HTTP.
+ * HTTP handlers: health checks, metrics, events and administration of a node, and a store for clients.
  * @module rxraft/ops
  */
 export { type AccessRole, type Authorize, bearerTokens } from "./access.js";
@@ -7,3 +7,6 @@ export type { AccessRecord } from "./access-trace.js";
 export type { OpsRequest, OpsResponse } from "./exchange.js";
 export { type MetricsRegistry, type OpsHandler, opsHandler, type OpsNode, type OpsOptions } from "./handler.js";
 export type { OpsLimits } from "./limits.js";
+export type { Grant } from "../remote/rights.js";
+export { type StoreHandler, storeHandler, type StoreHandlerOptions } from "./store/handler.js";
+export type { StoreLimits } from "./store/routes.js";

@@ -50,8 +50,10 @@ export {
   openTestStores,
   type TestCluster,
   type TestNodesOptions,
+  type TestStores,
   type TestStoresOptions,
 } from "./test-cluster.js";
+export type { TestClientOptions } from "./test-clients.js";
 export { testEvent } from "./test-event.js";
 export { type TransportFixture, transportSuite } from "./transport-suite.js";
 export { settled, VirtualClock, type VirtualClockOptions } from "./virtual-clock.js";

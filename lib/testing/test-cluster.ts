@@ -9,8 +9,10 @@ import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { createRaftNode, openReplicated, type OpenReplicatedOptions, type RaftNodeOptions } from "../open.js";
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
+import type { Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
+import { type TestClientOptions, TestClients } from "./test-clients.js";
 import { TestClock } from "./test-clock.js";
 
 /** The options that the cluster gives to each node. */
@@ -74,6 +76,17 @@ export interface TestCluster<M> extends AsyncDisposable {
   close(): Promise<void>;
 }
 
+/** A test cluster of replicated stores, to which remote stores can connect. */
+export interface TestStores<S, A, R = never> extends TestCluster<ReplicatedStore<S, A, R>> {
+  /**
+   * Opens a remote store, as `connect` of `rxraft/client` does, but without HTTP and on the cluster's clock. `close()`
+   * stops it. `V` is the type of its view.
+   */
+  connect<V = S>(options?: TestClientOptions<S, A>): Promise<Store<V, A, R>>;
+  /** Lets everything between a remote store and the members vanish, until `heal()`. */
+  cutOff(client: Pick<Store<unknown, never>, "stop">): void;
+}
+
 /**
  * Starts three nodes in memory. Resolves once they have a leader.
  * @throws {ConfigError} if an option is wrong.
@@ -106,7 +119,7 @@ export async function openTestNodes<C, R, Q = never, A = never>(
  */
 export async function openTestStores<S, A, R = never>(
   options: TestStoresOptions<S, A, R>,
-): Promise<TestCluster<ReplicatedStore<S, A, R>>> {
+): Promise<TestStores<S, A, R>> {
   if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node"]);
   const { ids: _ids, node, ...store } = options;
   return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
@@ -122,12 +135,13 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   readonly network = new MemoryNetwork({ clock: this.clock });
   readonly #disks: ReadonlyMap<NodeId, MemoryDisk>;
   readonly #runs = new Map<NodeId, { readonly member: M; readonly transport: MemoryTransport }>();
+  readonly #clients: TestClients;
   #closing: Promise<void> | null = null;
 
   static async open<C, M extends Member>(
     { ids = ["a", "b", "c"], node }: CommonOptions<C>,
     openMember: (wiring: Wiring) => Promise<M>,
-  ): Promise<TestCluster<M>> {
+  ): Promise<MemoryCluster<M>> {
     if (!isListOfIds(ids))
       throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
     const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
@@ -148,6 +162,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     private readonly openMember: (wiring: Wiring) => Promise<M>,
   ) {
     this.#disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
+    this.#clients = new TestClients(ids, (id) => this.#runs.get(id)?.member, this.clock);
   }
 
   get members(): readonly M[] {
@@ -196,6 +211,15 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
 
   heal(): void {
     this.network.heal();
+    this.#clients.heal();
+  }
+
+  connect<V, A, R>(options: TestClientOptions<never, never> = {}): Promise<Store<V, A, R>> {
+    return this.#skipWhile(this.#clients.connect(options));
+  }
+
+  cutOff(client: Pick<Store<unknown, never>, "stop">): void {
+    this.#clients.cutOff(client);
   }
 
   async stop(id: NodeId): Promise<void> {
@@ -204,8 +228,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     if (run === undefined) return;
     this.#runs.delete(id);
     this.network.detach(id);
-    let hasStopped = false;
-    await Promise.all([run.member.stop().finally(() => (hasStopped = true)), this.#skipUntil(() => hasStopped)]);
+    await this.#skipWhile(run.member.stop());
   }
 
   async restart(id: NodeId): Promise<M> {
@@ -220,7 +243,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   close(): Promise<void> {
-    this.#closing ??= Promise.all(this.ids.map((id) => this.stop(id)))
+    const stopMembers = (): Promise<unknown> => Promise.all(this.ids.map((id) => this.stop(id)));
+    this.#closing ??= (this.#clients.isEmpty ? stopMembers() : this.#skipWhile(this.#clients.stop()).then(stopMembers))
       .then(() => undefined)
       .finally(() => this.clock.close());
     return this.#closing;
@@ -228,6 +252,11 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  async #skipWhile<T>(work: Promise<T>): Promise<T> {
+    let isDone = false;
+    return (await Promise.all([work.finally(() => (isDone = true)), this.#skipUntil(() => isDone)]))[0];
   }
 
   /** Lets time pass until `isDone` returns true, but for `limitMs` at most. */

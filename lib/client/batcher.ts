@@ -1,0 +1,81 @@
+import type { CallSignal } from "../base/ports.js";
+import { type Answer, type Call, MAX_BATCH } from "../remote/protocol.js";
+
+/** Stays below the 1 MiB that nginx and Fastify take by default, also in base64. A larger action travels alone. */
+const MAX_BATCH_BYTES = 512 << 10;
+/** More than the fields of a usual call. */
+const CALL_BYTES = 1 << 10;
+
+interface WaitingCall {
+  readonly call: Call;
+  readonly signal: CallSignal;
+  resolve(answer: Answer): void;
+  reject(error: unknown): void;
+}
+
+/** Sends calls in batches: those that are made together, and those that have waited for an earlier request. */
+export class Batcher {
+  private readonly waiting = new Set<WaitingCall>();
+  private requests = 0;
+  private isDue = false;
+
+  constructor(
+    private readonly maxRequests: number,
+    private readonly send: (calls: readonly Call[], signal: AbortSignal) => Promise<readonly Answer[]>,
+  ) {}
+
+  /** A call whose signal has aborted may never settle. */
+  add(call: Call, signal: CallSignal): Promise<Answer> {
+    return new Promise((resolve, reject) => {
+      if (signal.aborted) return reject(signal.reason as Error);
+      const waiting = { call, signal, resolve, reject };
+      this.waiting.add(waiting);
+      signal.addEventListener("abort", () => this.waiting.delete(waiting));
+      this.flushSoon();
+    });
+  }
+
+  /**
+   * Callers that an answer has woken make their next calls after different numbers of microtasks, so wait for them all.
+   * A browser has no `setImmediate`, and slows down the timers of hidden pages.
+   */
+  private flushSoon(): void {
+    if (this.isDue) return;
+    this.isDue = true;
+    (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(() => {
+      this.isDue = false;
+      while (this.waiting.size > 0 && this.requests < this.maxRequests) void this.request(this.take());
+    });
+  }
+
+  private take(): WaitingCall[] {
+    const batch: WaitingCall[] = [];
+    let bytes = 0;
+    for (const waiting of this.waiting) {
+      bytes += CALL_BYTES + (waiting.call.type === "dispatch" ? waiting.call.action.length : 0);
+      if (batch.length === MAX_BATCH || (batch.length > 0 && bytes > MAX_BATCH_BYTES)) break;
+      batch.push(waiting);
+      this.waiting.delete(waiting);
+    }
+    return batch;
+  }
+
+  private async request(batch: readonly WaitingCall[]): Promise<void> {
+    const request = new AbortController();
+    let left = batch.length;
+    for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort());
+    this.requests += 1;
+    try {
+      const answers = await this.send(
+        batch.map(({ call }) => call),
+        request.signal,
+      );
+      answers.forEach((answer, i) => batch[i]?.resolve(answer));
+    } catch (error) {
+      for (const waiting of batch) waiting.reject(error);
+    } finally {
+      this.requests -= 1;
+      if (this.waiting.size > 0) this.flushSoon();
+    }
+  }
+}

@@ -1,0 +1,109 @@
+import type { CallOptions } from "../base/call.js";
+import { anything, checked, positive, rule, whole } from "../base/check.js";
+import type { ConfigProblem } from "../base/errors.js";
+import { systemClock } from "../base/ports.js";
+import { isName, MAX_NAME } from "../coordination/fields.js";
+import { newSecret, secureRandom } from "../coordination/persist.js";
+import type { Store } from "../store/interface.js";
+import { HttpLink, isToken, type Token } from "./http-link.js";
+import { isPageShown, pageUrl, processName } from "./page.js";
+import { openRemoteStore } from "./remote-store.js";
+
+/** `timeoutMs` and `signal` apply only to `connect` itself. */
+export interface ConnectOptions extends CallOptions {
+  /** Sent as `Authorization: Bearer <token>`. A function is called for every request. Without it, a page sends its cookies. */
+  readonly token?: Token | undefined;
+  /** With false, the store does not follow the state. Locks, jobs, `dispatch` and `read` work without it. Default true. */
+  readonly state?: boolean;
+  /**
+   * The `version` of the reducer for which this client was written. Members with a lower one refuse its actions with an
+   * `OutdatedError`. Default 0.
+   */
+  readonly version?: number;
+  /** Names this client in the lists of locks and clients. Default: the variable `HOSTNAME`, and the id of the process. */
+  readonly name?: string;
+  /** The time limit of calls that have no `timeoutMs`. Default 10 000. */
+  readonly requestTimeoutMs?: number;
+}
+
+/**
+ * Connects a process or a page to the store of a cluster, without making it a member. The store has the interface of a
+ * member's store. It uses one of the URLs at a time, and moves on to the next when that member fails or is cut off.
+ *
+ * `S` is the type of this client's view of the state, `A` of an action, and `R` of an action's result.
+ *
+ * @param urls where the members serve their `storeHandler`, or the path `/store` of `rxraft serve`. One load balancer
+ * will do. In a page, a URL may be relative.
+ * @throws {AccessError} if the members refuse the client.
+ * @throws {TimeoutError} that says for each URL why it has failed.
+ * @throws {ConfigError} if an option is wrong, or no store is served at the URLs.
+ * @example
+ * const todos = await connect<Todo[], Action>('/todos');
+ * todos.state.subscribe({ next: render, error: showError });
+ * await todos.dispatch({ type: 'add', text: 'Buy milk' });
+ */
+export async function connect<S = unknown, A = unknown, R = never>(
+  urls: string | URL | readonly (string | URL)[],
+  options: ConnectOptions = {},
+): Promise<Store<S, A, R>> {
+  const problems: ConfigProblem[] = [];
+  const bases = basesOf(urls, problems);
+  const { token, timeoutMs, signal } = options ?? {}; // `checked` refuses null
+  if (token !== undefined && typeof token !== "function" && !isToken(token))
+    problems.push({
+      option: "token",
+      value: "(hidden)",
+      allowed: "the text of a token, without `Bearer`, spaces and line breaks, or a function that returns one",
+    });
+  const rules = {
+    token: anything(undefined),
+    timeoutMs: anything(undefined), // `openRemoteStore` checks the options of a call
+    signal: anything(undefined),
+    state: rule("true or false", (value) => typeof value === "boolean", true),
+    version: whole({ min: 0 }, 0),
+    name: rule(`1 to ${MAX_NAME} characters`, isName, processName()),
+    requestTimeoutMs: positive(10_000),
+  };
+  const { state: hasState, version, name, requestTimeoutMs } = checked(options, rules, problems);
+  const caller = { id: newSecret(secureRandom), owner: name };
+  const links = bases.map((base) => new HttpLink(base, caller, token));
+  const settings = {
+    clock: systemClock,
+    random: secureRandom,
+    isShown: isPageShown(),
+    hasState,
+    version,
+    requestTimeoutMs,
+  };
+  return openRemoteStore(links, settings, { timeoutMs, signal } as CallOptions);
+}
+
+function basesOf(urls: unknown, problems: ConfigProblem[]): string[] {
+  const list: unknown[] = Array.isArray(urls) ? urls : [urls];
+  if (list.length === 0) problems.push({ option: "urls", value: urls, allowed: "one or more URLs" });
+  return list.flatMap((value) => {
+    const url = urlOf(value);
+    if (
+      url !== null &&
+      /^https?:$/.test(url.protocol) &&
+      url.search + url.hash + url.username + url.password === "" &&
+      !/,\s*https?:/.test(url.href)
+    )
+      return (url.origin + url.pathname).replace(/\/+$/, "");
+    const allowed = "a URL such as http://host:8101/store, without a query or a password, or an array of such URLs";
+    problems.push({
+      option: "urls",
+      value: url !== null && url.search + url.password !== "" ? "(hidden)" : value,
+      allowed,
+    });
+    return [];
+  });
+}
+
+function urlOf(value: unknown): URL | null {
+  try {
+    return typeof value === "string" || value instanceof URL ? new URL(value, pageUrl()) : null;
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,175 @@
+import { createParser } from "eventsource-parser";
+import { Observable, type Subscriber } from "rxjs";
+import { fromBase64, toBase64 } from "../base/base64.js";
+import { AccessError, CommandTooLargeError, messageOf, RaftError, TransportError } from "../base/errors.js";
+import { type CallSignal, systemClock } from "../base/ports.js";
+import { msgpackCodec } from "../codec/index.js";
+import { pause } from "../coordination/persist.js";
+import { type Answer, type Call, type Caller, type Link, PROTOCOL } from "../remote/protocol.js";
+import { misconfigured } from "../remote/wire-errors.js";
+import { Batcher } from "./batcher.js";
+import { UnsentError } from "./links.js";
+import { isPage, isPageHidden } from "./page.js";
+
+/** A bearer token, or a function that returns the current one. The function is called for every request. */
+export type Token = string | (() => string | null | undefined | Promise<string | null | undefined>);
+
+/** Base64 of the largest view that a member can be set to send. */
+const MAX_FRAME_CHARACTERS = 96 << 20;
+/** A browser has six connections to a server, for all its tabs. So a page keeps few of them waiting for locks. */
+const MAX_PAGE_WAITS = 2;
+const PAGE_POLL_MS = 500;
+const UNSENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"];
+
+/** The way to a `storeHandler`: calls are POSTs, and the stream is server-sent events. Both carry MessagePack. */
+export class HttpLink implements Link {
+  readonly frames = new Observable<Uint8Array | null>((subscriber) => {
+    const request = new AbortController();
+    this.stream(subscriber, request.signal).catch((error: unknown) => subscriber.error(error));
+    return () => request.abort();
+  });
+  private readonly codec = msgpackCodec<unknown>();
+  /** One request at a time, so that actions keep their order. Locks don't wait for them. */
+  private readonly actions = new Batcher(1, (calls, signal) => this.post(calls, signal));
+  private readonly locks = new Batcher(2, (calls, signal) => this.post(calls, signal));
+  private waits = 0;
+
+  /** @param name the URL of the handler, without a slash at its end. */
+  constructor(
+    readonly name: string,
+    private readonly caller: Caller,
+    private readonly token: Token | undefined,
+  ) {}
+
+  call(call: Call, signal: CallSignal): Promise<Answer> {
+    if (call.type === "dispatch") return this.actions.add(call, signal);
+    if (call.type === "claim" || call.type === "release") return this.locks.add(call, signal);
+    return call.type === "wait" ? this.wait(call, signal) : this.callAlone(call, signal);
+  }
+
+  private async wait(call: Call & { readonly type: "wait" }, signal: CallSignal): Promise<Answer> {
+    if (isPage() && (isPageHidden() || this.waits >= MAX_PAGE_WAITS)) {
+      await pause(Math.min(PAGE_POLL_MS, call.waitMs), systemClock, signal);
+      return this.locks.add({ ...call, waitMs: 0 }, signal);
+    }
+    this.waits += 1;
+    return this.callAlone(call, signal).finally(() => (this.waits -= 1));
+  }
+
+  private async callAlone(call: Call, signal: CallSignal): Promise<Answer> {
+    const request = new AbortController();
+    signal.addEventListener("abort", () => request.abort());
+    return (await this.post([call], request.signal))[0] as Answer; // `post` checks the number of answers
+  }
+
+  /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
+  private async post(calls: readonly Call[], signal: AbortSignal): Promise<readonly Answer[]> {
+    const body = toBase64(this.codec.encode({ caller: this.caller, calls }));
+    const response = await this.fetch("/calls", "application/octet-stream", { method: "POST", body, signal });
+    try {
+      const answers = this.codec.decode(new Uint8Array(await response.arrayBuffer()));
+      if (Array.isArray(answers) && answers.length === calls.length) return answers as Answer[];
+      throw new Error("the answers don't fit the calls");
+    } catch (error) {
+      throw transportError(error);
+    }
+  }
+
+  private async stream(subscriber: Subscriber<Uint8Array | null>, signal: AbortSignal): Promise<never> {
+    const query = new URLSearchParams({ ...this.caller }).toString();
+    const { body } = await this.fetch(`/stream?${query}`, "text/event-stream", { signal });
+    const parser = createParser({
+      maxBufferSize: MAX_FRAME_CHARACTERS,
+      onEvent: ({ data }) => subscriber.next(fromBase64(data)),
+      onError: (error) => subscriber.error(transportError(error)),
+    });
+    const [reader, text] = [body?.getReader(), new TextDecoder()];
+    try {
+      for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read()) {
+        const characters = text.decode(chunk.value as Uint8Array);
+        parser.feed(characters);
+        if (!characters.endsWith("\n\n")) subscriber.next(null);
+      }
+    } catch (error) {
+      throw transportError(error);
+    }
+    throw new TransportError("the stream has ended");
+  }
+
+  /** Resolves with a successful response of the given type. */
+  private async fetch(
+    path: string,
+    type: string,
+    init: { method?: string; body?: string; signal: AbortSignal },
+  ): Promise<Response> {
+    const token = await this.currentToken();
+    // The header makes a browser ask the member before a foreign page may send anything.
+    const headers = { "Rxraft-Protocol": String(PROTOCOL), ...(token && { Authorization: `Bearer ${token}` }) };
+    const credentials = this.token === undefined ? "include" : "same-origin";
+    let response: Response;
+    try {
+      // The `cache` mode keeps a browser from holding a request back until an equal one has ended.
+      response = await fetch(this.name + path, {
+        ...init,
+        headers,
+        credentials,
+        redirect: "manual",
+        cache: "no-store",
+      } as RequestInit);
+    } catch (error) {
+      throw transportError(error);
+    }
+    if (response.ok && response.headers.get("content-type")?.startsWith(type) === true) return response;
+    throw await errorOf(response, this.name, init.body?.length ?? 0);
+  }
+
+  private async currentToken(): Promise<string | null | undefined> {
+    let token: unknown;
+    try {
+      token = typeof this.token === "function" ? await this.token() : this.token;
+    } catch (cause) {
+      throw new UnsentError(`the function \`token\` has failed: ${messageOf(cause)}`, { cause });
+    }
+    if (token === null || token === undefined || isToken(token)) return token;
+    throw misconfigured("the function `token` has returned no token; return its text, without `Bearer` and spaces");
+  }
+}
+
+/** True for text that fits into a header. */
+export function isToken(value: unknown): value is string {
+  return typeof value === "string" && /^[\x21-\x7e]+$/.test(value);
+}
+
+function transportError(error: unknown): RaftError {
+  if (error instanceof RaftError) return error;
+  // Node.js says only "fetch failed", and has the reason in `cause`.
+  const cause = (error as Error | undefined)?.cause ?? error;
+  const { code = "" } = Object(cause) as { readonly code?: string };
+  return new (UNSENT.includes(code) ? UnsentError : TransportError)(messageOf(cause) || code, { cause });
+}
+
+/** The response may come from a proxy or from another program, so its body may have any form. */
+async function errorOf(response: Response, url: string, bodyBytes: number): Promise<RaftError> {
+  const { status } = response;
+  const isJson = response.headers.get("content-type")?.includes("json") === true;
+  const body = (await (isJson ? response.json() : response.body?.cancel())?.catch(() => null)) as
+    { readonly error?: { readonly message?: unknown } } | null | undefined;
+  const said = typeof body?.error?.message === "string" ? body.error.message : null;
+  const message = said ?? `status ${status}`;
+  if (status === 401 || status === 403)
+    return new AccessError(status === 401 ? "unauthorized" : "forbidden", `${url}: ${message}`);
+  if (status === 413) {
+    const text = `${url} or a proxy before it refuses a request of ${bodyBytes} bytes (${message}); split the action, or raise that limit`;
+    return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });
+  }
+  if (status >= 500 || status === 408 || status === 429) return new TransportError(message);
+  const what =
+    status === 0 || (status >= 300 && status < 400)
+      ? "it redirects"
+      : response.ok
+        ? "it sends something else"
+        : message;
+  return misconfigured(
+    `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted, or for rxraft serve the path /store`,
+  );
+}

@@ -1,0 +1,193 @@
+import type { Applied } from "../base/call.js";
+import {
+  ActionRefusedError,
+  messageOf,
+  OverloadedError,
+  ProposalIndeterminateError,
+  ResultLostError,
+  StoppedError,
+  TimeoutError,
+} from "../base/errors.js";
+import { type Limits, limitsOf } from "../base/limits.js";
+import type { CallSignal } from "../base/ports.js";
+import { msgpackCodec } from "../codec/index.js";
+import type { Attempt } from "../coordination/coordinator.js";
+import { type Moment, momentOf, msSince } from "../coordination/lock.js";
+import { newSecret, persist, type Surroundings } from "../coordination/persist.js";
+import type { Calls } from "../remote/protocol.js";
+import { SequenceWindow } from "../store/sessions/sequence-window.js";
+import { type Conditions, errorOfTerms } from "../store/sessions/terms.js";
+import { WaitingLine } from "../store/sessions/waiting-line.js";
+import type { Links } from "./links.js";
+
+interface SessionParts extends Surroundings {
+  readonly links: Links;
+  readonly version: number;
+  readonly requestTimeoutMs: number;
+  readonly stopped: CallSignal;
+}
+
+interface Session {
+  readonly session: number;
+  readonly secret: string;
+  readonly timeoutMs: number;
+  readonly window: SequenceWindow;
+  /** When the last request that the cluster has confirmed was sent. */
+  usedAt: Moment;
+}
+
+type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unknown };
+type Outcome = Calls["dispatch"][1];
+
+const PATIENCE = { attemptMs: 2_000 };
+const MAX_PENDING = { calls: 100_000, bytes: 64 << 20 };
+const CLOSE_MS = 500;
+
+/**
+ * Makes the actions of a remote store take effect exactly once. The session opens at the first action. It sends no
+ * keep-alives, because most clients are idle. Instead, it is replaced once half its timeout has passed without use.
+ */
+export class RemoteSession {
+  private readonly codec = msgpackCodec<unknown>();
+  private current: Session | null = null;
+  private isOpening = false;
+  /** The calls that wait for a session to open. */
+  private readonly waiting: WaitingLine<Session>;
+  private readonly pending = { calls: 0, bytes: 0 };
+
+  constructor(private readonly parts: SessionParts) {
+    this.waiting = new WaitingLine(parts.clock, () => parts.links.diagnose());
+  }
+
+  /** Resolves with the position of the action, and with its `value` if the store has a `result`. */
+  async dispatch(action: unknown, conditions: Conditions, limits: Limits): Promise<RemoteDispatched> {
+    const { pending } = this;
+    const bytes = this.codec.encode(action);
+    if (pending.calls >= MAX_PENDING.calls || (pending.bytes > 0 && pending.bytes + bytes.length > MAX_PENDING.bytes))
+      throw new OverloadedError("actions of one remote store that wait", pending.calls, "await some of them first");
+    pending.calls += 1;
+    pending.bytes += bytes.length;
+    try {
+      return this.dispatched(await this.deliver(bytes, conditions, limits), conditions);
+    } finally {
+      pending.calls -= 1;
+      pending.bytes -= bytes.length;
+    }
+  }
+
+  /** Frees the session in the cluster. If that fails, the session expires. */
+  async close(): Promise<void> {
+    if (this.current === null || this.pending.calls > 0) return;
+    const { session, secret } = this.current;
+    const closing = this.parts.links.call("close", { session, secret }, { timeoutMs: CLOSE_MS, signal: undefined });
+    await closing.catch(() => undefined);
+  }
+
+  private async deliver(action: Uint8Array, conditions: Conditions, limits: Limits): Promise<Outcome> {
+    let isUncertain = false;
+    for (;;) {
+      let outcome: Outcome;
+      try {
+        const session = await this.session(limits);
+        outcome = await this.deliverIn(session, { action, ...conditions }, limits, () => (isUncertain = true));
+      } catch (error) {
+        throw isUncertain ? inDoubt(error, limits) : error;
+      }
+      if (outcome.type !== "refused" || outcome.reason !== "noSession") return outcome;
+      // A new session would apply the action a second time, unless it has a key.
+      if (isUncertain && conditions.key === undefined)
+        throw new ProposalIndeterminateError("sessionExpired", { advice: ADVICE });
+    }
+  }
+
+  private async deliverIn(
+    own: Session,
+    call: Conditions & { readonly action: Uint8Array },
+    limits: Limits,
+    onDoubt: () => void,
+  ): Promise<Outcome> {
+    const { links, version, clock } = this.parts;
+    const { session, secret, window } = own;
+    const sequence = window.take() ?? (await window.waiting.wait(limits));
+    const attemptOnce = async (attempt: Attempt): Promise<Outcome> => {
+      const sent = momentOf(clock);
+      const request = { ...call, session, secret, sequence, ackedThrough: window.ackedThrough, version };
+      const outcome = await links.call("dispatch", request, attempt, onDoubt);
+      if (outcome.type !== "refused" || outcome.reason !== "noSession") own.usedAt = sent;
+      else if (this.current === own) this.current = null;
+      return outcome;
+    };
+    try {
+      return await persist(attemptOnce, limits, this.parts, PATIENCE);
+    } finally {
+      window.settle(sequence);
+    }
+  }
+
+  private session(limits: Limits): Session | Promise<Session> {
+    const { current } = this;
+    if (current !== null && msSince(current.usedAt, this.parts.clock) < current.timeoutMs / 2) return current;
+    const admitted = this.waiting.wait(limits);
+    if (!this.isOpening) void this.openForWaiting();
+    return admitted;
+  }
+
+  /** Opens a session for the waiting calls, or passes them the reason why it can't. Never rejects. */
+  private async openForWaiting(): Promise<void> {
+    this.isOpening = true;
+    this.current = null;
+    while (this.waiting.length > 0) {
+      try {
+        this.waiting.admitAll((this.current = await this.open()));
+      } catch (error) {
+        // A waiting call gives up at its own deadline, which may be later than that of the opening.
+        if (!(error instanceof TimeoutError)) this.waiting.refuseAll(error);
+      }
+    }
+    this.isOpening = false;
+  }
+
+  private async open(): Promise<Session> {
+    const { links, clock, random, requestTimeoutMs, stopped } = this.parts;
+    const secret = newSecret(random);
+    const limits = limitsOf("openSession", { signal: stopped }, requestTimeoutMs, clock);
+    let usedAt = momentOf(clock);
+    const attemptOnce = (attempt: Attempt): Promise<Calls["open"][1]> => {
+      usedAt = momentOf(clock);
+      return links.call("open", { secret }, attempt);
+    };
+    const opened = await persist(attemptOnce, limits, this.parts, PATIENCE);
+    if (opened.type !== "opened") throw errorOfTerms(opened, {}) ?? unexpected(opened);
+    const window = new SequenceWindow(opened.maxResultsPerSession, clock, () => links.diagnose());
+    return { session: opened.session, secret, timeoutMs: opened.sessionTimeoutMs, window, usedAt };
+  }
+
+  private dispatched(outcome: Outcome, { key, lock }: Conditions): RemoteDispatched {
+    if (outcome.type !== "applied")
+      throw errorOfTerms(outcome, { key: key === undefined ? key : { name: key }, lock }) ?? unexpected(outcome);
+    const { index, term, value } = outcome;
+    if (!value.ok) throw new ActionRefusedError(value.message);
+    if (value.result !== undefined) return { index, term, value: this.codec.decode(value.result) };
+    if (outcome.hasResult === true) throw new ResultLostError(index, term);
+    return { index, term };
+  }
+}
+
+const ADVICE = "dispatch the action again only if it has a `key`, or look at the state first";
+
+/** The error of a call that `error` has ended after an attempt that may have taken effect. */
+function inDoubt(error: unknown, { signal }: Limits): ProposalIndeterminateError {
+  if (error instanceof TimeoutError)
+    return new ProposalIndeterminateError("timeout", { advice: ADVICE, diagnosis: error.diagnosis ?? undefined });
+  const reason = error instanceof StoppedError ? "stopped" : signal?.aborted === true ? "aborted" : "connectionLost";
+  return new ProposalIndeterminateError(reason, {
+    advice: ADVICE,
+    cause: error,
+    ...(reason === "connectionLost" && { diagnosis: messageOf(error) }),
+  });
+}
+
+function unexpected(outcome: Outcome): ProposalIndeterminateError {
+  const diagnosis = `the member has answered with "${outcome.type === "refused" ? outcome.reason : outcome.type}"`;
+  return new ProposalIndeterminateError("resultLost", { advice: ADVICE, diagnosis });
+}

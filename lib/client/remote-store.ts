@@ -1,0 +1,160 @@
+import { distinctUntilChanged, filter, firstValueFrom, map, type Observable, of, throwError } from "rxjs";
+import { type CallOptions, Interruption, listen } from "../base/call.js";
+import { StoppedError } from "../base/errors.js";
+import { type Limits, limitsOf, within } from "../base/limits.js";
+import type { Lock, LockOptions } from "../coordination/lock.js";
+import { Locker } from "../coordination/locker.js";
+import { persist, type Surroundings } from "../coordination/persist.js";
+import { CurrentValue } from "../events/guard.js";
+import type { LiveValue } from "../events/metrics.js";
+import type { Link } from "../remote/protocol.js";
+import { misconfigured } from "../remote/wire-errors.js";
+import {
+  type Connection,
+  DISPATCH_OPTIONS,
+  type Dispatched,
+  type DispatchOptions,
+  type Store,
+} from "../store/interface.js";
+import { conditionsOf } from "../store/sessions/terms.js";
+import { Links } from "./links.js";
+import { RemoteSession } from "./remote-session.js";
+import { RemoteState } from "./remote-state.js";
+
+export interface RemoteSettings extends Surroundings {
+  readonly hasState: boolean;
+  readonly version: number;
+  readonly requestTimeoutMs: number;
+  /** The position of the link to begin with. Default: a random one. */
+  readonly firstLink?: number;
+  /** Emits false while the page is hidden, and true otherwise. Default: always true. */
+  readonly isShown?: Observable<boolean>;
+}
+
+/** Opens a store on links of any kind. Resolves once a member has accepted the client, and has sent the view. */
+export async function openRemoteStore<S, A, R = never>(
+  links: readonly Link[],
+  settings: RemoteSettings,
+  options: CallOptions = {},
+): Promise<Store<S, A, R>> {
+  const limits = limitsOf("connect", options, settings.requestTimeoutMs, settings.clock);
+  const store = new RemoteStore<S, A, R>(new Links(links, settings, settings.firstLink), settings);
+  try {
+    await store.open(limits);
+    return store;
+  } catch (error) {
+    await store.stop();
+    throw error;
+  }
+}
+
+/** The store of a process that is not a member. */
+class RemoteStore<S, A, R> implements Store<S, A, R> {
+  readonly state: LiveValue<S>;
+  readonly connection: LiveValue<Connection>;
+  readonly locker: Locker;
+  private readonly remoteState: RemoteState;
+  private readonly session: RemoteSession;
+  /** Aborts once the jobs have ended, so that they can still dispatch while they stop. */
+  private readonly stopped = new AbortController();
+  private stopping: Promise<void> | null = null;
+
+  constructor(
+    private readonly links: Links,
+    private readonly settings: RemoteSettings,
+  ) {
+    const remoteState = new RemoteState(links, settings);
+    const { clock, random, hasState, requestTimeoutMs } = settings;
+    this.remoteState = remoteState;
+    this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs);
+    this.session = new RemoteSession({ ...settings, links, stopped: this.stopped.signal });
+    const views = remoteState.shown.pipe(
+      map((shown) => shown?.view as S),
+      distinctUntilChanged(),
+    );
+    this.state = hasState
+      ? new CurrentValue(views, () => remoteState.current?.view as S, undefined)
+      : new CurrentValue<S>(
+          throwError(noState),
+          () => {
+            throw noState();
+          },
+          undefined,
+        );
+    const { connection } = hasState ? remoteState : links;
+    this.connection = new CurrentValue(connection, () => connection.value, undefined);
+  }
+
+  async open(limits: Limits): Promise<void> {
+    const { links, remoteState, settings } = this;
+    if (!settings.hasState)
+      return void (await persist((attempt) => links.call("hello", {}, attempt), limits, settings, {
+        attemptMs: 2_000,
+      }));
+    remoteState.follow(settings.isShown ?? of(true));
+    const first = firstValueFrom(remoteState.shown.pipe(filter((shown) => shown !== null)));
+    await within(first, limits, settings.clock, () => links.diagnose());
+  }
+
+  dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
+    return this.limited("dispatch", options, DISPATCH_OPTIONS, async (limits) => {
+      const dispatched = await this.session.dispatch(action, conditionsOf(options) ?? {}, limits);
+      await this.remoteState.include(dispatched.index, limits);
+      return dispatched as Dispatched<R>;
+    });
+  }
+
+  read(options: CallOptions = {}): Promise<S> {
+    return this.limited("read", options, undefined, async (limits) => (await this.remoteState.read(limits))?.view as S);
+  }
+
+  lock(name: string, options?: LockOptions): Promise<Lock> {
+    return this.locker.lock(name, options);
+  }
+
+  tryLock(name: string, options?: LockOptions): Promise<Lock | null> {
+    return this.locker.tryLock(name, options);
+  }
+
+  stop(): Promise<void> {
+    return (this.stopping ??= this.finish());
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+
+  /** Runs a call that ends at its time limit, by its signal, or when the store stops. */
+  private async limited<T>(
+    operation: Limits["operation"],
+    options: CallOptions,
+    knownNames: readonly string[] | undefined,
+    call: (limits: Limits) => Promise<T>,
+  ): Promise<T> {
+    const limits = limitsOf(operation, options, this.settings.requestTimeoutMs, this.settings.clock, knownNames);
+    const { signal: stopped } = this.stopped;
+    stopped.throwIfAborted();
+    const signal = new Interruption();
+    const listeners = [limits.signal, stopped].map((source) => listen(source, () => signal.abort(source?.reason)));
+    try {
+      return await call({ ...limits, signal });
+    } finally {
+      for (const stopListening of listeners) stopListening();
+    }
+  }
+
+  private async finish(): Promise<void> {
+    const reason = new StoppedError("stopped", "the store is stopped; connect again");
+    await this.locker.stop(reason, true);
+    const closing = this.session.close();
+    this.stopped.abort(reason);
+    this.remoteState.end();
+    await closing;
+    if (this.links.connection.value === "live") this.links.connection.next("stale");
+    this.links.connection.complete();
+  }
+}
+
+function noState(): Error {
+  return misconfigured("this store was connected with `state: false`; leave that option out, or call read()");
+}

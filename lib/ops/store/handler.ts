@@ -1,0 +1,170 @@
+import { anything, checked, isStore, rule } from "../../base/check.js";
+import { ConfigError, type ConfigProblem } from "../../base/errors.js";
+import { requireDesk } from "../../coordination/desk.js";
+import { type Grant, type Rights, rightsOf } from "../../remote/rights.js";
+import type { ServedStore } from "../../remote/service.js";
+import type { ReplicatedStore } from "../../store/store.js";
+import { Access, type AccessRole, isHostPattern, unauthorized } from "../access.js";
+import { Connections } from "../connections.js";
+import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "../exchange.js";
+import { type OpsNode, warn } from "../handler.js";
+import { resolveStoreLimits, type StoreLimits, StoreRoutes } from "./routes.js";
+
+type Verdict<S, A> = AccessRole | Grant<S, A> | null | undefined | false | "" | 0;
+
+export interface StoreHandlerOptions<S, A, Request extends OpsRequest = OpsRequest> {
+  /**
+   * Says what the sender of a request may see and do: a role or a grant. The role `read` sees the whole state and the
+   * locks, and `write` may do everything. Without a result, the request gets status 401. While a client follows the
+   * state, its first request is checked again every 15 s.
+   */
+  readonly authorize: (request: Request) => Verdict<S, A> | Promise<Verdict<S, A>>;
+  /** The foreign sites whose pages may use the store, such as `https://app.example.com`. Default: none. */
+  readonly allowedOrigins?: readonly string[];
+  /**
+   * The host names under which clients may reach the handler; see `OpsOptions.allowedHosts`. Set it if `authorize`
+   * trusts the client's IP address. Default: any name.
+   */
+  readonly allowedHosts?: readonly string[];
+  /** The path at which the handler is mounted. Not needed if the framework strips it, as Express's `app.use` does. */
+  readonly basePath?: string;
+  readonly limits?: Partial<StoreLimits>;
+  /** Gets every unexpected error, such as an exception of `authorize`, `view` or `allow`. Default: a process warning. */
+  readonly onError?: (error: unknown) => void;
+}
+
+export interface StoreHandler<Request extends OpsRequest = OpsRequest> {
+  /** Answers a request. Never throws: the client gets every error as a response. */
+  (request: Request, response: OpsResponse): void;
+  /**
+   * Sends the clients to other members: ends their streams and waits, and refuses their calls. Without `close()`, this
+   * happens when the store stops. Streams and waits also end when their HTTP server closes.
+   */
+  close(): void;
+}
+
+/**
+ * Creates an HTTP handler that serves a member's store to processes and pages that are not members; see `connect` in
+ * `rxraft/client`. Its routes for locks also work with curl. The handler works with `node:http`, Express, Fastify and
+ * Nest. It neither starts nor stops the store.
+ *
+ * @throws {ConfigError} if an option is wrong or unknown.
+ * @example
+ * app.use('/store', storeHandler(store, { authorize: bearerTokens({ write: process.env.STORE_TOKEN }) }));
+ */
+export function storeHandler<S, A, Request extends OpsRequest = OpsRequest>(
+  store: Pick<ReplicatedStore<S, A>, "node" | "read" | "metrics">,
+  options: StoreHandlerOptions<S, A, Request>,
+): StoreHandler<Request> {
+  const {
+    allowedOrigins,
+    allowedHosts,
+    basePath,
+    limits: given,
+    onError: report,
+  } = checked(options, OPTIONS, problemsOf(store, options));
+  const limits = resolveStoreLimits(given);
+  // A failing `onError` must not end the application, whether it throws or rejects.
+  const onError = (error: unknown): void => void new Promise((resolve) => resolve(report(error))).catch(warn);
+  const routes = new StoreRoutes({
+    desk: requireDesk(store.metrics),
+    store: store as unknown as ServedStore,
+    limits,
+    onError,
+  });
+  const connections = new Connections(limits.maxUnreadBytes);
+  const hosts = new Access(store.node as OpsNode, undefined, allowedHosts);
+
+  const rightsFor = async (exchange: Exchange): Promise<Rights> => {
+    const verdict = await options.authorize(exchange.request as Request);
+    if (!verdict) throw unauthorized(exchange);
+    return rightsOf(verdict);
+  };
+  const answer = async (exchange: Exchange): Promise<void> => {
+    try {
+      hosts.refuseForeignHost(exchange);
+      if (!handleOrigin(exchange, allowedOrigins))
+        await routes.answer(exchange, exchange.path, () => rightsFor(exchange));
+    } catch (error) {
+      const problem = problemOf(error);
+      exchange.refuse(problem);
+      if (problem.status === 500 && !exchange.gone.aborted) onError(error);
+    } finally {
+      connections.countUnread(exchange.outgoing);
+    }
+  };
+  const serve = (request: Request, response: OpsResponse): void => {
+    if ("hijack" in response) response.hijack(); // tells Fastify not to respond itself
+    const outgoing = "hijack" in response ? response.raw : response;
+    connections.schedule(
+      outgoing,
+      (gone) => void answer(new Exchange(request, outgoing, gone, basePath.replace(/\/$/, ""))).catch(warn),
+    );
+  };
+  return Object.assign(serve, { close: () => routes.close() });
+}
+
+const OPTIONS = {
+  authorize: anything(undefined), // `problemsOf` checks it, and hides its value
+  allowedOrigins: rule<readonly string[]>(
+    "a list of origins such as https://app.example.com, without a path",
+    (list) => Array.isArray(list) && list.every(isOrigin),
+    [],
+  ),
+  allowedHosts: rule<readonly string[]>(
+    "a list of host names without ports",
+    (list) => Array.isArray(list) && list.every(isHostPattern),
+    ["*"],
+  ),
+  basePath: rule("a path such as /store", isBasePath, ""),
+  limits: anything<Partial<StoreLimits>>({}),
+  onError: rule<(error: unknown) => unknown>("a function", (value) => typeof value === "function", warn),
+};
+
+function problemsOf(store: unknown, options: { readonly authorize?: unknown } | undefined): ConfigProblem[] {
+  const allowed = "a function, such as bearerTokens({ write: token })";
+  if (options === undefined) throw new ConfigError([{ option: "authorize", value: undefined, allowed }]);
+  const problems: ConfigProblem[] = [];
+  if (!isStore(store))
+    problems.push({ option: "store", value: store, allowed: "the store of a member; await openReplicated" });
+  const { authorize } = Object(options) as typeof options;
+  if (typeof authorize !== "function")
+    problems.push({ option: "authorize", value: authorize === undefined ? undefined : "(hidden)", allowed });
+  return problems;
+}
+
+function isOrigin(value: unknown): boolean {
+  return (
+    typeof value === "string" &&
+    URL.canParse(value) &&
+    [new URL(value).origin, `${new URL(value).protocol}//${new URL(value).host}`].includes(value)
+  );
+}
+
+/**
+ * Lets the pages of `allowedOrigins` in, and keeps other foreign pages out. Every request that changes something needs a
+ * preflight, which only these pages pass. Returns true if the request was such a preflight, and is answered.
+ */
+function handleOrigin(exchange: Exchange, allowedOrigins: readonly string[]): boolean {
+  const { incoming, outgoing } = exchange;
+  const origin = exchange.header("origin");
+  const isPreflight = incoming.method === "OPTIONS" && origin !== undefined;
+  if (origin === undefined || !allowedOrigins.includes(origin)) {
+    // The application may answer the preflights of all its routes, so look at the request itself too.
+    if (!isPreflight && !["cross-site", "same-site"].includes(exchange.header("sec-fetch-site") ?? "")) return false;
+    throw new HttpProblem(
+      403,
+      "cross_origin",
+      `a page of ${origin ?? "another site"} may not use this store; add its origin to allowedOrigins`,
+    );
+  }
+  outgoing.setHeader("Access-Control-Allow-Origin", origin);
+  outgoing.setHeader("Access-Control-Allow-Credentials", "true");
+  outgoing.appendHeader("Vary", "Origin");
+  if (!isPreflight) return false;
+  exchange.set("Access-Control-Allow-Methods", "GET, POST, PUT, DELETE");
+  exchange.set("Access-Control-Allow-Headers", "Authorization, Content-Type, Rxraft-Protocol, Cache-Control, Pragma");
+  exchange.set("Access-Control-Max-Age", "600");
+  exchange.empty(204);
+  return true;
+}

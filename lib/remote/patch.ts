@@ -1,0 +1,117 @@
+/**
+ * The difference between two values of plain data. States are immutable and share what has not changed, so a comparison
+ * by reference skips most of them.
+ */
+import { EncodingError } from "../base/errors.js";
+import { kindOf, MAX_DEPTH } from "../codec/plain-data.js";
+
+type Key = string | number;
+type Path = readonly Key[];
+type Container = Record<Key, unknown>;
+
+/** Sets or deletes what `path` leads to, or splices the array that it leads to. */
+type Change =
+  | readonly [type: "set", path: Path, value: unknown]
+  | readonly [type: "delete", path: Path]
+  | [type: "splice", path: Path, at: number, removed: number, inserted: unknown[]];
+
+/** Changes that apply in order. */
+export type Patch = readonly Change[];
+
+/** Returns a patch that turns `before` into `after`, with the same order of keys. */
+export function patchBetween(before: unknown, after: unknown): Patch {
+  const changes: Change[] = [];
+  compare(before, after, [], changes);
+  return changes;
+}
+
+function compare(before: unknown, after: unknown, path: Path, changes: Change[]): void {
+  if (Object.is(before, after)) return;
+  // A value that contains itself ends here, and its encoding fails.
+  const kind = kindOf(before) === kindOf(after) && path.length < MAX_DEPTH ? kindOf(after) : null;
+  if (kind === "array") compareArrays(before as unknown[], after as unknown[], path, changes);
+  else if (kind === "object") compareObjects(before as Container, after as Container, path, changes);
+  else if (!isSameLeaf(kind, before, after)) changes.push(["set", path, after]);
+}
+
+function isSameLeaf(kind: ReturnType<typeof kindOf>, before: unknown, after: unknown): boolean {
+  if (kind !== "bytes") return kind === "date" && Number(before) === Number(after);
+  const [a, b] = [before as Uint8Array, after as Uint8Array];
+  return a.length === b.length && a.every((byte, i) => byte === b[i]);
+}
+
+function compareObjects(before: Container, after: Container, path: Path, changes: Change[]): void {
+  const [oldKeys, newKeys] = [Object.keys(before), Object.keys(after)];
+  const hasSameKeys = isSameList(oldKeys, newKeys);
+  if (!hasSameKeys) {
+    // A new key goes to the end, unless it looks like an index. Only an object knows that rule exactly.
+    const order = [...oldKeys.filter((key) => Object.hasOwn(after, key)), ...newKeys].map((key) => [key, 0] as const);
+    if (!isSameList(Object.keys(Object.fromEntries(order)), newKeys)) return void changes.push(["set", path, after]);
+    for (const key of oldKeys) if (!Object.hasOwn(after, key)) changes.push(["delete", [...path, key]]);
+  }
+  for (const key of newKeys) {
+    if (!hasSameKeys && !Object.hasOwn(before, key)) changes.push(["set", [...path, key], after[key]]);
+    else if (!Object.is(before[key], after[key])) compare(before[key], after[key], [...path, key], changes);
+  }
+}
+
+function isSameList(a: readonly string[], b: readonly string[]): boolean {
+  return a.length === b.length && a.every((key, i) => key === b[i]);
+}
+
+/** Walks both arrays. An item that only one of them has is removed or inserted, or changed if both sides have one. */
+function compareArrays(before: readonly unknown[], after: readonly unknown[], path: Path, changes: Change[]): void {
+  let [from, to, oldEnd, newEnd] = [0, 0, before.length, after.length];
+  // A view may copy its items. Then only their contents show where one was inserted or removed.
+  const isSame = oldEnd === newEnd ? Object.is : (a: unknown, b: unknown) => patchBetween(a, b).length === 0;
+  while (from < oldEnd && to < newEnd && isSame(before[from], after[to])) [from, to] = [from + 1, to + 1];
+  while (from < oldEnd && to < newEnd && isSame(before[oldEnd - 1], after[newEnd - 1]))
+    [oldEnd, newEnd] = [oldEnd - 1, newEnd - 1];
+  const [oldItems, newItems] = [new Set(before.slice(from, oldEnd)), new Set(after.slice(to, newEnd))];
+  let splice: Extract<Change, { 0: "splice" }> | null = null;
+  while (from < oldEnd || to < newEnd) {
+    const [old, next] = [before[from], after[to]];
+    const hasBoth = from < oldEnd && to < newEnd;
+    if (hasBoth && (Object.is(old, next) || (!newItems.has(old) && !oldItems.has(next)))) {
+      if (!Object.is(old, next)) compare(old, next, [...path, to], changes);
+      [from, to, splice] = [from + 1, to + 1, null];
+      continue;
+    }
+    if (splice === null) changes.push((splice = ["splice", path, to, 0, []]));
+    if (hasBoth ? !oldItems.has(next) || Object.is(old, after[to + 1]) : from === oldEnd) {
+      splice[4].push(next);
+      newItems.delete(next);
+      to += 1;
+    } else {
+      splice[3] += 1;
+      oldItems.delete(old);
+      from += 1;
+    }
+  }
+}
+
+/** Returns a frozen value that shares all unchanged parts with `value`. @throws if the patch does not fit. */
+export function patched(value: unknown, patch: Patch): unknown {
+  const root: Container = { value };
+  const copies = new Set<unknown>();
+  const copyAt = (parent: Container, key: Key): Container => {
+    const child = parent[key];
+    if (!copies.has(child)) copies.add((parent[key] = Array.isArray(child) ? child.slice() : { ...(child as object) }));
+    return parent[key] as Container;
+  };
+  for (const change of patch) {
+    const path = ["value", ...change[1]];
+    if (path.includes("__proto__")) throw new EncodingError("the patch has the key __proto__");
+    const key = path.pop() as Key;
+    const parent = path.reduce(copyAt, root);
+    if (change[0] === "set") parent[key] = change[2];
+    else if (change[0] === "delete") Reflect.deleteProperty(parent, key);
+    else {
+      const [items, [, , at, removed, inserted]] = [parent[key] as unknown[], change];
+      copies.delete(items);
+      copies.add((parent[key] = items.slice(0, at).concat(inserted, items.slice(at + removed))));
+    }
+  }
+  for (const copy of copies) Object.freeze(copy);
+  return root["value"];
+}

@@ -1,0 +1,80 @@
+/** What a remote store and a member say to each other. All of it is plain data, and travels as MessagePack. */
+import type { Observable } from "rxjs";
+import type { CallSignal } from "../base/ports.js";
+import type { ClaimId, ClaimRequest, ClaimState } from "../coordination/claim.js";
+import type { WaitRequest } from "../coordination/coordinator.js";
+import type { ScheduleProgress } from "../coordination/schedule-table.js";
+import type { ScheduleRequest } from "../coordination/tables.js";
+import type { LogIndex } from "../core/entry.js";
+import type { Reduced } from "../store/replicated-machine.js";
+import type { LoggedResult, SessionId } from "../store/sessions/session-command.js";
+import type { Conditions } from "../store/sessions/terms.js";
+import type { Patch } from "./patch.js";
+import type { WireError } from "./wire-errors.js";
+
+/** Later versions add calls and fields. A member refuses a call that it doesn't know, and a client skips such a frame. */
+export const PROTOCOL = 1;
+
+/** A stream sends something at least this often. */
+export const HEARTBEAT_MS = 2_000;
+
+/** The most calls in one request. */
+export const MAX_BATCH = 256;
+
+/** Names a remote store, for its own streams and for the dashboard. Nothing trusts it. */
+export interface Caller {
+  /** Random. */
+  readonly id: string;
+  readonly owner: string;
+}
+
+interface OfSession {
+  readonly session: SessionId;
+  readonly secret: string;
+}
+
+export interface DispatchRequest extends OfSession, Conditions {
+  readonly sequence: number;
+  readonly ackedThrough: number;
+  /** As MessagePack. */
+  readonly action: Uint8Array;
+  /** The version of the reducer for which the client was written. */
+  readonly version: number;
+}
+
+/** For each type of call: its request, and the value of its answer. */
+export interface Calls {
+  hello: [object, null];
+  claim: [ClaimRequest, ClaimState];
+  wait: [WaitRequest, number | null];
+  release: [ClaimId, null];
+  schedule: [ScheduleRequest, ScheduleProgress];
+  open: [{ readonly secret: string }, LoggedResult<never>];
+  dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean }];
+  close: [OfSession, null];
+  /** The answer is an encoded `view` frame; null if the client has the view of the index `known` already. */
+  read: [{ readonly known?: LogIndex }, Uint8Array | null];
+}
+
+export type Call = {
+  [T in keyof Calls]: { readonly type: T; readonly timeoutMs: number } & Calls[T][0];
+}[keyof Calls];
+
+export type Answer = { readonly value: unknown } | { readonly error: WireError };
+
+/** `index` is that of the last action in the state. A `patch` applies to the view after the stream's previous frame. */
+export type Frame =
+  | { readonly type: "view"; readonly index: LogIndex; readonly view: unknown }
+  | { readonly type: "patch"; readonly index: LogIndex; readonly patch: Patch }
+  | { readonly type: "heartbeat" }
+  | { readonly type: "end"; readonly error: WireError };
+
+/** A client's way to one member. It may lose, delay and double calls, but a stream keeps its order until it breaks. */
+export interface Link {
+  /** Names the member in errors. */
+  readonly name: string;
+  /** May never settle. @throws {TransportError | AccessError | ConfigError} if no member has answered. */
+  call(call: Call, signal: CallSignal): Promise<Answer>;
+  /** Emits each encoded `Frame`, and null when a part of one has arrived. Errors like `call`, and never completes. */
+  readonly frames: Observable<Uint8Array | null>;
+}

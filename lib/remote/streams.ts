@@ -1,0 +1,236 @@
+import { skip, Subscription } from "rxjs";
+import { OverloadedError } from "../base/errors.js";
+import type { Clock } from "../base/ports.js";
+import { msgpackCodec } from "../codec/index.js";
+import { Tally } from "../coordination/tally.js";
+import type { LogIndex } from "../core/entry.js";
+import type { Served } from "../store/store.js";
+import { type Caller, type Frame, HEARTBEAT_MS } from "./protocol.js";
+import type { Rights } from "./rights.js";
+import type { SentView, Views } from "./views.js";
+import { unavailable, type WireError } from "./wire-errors.js";
+
+/** The connection of one stream. */
+export interface FrameSink {
+  /** Calls `onWritten` once the frame has left this process, but not during this call. Many streams may get one frame. */
+  write(frame: Uint8Array, onWritten: () => void): void;
+  /** Closes the connection, without waiting for the client to read. */
+  end(): void;
+}
+
+export interface StreamLimits {
+  /** The most streams of the state that a handler keeps open. Default 10 000. */
+  readonly maxStreams: number;
+  /** The most streams of one user. Clients with a role don't count as a user. Default 32. */
+  readonly maxStreamsPerUser: number;
+  /**
+   * The memory for what clients have not read yet. Beyond it, the client that has kept its member waiting longest is
+   * disconnected. Default 64 MiB.
+   */
+  readonly maxUnreadBytes: number;
+}
+
+/** One client's stream. It has no queue: it remembers the last view that it has sent, and then sends the difference. */
+export interface Stream {
+  readonly caller: Caller;
+  readonly user: string;
+  readonly sink: FrameSink;
+  view: NonNullable<Rights["view"]>;
+  /** Null until the stream has begun. */
+  sent: (SentView & { readonly index: LogIndex }) | null;
+  /** The index in the last frame. The client is not told of actions that leave its view alone, except for its own. */
+  toldIndex: LogIndex;
+  /** True if the stream must send the current index, even if the view is the same. */
+  isOwed: boolean;
+  writtenAt: number;
+}
+
+interface StreamsParts {
+  readonly clock: Clock;
+  readonly shown: Served<unknown, unknown>["shown"];
+  readonly views: Views;
+  readonly limits: StreamLimits;
+  /** Says why this member's state is not up to date; null if it is. Called every `TICK_MS`. */
+  readonly problem: () => string | null;
+  /** Reports an exception of a view, and returns what the client is told. */
+  readonly failureOf: (error: unknown) => WireError;
+}
+
+/** The least time between two rounds of updates. */
+const ROUND_MS = 50;
+const TICK_MS = 250;
+/** A client that reads nothing for this long is disconnected, because its stream keeps an old state alive. */
+const STALL_MS = 30_000;
+
+/** Sends the state to the clients of one member. */
+export class Streams {
+  private readonly codec = msgpackCodec<Frame>();
+  private readonly heartbeat = this.codec.encode({ type: "heartbeat" });
+  /** By the user and the id of the client. */
+  private readonly open = new Map<string, Stream>();
+  private readonly tally: Tally;
+  /** The streams whose last frame has not left yet, the oldest first. They get nothing more meanwhile. */
+  private readonly blocked = new Map<Stream, Uint8Array>();
+  /** How many blocked streams have each frame. */
+  private readonly unread = new Map<Uint8Array, number>();
+  private unreadBytes = 0;
+  /** Closed while there are no streams, so that a member without clients pays nothing. */
+  private activity = Subscription.EMPTY;
+  private cancelRound: (() => void) | null = null;
+  private roundAt = -Infinity;
+
+  constructor(private readonly parts: StreamsParts) {
+    this.tally = new Tally({ all: parts.limits.maxStreams, ofUser: parts.limits.maxStreamsPerUser });
+  }
+
+  get all(): Iterable<Stream> {
+    return this.open.values();
+  }
+
+  /** Adds a stream, which sends nothing before `begin`. @throws {OverloadedError} */
+  add(caller: Caller, user: string, view: Stream["view"], sink: FrameSink): Stream {
+    const { clock, limits } = this.parts;
+    const earlier = this.open.get(keyOf(caller, user));
+    if (earlier !== undefined) this.end(earlier, unavailable("the client has opened another stream"));
+    const exceeded = this.tally.exceeded(user);
+    const limit = exceeded === "all" ? "maxStreams" : "maxStreamsPerUser";
+    if (exceeded !== null) throw new OverloadedError(limit, limits[limit]);
+    const stream = { caller, user, view, sink, sent: null, toldIndex: -1, isOwed: false, writtenAt: clock.now() };
+    this.tally.add(user);
+    this.open.set(keyOf(caller, user), stream);
+    if (this.activity.closed) this.activate();
+    return stream;
+  }
+
+  /** Sends the whole view. Call it after a linearizable read. */
+  begin(stream: Stream): void {
+    this.send(stream);
+  }
+
+  /** Lets a stream go on with other rights. */
+  changeView(stream: Stream, view: Stream["view"]): void {
+    if (view === stream.view) return;
+    stream.view = view;
+    if (stream.sent === null) return;
+    stream.sent = { ...stream.sent, index: -1 };
+    this.scheduleRound();
+  }
+
+  /** Tells a client at once of the state that includes its action. */
+  flush(caller: Caller, user: string): void {
+    const stream = this.open.get(keyOf(caller, user));
+    if (stream?.sent == null || stream.toldIndex === this.parts.shown.value.index) return;
+    stream.isOwed = true;
+    this.send(stream);
+  }
+
+  /** @param error what the client is told; null if it has gone. */
+  end(stream: Stream, error: WireError | null): void {
+    if (!this.isOpen(stream)) return;
+    this.open.delete(keyOf(stream.caller, stream.user));
+    this.tally.remove(stream.user);
+    if (error !== null && !this.blocked.has(stream))
+      stream.sink.write(this.codec.encode({ type: "end", error }), () => undefined);
+    this.unblock(stream);
+    stream.sink.end();
+    if (this.open.size === 0) this.activity.unsubscribe();
+  }
+
+  endAll(reason: string): void {
+    for (const stream of this.open.values()) this.end(stream, unavailable(reason));
+  }
+
+  private activate(): void {
+    const { clock, shown, views } = this.parts;
+    const activity = shown.pipe(skip(1)).subscribe(() => this.scheduleRound());
+    let cancelTick = clock.schedule(TICK_MS, function tick(this: void) {
+      cancelTick = clock.schedule(TICK_MS, tick);
+      onTick();
+    });
+    const onTick = (): void => this.tick();
+    activity.add(() => {
+      cancelTick();
+      this.cancelRound?.();
+      this.cancelRound = null;
+      views.forget();
+    });
+    this.activity = activity;
+  }
+
+  private tick(): void {
+    const problem = this.parts.problem();
+    if (problem !== null) return this.endAll(problem);
+    const now = this.parts.clock.now();
+    for (const stream of this.open.values()) {
+      const silentMs = now - stream.writtenAt;
+      if (this.blocked.has(stream)) {
+        if (silentMs >= STALL_MS) this.end(stream, null);
+      } else if (stream.sent !== null && silentMs > HEARTBEAT_MS - TICK_MS) this.write(stream, this.heartbeat);
+    }
+    this.parts.views.forget();
+  }
+
+  /** A timer even for the first change, so that no view runs while the node applies entries. */
+  private scheduleRound(): void {
+    const { clock } = this.parts;
+    this.cancelRound ??= clock.schedule(Math.max(0, this.roundAt + ROUND_MS - clock.now()), () => {
+      this.cancelRound = null;
+      this.roundAt = clock.now();
+      for (const stream of this.open.values()) if (this.isBehind(stream)) this.send(stream);
+    });
+  }
+
+  private send(stream: Stream): void {
+    if (!this.isOpen(stream) || this.blocked.has(stream)) return;
+    try {
+      const { index, value, maxBytes, frame, isEmpty } = this.parts.views.update(stream.view, stream.sent ?? undefined);
+      stream.sent = { index, value, maxBytes };
+      if (isEmpty && !stream.isOwed) return;
+      stream.toldIndex = index;
+      stream.isOwed = false;
+      this.write(stream, frame);
+    } catch (error) {
+      this.end(stream, this.parts.failureOf(error));
+    }
+  }
+
+  private write(stream: Stream, frame: Uint8Array): void {
+    const sharers = this.unread.get(frame) ?? 0;
+    if (sharers === 0) this.unreadBytes += frame.length;
+    this.unread.set(frame, sharers + 1);
+    this.blocked.set(stream, frame);
+    stream.writtenAt = this.parts.clock.now();
+    stream.sink.write(frame, () => {
+      this.unblock(stream);
+      if (stream.isOwed) this.send(stream);
+      else if (this.isOpen(stream) && this.isBehind(stream)) this.scheduleRound();
+    });
+    for (const oldest of this.blocked.keys()) {
+      if (this.unreadBytes <= this.parts.limits.maxUnreadBytes || oldest === stream) break;
+      this.end(oldest, null);
+    }
+  }
+
+  private unblock(stream: Stream): void {
+    const frame = this.blocked.get(stream);
+    if (frame === undefined) return;
+    this.blocked.delete(stream);
+    const sharers = (this.unread.get(frame) ?? 1) - 1;
+    if (sharers > 0) return void this.unread.set(frame, sharers);
+    this.unread.delete(frame);
+    this.unreadBytes -= frame.length;
+  }
+
+  private isBehind({ sent }: Stream): boolean {
+    return sent !== null && sent.index !== this.parts.shown.value.index;
+  }
+
+  private isOpen(stream: Stream): boolean {
+    return this.open.get(keyOf(stream.caller, stream.user)) === stream;
+  }
+}
+
+/** The id has no space, so the key is unique. */
+export function keyOf({ id }: Caller, user: string): string {
+  return `${id} ${user}`;
+}

@@ -1,0 +1,102 @@
+import { CommandTooLargeError, EncodingError } from "../base/errors.js";
+import { encodeCommand, msgpackCodec } from "../codec/index.js";
+import type { LogIndex } from "../core/entry.js";
+import type { Served } from "../store/store.js";
+import { patchBetween } from "./patch.js";
+import type { Frame } from "./protocol.js";
+import type { Rights } from "./rights.js";
+
+/** A view that a client has been sent. */
+export interface SentView {
+  readonly value: unknown;
+  /** The encoded view has at most this length. */
+  readonly maxBytes: number;
+}
+
+/** Brings a client up to date. */
+export interface Update extends SentView {
+  readonly index: LogIndex;
+  readonly frame: Uint8Array;
+  readonly isEmpty: boolean;
+}
+
+type View = NonNullable<Rights["view"]>;
+
+const NOTHING: SentView = { value: Symbol("no view yet"), maxBytes: 0 };
+
+/** Encodes the views of the current state. Clients with the same view and the same previous view share the bytes. */
+export class Views {
+  private readonly codec = msgpackCodec<unknown>();
+  private index: LogIndex = -1;
+  private values = new WeakMap<View, { readonly value: unknown }>();
+  /** By the new value, then by the previous one. */
+  private updates = new Map<unknown, Map<unknown, Update>>();
+
+  constructor(
+    private readonly served: Pick<Served<unknown, unknown>, "shown" | "isMutable">,
+    private readonly maxViewBytes: number,
+  ) {}
+
+  /** @throws {EncodingError} if the view is too large or not plain data. Also throws the exception of `view`. */
+  update(view: View, previous: SentView = NOTHING): Update {
+    const { state, index } = this.served.shown.value;
+    if (index !== this.index) this.forget(index);
+    const { value } = this.values.get(view) ?? { value: this.compute(view, state) };
+    this.values.set(view, { value });
+    const byPrevious = this.updates.get(value) ?? new Map<unknown, Update>();
+    this.updates.set(value, byPrevious);
+    const update = byPrevious.get(previous.value) ?? this.encodeUpdate(view, value, previous);
+    byPrevious.set(previous.value, update);
+    return update;
+  }
+
+  /** Drops the shared bytes. Without this call, they pile up while the state stays the same. */
+  forget(index = this.index): void {
+    this.index = index;
+    this.values = new WeakMap();
+    this.updates = new Map();
+  }
+
+  /** A state that can change in place must be copied, or the next comparison would find no change. */
+  private compute(view: View, state: unknown): unknown {
+    return this.served.isMutable ? this.codec.decode(this.encode(view(state))) : view(state);
+  }
+
+  private encodeUpdate(view: View, value: unknown, previous: SentView): Update {
+    const { index } = this;
+    if (previous === NOTHING) {
+      const frame = this.encode({ type: "view", index, view: value } satisfies Frame);
+      return { index, value, frame, maxBytes: frame.length, isEmpty: false };
+    }
+    const patch = patchBetween(previous.value, value);
+    const frame = this.tryEncode({ type: "patch", index, patch });
+    if (frame === null) return this.update(view);
+    const maxBytes = previous.maxBytes + (patch.length === 0 ? 0 : frame.length);
+    const update = { index, value, frame, maxBytes, isEmpty: patch.length === 0 };
+    if (update.isEmpty || (maxBytes <= this.maxViewBytes && frame.length < previous.maxBytes / 2)) return update;
+    // The view may be smaller than its patch, or may have outgrown its limit. Only encoding it can tell.
+    const whole = this.update(view);
+    return whole.frame.length < frame.length ? whole : { ...update, maxBytes: whole.maxBytes };
+  }
+
+  /** If a patch can't be encoded, the whole view may still fit, or gives the better error. */
+  private tryEncode(frame: Frame): Uint8Array | null {
+    try {
+      return this.encode(frame);
+    } catch (error) {
+      if (error instanceof EncodingError) return null;
+      throw error;
+    }
+  }
+
+  private encode(value: unknown): Uint8Array {
+    try {
+      return encodeCommand(this.codec, value, this.maxViewBytes);
+    } catch (error) {
+      if (!(error instanceof CommandTooLargeError)) throw error;
+      throw new EncodingError(
+        `the view has more than ${this.maxViewBytes} bytes; give the user a smaller \`view\`, or raise limits.maxViewBytes`,
+      );
+    }
+  }
+}

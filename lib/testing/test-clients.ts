@@ -1,0 +1,110 @@
+import { anything, checked, rule, whole } from "../base/check.js";
+import { ConfigError } from "../base/errors.js";
+import type { Clock } from "../base/ports.js";
+import { openRemoteStore } from "../client/remote-store.js";
+import { requireDesk } from "../coordination/desk.js";
+import { isName } from "../coordination/fields.js";
+import { newSecret, secureRandom } from "../coordination/persist.js";
+import type { NodeId } from "../core/entry.js";
+import { DEFAULT_LIMITS } from "../engine/options.js";
+import { type Grant, rightsOf } from "../remote/rights.js";
+import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../remote/service.js";
+import type { Store } from "../store/interface.js";
+import type { ReplicatedStore } from "../store/store.js";
+import { MemoryLink } from "./memory-link.js";
+
+export interface TestClientOptions<S, A> {
+  /** What the members' `authorize` returns for this client. Default: the role `write`. */
+  readonly grant?: "read" | "write" | Grant<S, A>;
+  /** The members that the client knows. It begins with the first. Default: all. */
+  readonly members?: readonly NodeId[];
+  /** As in `connect`. */
+  readonly state?: boolean;
+  readonly version?: number;
+  readonly name?: string;
+}
+
+type Member = Pick<ReplicatedStore<unknown, never>, "metrics">;
+
+/** The remote stores of a test cluster. They are the real client and the real service, without HTTP. */
+export class TestClients {
+  readonly #services = new WeakMap<Member, StoreService>();
+  /** For each store: whether it is cut off. */
+  readonly #clients = new Map<Pick<Store<unknown, never>, "stop">, { isCutOff: boolean }>();
+
+  /** @param memberOf returns undefined for a member that is stopped. */
+  constructor(
+    private readonly ids: readonly NodeId[],
+    private readonly memberOf: (id: NodeId) => Member | undefined,
+    private readonly clock: Clock,
+  ) {}
+
+  get isEmpty(): boolean {
+    return this.#clients.size === 0;
+  }
+
+  async connect<V, A, R>(options: TestClientOptions<never, never>): Promise<Store<V, A, R>> {
+    const isKnown = (list: unknown): boolean =>
+      Array.isArray(list) && list.length > 0 && list.every((id) => this.ids.includes(id as NodeId));
+    const {
+      grant,
+      members,
+      state: hasState,
+      version,
+      name,
+    } = checked(options, {
+      grant: anything<unknown>("write"),
+      members: rule(`a list with some of ${this.ids.join(", ")}`, isKnown, this.ids),
+      state: rule("true or false", (value) => typeof value === "boolean", true),
+      version: whole({ min: 0 }, 0),
+      name: rule("a text", isName, `client ${this.#clients.size + 1}`),
+    });
+    const [rights, caller, network] = [
+      rightsOf(grant),
+      { id: newSecret(secureRandom), owner: name },
+      { isCutOff: false },
+    ];
+    const links = members.map(
+      (id) => new MemoryLink(id, { service: () => this.#serviceOf(id), isUp: () => !network.isCutOff }, caller, rights),
+    );
+    const settings = {
+      clock: this.clock,
+      random: secureRandom,
+      firstLink: 0,
+      requestTimeoutMs: DEFAULT_LIMITS.requestTimeoutMs,
+    };
+    const store = await openRemoteStore<V, A, R>(links, { ...settings, hasState, version });
+    this.#clients.set(store, network);
+    return store;
+  }
+
+  cutOff(client: Pick<Store<unknown, never>, "stop">): void {
+    const network = this.#clients.get(client);
+    if (network === undefined)
+      throw new ConfigError([{ option: "client", value: client, allowed: "a store of this cluster's connect()" }]);
+    network.isCutOff = true;
+  }
+
+  heal(): void {
+    for (const network of this.#clients.values()) network.isCutOff = false;
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all([...this.#clients.keys()].map((client) => client.stop()));
+  }
+
+  #serviceOf(id: NodeId): StoreService | null {
+    const member = this.memberOf(id);
+    if (member === undefined) return null;
+    const parts = {
+      desk: requireDesk(member.metrics),
+      store: member as unknown as ServedStore,
+      limits: DEFAULT_SERVICE_LIMITS,
+    };
+    const service =
+      this.#services.get(member) ??
+      new StoreService({ ...parts, onError: (error) => process.emitWarning(error as Error) });
+    this.#services.set(member, service);
+    return service;
+  }
+}
