@@ -14,6 +14,7 @@ const LAYERS = [
   ["engine", "storage", "transport"],
   ["node"],
   ["store", "isolate", "recovery", "telemetry"],
+  ["watch"],
   ["migration"],
   ["open", "not-in-browsers"],
   ["index"],
@@ -33,6 +34,7 @@ const PACKAGES = {
   engine: ["rxjs"],
   node: ["rxjs"],
   store: ["rxjs", "croner"],
+  watch: ["rxjs", "eventsource-parser"],
   index: ["rxjs"],
 };
 

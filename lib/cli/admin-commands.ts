@@ -1,9 +1,10 @@
+import type { Subscription } from "rxjs";
 import type { EventOf } from "../core/events.js";
 import type { ConfigurationReport, MembersReport } from "../ops/member-report.js";
 import { parseId, parseKnownAddress } from "./addresses.js";
 import { type Cell, type ClientCommand, type ClientContext, print, table } from "./client-command.js";
 import { unknownAddress } from "./cluster-client.js";
-import { EventTail, type SseMessage } from "./events-command.js";
+import { tailEvents } from "./event-tail.js";
 import { statusOf, survey } from "./status-command.js";
 import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
 
@@ -218,7 +219,7 @@ async function untilCaughtUp(context: ClientContext, id: string, asLearner: bool
     }
   } finally {
     notes.progress("");
-    tail?.close();
+    tail?.unsubscribe();
   }
 }
 
@@ -233,13 +234,12 @@ function interrupted(id: string): never {
 function followSnapshot(
   { cluster, flags }: ClientContext,
   onReceived: (event: EventOf<"SnapshotReceived">) => void,
-): EventTail | null {
+): Subscription | null {
   if (flags.http === undefined) return null;
-  const onMessage = ({ event, data }: SseMessage): void => {
-    if (event === "SnapshotReceived") onReceived(JSON.parse(data) as EventOf<"SnapshotReceived">);
-  };
-  const { credentials } = cluster.options.http;
-  return new EventTail(cluster.urlOf(flags.http, "/events?type=SnapshotReceived"), { onMessage }, { credentials });
+  const items = tailEvents(cluster.urlOf(flags.http, ""), "type=SnapshotReceived", cluster.options.http.credentials);
+  return items.subscribe((item) => {
+    if (item.type === "SnapshotReceived") onReceived(item);
+  });
 }
 
 /** The progress of a new node in catching up with the leader. */

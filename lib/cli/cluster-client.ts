@@ -369,15 +369,16 @@ function refusalOf(reply: HttpReply): Refusal {
 export function refusalError(reply: HttpReply): CliError {
   const { code, message, problems = [message] } = refusalOf(reply);
   const text = problems.map(printable).join("\n  ");
-  if (reply.status === 401)
-    return new AccessError(
-      `access denied (401): ${text}\nGive a valid token in RXRAFT_TOKEN or with --token-file <file>.`,
-    );
-  if (reply.status === 403) return new AccessError(`access denied (403): ${text}`);
+  if (reply.status === 401 || reply.status === 403) return accessError(reply.status, text);
   if (code === "unreadable") return new CliError(`${text}; check the port and the path in --endpoint`);
   if (reply.status === 400) return new CliError(text, EXIT.usage);
   if (code === "indeterminate") return new CliError(`${text}; check before you repeat it`, EXIT.indeterminate);
   return new CliError(text, reply.status === 503 || reply.status === 421 ? EXIT.unavailable : EXIT.failed);
+}
+
+export function accessError(status: number, text: string): AccessError {
+  const advice = status === 401 ? "\nGive a valid token in RXRAFT_TOKEN or with --token-file <file>." : "";
+  return new AccessError(`access denied (${status}): ${text}${advice}`);
 }
 
 function jsonCall(body: unknown): HttpCall {

@@ -1,5 +1,6 @@
 import { relative } from "node:path";
 import { shellWord } from "../base/printable.js";
+import type { Subscription } from "rxjs";
 import { ESSENTIAL_EVENTS } from "../events/text.js";
 import {
   leaderOf,
@@ -13,7 +14,7 @@ import {
   type NodeProcess,
 } from "./cluster.js";
 import { EventPrinter } from "./event-line.js";
-import { EventTail } from "./events-command.js";
+import { tailEvents } from "./event-tail.js";
 import { HttpClient } from "./http-client.js";
 import { EXIT, type Terminal } from "./terminal.js";
 
@@ -76,16 +77,14 @@ export async function runCluster(options: ClusterOptions, context: CommandContex
     return EXIT.failed;
   } finally {
     await stopAll(cluster, options.dataDir, terminal);
-    for (const tail of tails) tail.close();
+    for (const tail of tails) tail.unsubscribe();
   }
 }
 
-function printEvents(member: NodePlan, showsAll: boolean, printer: EventPrinter, interrupt: AbortSignal): EventTail {
+function printEvents(member: NodePlan, showsAll: boolean, printer: EventPrinter, interrupt: AbortSignal): Subscription {
   const types = showsAll ? "" : `&type=${ESSENTIAL_EVENTS.join(",")}`;
-  return new EventTail(`${member.url}/events?since=start${types}`, {
-    onMessage: (message) => {
-      if (!interrupt.aborted || message.event === "NodeStopped") printer.message(member.id, message);
-    },
+  return tailEvents(member.url, `since=start${types}`).subscribe((item) => {
+    if (!interrupt.aborted || item.type === "NodeStopped") printer.item(member.id, item);
   });
 }
 

@@ -1,7 +1,6 @@
 import type { RaftEvent } from "../core/events.js";
-import type { EventsMissed } from "../events/buffer.js";
+import type { StreamItem } from "../events/buffer.js";
 import { describeEvent, type Severity, severityOf } from "../events/text.js";
-import type { SseMessage } from "./events-command.js";
 import type { Style, Terminal, Tone } from "./terminal.js";
 
 /**
@@ -29,13 +28,13 @@ export class EventPrinter {
     for (const { text } of lines) this.terminal.line(text);
   }
 
-  /** Prints a message from the event stream of a node. */
-  message(nodeId: string, { data }: SseMessage): void {
+  /** Prints an item from the event stream of a node. */
+  item(nodeId: string, item: StreamItem): void {
     if (!this.nodeIds.includes(nodeId)) this.nodeIds.push(nodeId);
-    const event = JSON.parse(data) as RaftEvent | EventsMissed;
-    if (event.type === "EventsMissed")
-      this.notice(nodeId, "notice", `events ${event.from}–${event.to} are missing, because the node has dropped them`);
-    else this.#print(event.wallTime, eventLine(event, this.nodeIds, this.terminal.style));
+    if (item.type === "EventsMissed")
+      this.notice(nodeId, "notice", `events ${item.from}–${item.to} are missing, because the node has dropped them`);
+    else if (item.type !== "CurrentState")
+      this.#print(item.wallTime, eventLine(item, this.nodeIds, this.terminal.style));
   }
 
   /** Prints a remark about a node. */

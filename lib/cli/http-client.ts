@@ -6,6 +6,7 @@ import http, {
 } from "node:http";
 import https from "node:https";
 import { TLSSocket } from "node:tls";
+import { mayCarryToken } from "../watch/privacy.js";
 import { messageOf } from "./terminal.js";
 
 /** The limit for a response that is read into memory. rxraft's own responses are shorter. */
@@ -35,11 +36,8 @@ export interface ClientCredentials {
   /** The trusted CA certificates, in PEM. Default: the CAs that Node.js trusts. */
   readonly ca?: string;
   /**
-   * The bearer token (`secret`), and the URLs that the user gave with --endpoint (`urls`).
-   *
-   * The client also discovers URLs in the cluster's configuration. It sends the token to a discovered URL only if that
-   * URL is at least as secure as one of the user's URLs. HTTPS is the most secure, then HTTP on loopback, then HTTP
-   * over the network. For example, if all `urls` use HTTPS, the token is never sent over plain HTTP.
+   * The bearer token (`secret`), and the URLs that the user gave with --endpoint (`urls`). The token goes to another
+   * URL only if that is at least as secure (see `mayCarryToken`).
    */
   readonly token?: { readonly secret: string; readonly urls: readonly string[] };
 }
@@ -115,7 +113,7 @@ export class HttpClient {
  */
 export function openRequest(url: string, options: RequestOptions, { ca, token }: ClientCredentials): ClientRequest {
   try {
-    if (token?.urls.every((chosen) => privacyOf(chosen) > privacyOf(url)) === true)
+    if (token !== undefined && !mayCarryToken(url, token.urls))
       throw new Error("the token would travel without TLS; to allow this, add the address to --endpoint");
     const outgoing = url.startsWith("https:") ? https.request(url, { ...options, ca }) : http.request(url, options);
     return token === undefined ? outgoing : outgoing.setHeader("Authorization", `Bearer ${token.secret}`);
@@ -124,16 +122,8 @@ export function openRequest(url: string, options: RequestOptions, { ca, token }:
   }
 }
 
-const PRIVACY = { network: 0, loopback: 1, encrypted: 2 } as const;
-
-function privacyOf(url: string): number {
-  const { protocol, hostname } = new URL(url);
-  if (protocol === "https:") return PRIVACY.encrypted;
-  return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname) ? PRIVACY.loopback : PRIVACY.network;
-}
-
 /** Reads a response to its end. */
-export function readReply(incoming: IncomingMessage): Promise<HttpReply> {
+function readReply(incoming: IncomingMessage): Promise<HttpReply> {
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = [];
     let bytes = 0;

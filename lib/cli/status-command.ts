@@ -221,7 +221,7 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
   return { answers, errors, configuration: latest?.effective ?? null };
 }
 
-async function metricsAt(endpoint: string, cluster: ClusterClient): Promise<RaftMetrics> {
+export async function metricsAt(endpoint: string, cluster: ClusterClient): Promise<RaftMetrics> {
   const url = cluster.urlOf(endpoint, "/metrics.json");
   const reply = await cluster.options.http.send("GET", url, { timeoutMs: PROBE_TIMEOUT_MS });
   const metrics = jsonOf(reply) as Partial<RaftMetrics> | null;

@@ -1,19 +1,7 @@
-import {
-  defer,
-  firstValueFrom,
-  merge,
-  Observable,
-  repeat,
-  retry,
-  share,
-  Subject,
-  Subscription,
-  switchMap,
-  tap,
-  timer,
-} from "rxjs";
+import { defer, firstValueFrom, Observable, share, Subject, takeUntil, tap } from "rxjs";
 import type { NodeId, StreamItem } from "../index.js";
-import { type Discovery, NodeClient, Refusal, SILENCE_MS } from "./node-client.js";
+import { followCluster, type Report, type View } from "../watch/follow-cluster.js";
+import { type Discovery, NodeClient, Refusal } from "../watch/node-client.js";
 import { isOwnMachine, isSameServer } from "./origins.js";
 import type { Action, Source, Update } from "./source.js";
 
@@ -31,46 +19,39 @@ export interface LiveSourceOptions {
   readonly storage: Pick<Storage, "getItem" | "setItem"> | null;
 }
 
-/** The pause between polls of a node's `/discovery.json`. Also the pause before reconnecting. */
-const POLL_MS = 1000;
-
-/** The connection to one node. */
-interface Link {
-  readonly node: NodeId;
-  readonly url: string;
-  readonly subscription: Subscription;
-  /** The node's last answer or the last error; null before the first attempt has ended. */
-  state: Discovery | Error | null;
-  clockOffsetMs: number;
-  /** The last update about this connection. */
-  status: Update | null;
-}
-
-/**
- * Feeds the page from a real cluster. It gets the list of members from the node that served the page, then streams the
- * events of each member. It also polls each member to detect membership changes, clock offsets and stalled streams.
- */
+/** Feeds the page from a real cluster, which it finds through the node that served the page. */
 export class LiveSource implements Source {
   readonly updates = new Observable<Update>((subscriber) => {
     subscriber.add(this.#updates.subscribe(subscriber));
-    subscriber.add(this.#findHome());
-    return () => this.#links.forEach((link) => this.#unlink(link));
+    return followCluster({
+      urls: [this.options.url],
+      since: "start",
+      ask: (url) => this.#discover(url),
+      stream: ({ url }, lastEventId) => this.#client(url).events("since=start&metrics=true", lastEventId),
+      mayUse: (node, url, members) =>
+        node === this.#home ? url === this.options.url : this.#obstacleTo(node, url, members) === null,
+    })
+      .pipe(takeUntil(this.#reloads))
+      .subscribe((report) => this.#take(report));
   }).pipe(share());
   readonly delayMs = 200;
 
   readonly #updates = new Subject<Update>();
-  readonly #links = new Map<NodeId, Link>();
+  readonly #reloads = new Subject<void>();
+  #view: View<Discovery> = { given: new Map(), members: {}, links: new Map(), positions: new Map(), answers: [] };
+  /** The last update about the connection to each node. */
+  readonly #statuses = new Map<NodeId, Update>();
+  readonly #clockOffsetsMs = new Map<NodeId, number>();
   /**
-   * The id of each node's last event, as `runId:seq`. It is kept outside `Link`, so that the stream can resume after a
-   * member changes its address or is added again.
+   * A node keeps only some of its older events, and sends an `EventsMissed` item in place of the others. On the first
+   * connection, that is normal for events up to the node's latest event, so the page ignores such items.
    */
-  readonly #positions = new Map<NodeId, string>();
+  readonly #expectsGapsThrough = new Map<NodeId, number>();
   #problems = new Map<string, string>();
   /** The node that has served the page. */
   #home: NodeId | null = null;
   /** The nodes whose latest events say that `#home` is not a member. */
   readonly #removalWitnesses = new Set<NodeId>();
-  #members: Discovery["members"] = {};
   #access: "none" | "read" | "admin" | null = null;
   #token: string | null;
   /** The last member that the visitor has added. */
@@ -123,8 +104,8 @@ export class LiveSource implements Source {
 
   async #signIn(token: string): Promise<string> {
     if (!/^[!-~]+$/.test(token)) throw new Error("a token has only ASCII characters and no spaces; check the token");
-    const urls = new Set([this.options.url, ...[...this.#links.values()].map(({ url }) => url)]);
-    const attempts = [...urls].map((url) => firstValueFrom(new NodeClient(url, token).discover()));
+    const urls = new Set([this.options.url, ...[...this.#view.links.values()].map(({ url }) => url)]);
+    const attempts = [...urls].map((url) => firstValueFrom(this.#client(url, token).discover()));
     const { access } = await Promise.any(attempts).catch((failure: unknown) => {
       const errors = (failure as AggregateError).errors as [Error, ...Error[]];
       throw errors.find((error) => error instanceof Refusal) ?? errors[0];
@@ -139,20 +120,20 @@ export class LiveSource implements Source {
   }
 
   async #askLeader(path: string, body: object): Promise<void> {
-    const answers = this.#answers();
+    const { answers } = this.#view;
     const first = answers.find(({ node, leader }) => node === leader) ?? answers[0];
     if (first === undefined) throw new Error("no node answers; retry when the page is connected again");
     try {
       await this.#ask(first.node, path, body);
     } catch (error) {
-      if (!(error instanceof Refusal) || error.leader === undefined || !this.#links.has(error.leader)) throw error;
+      if (!(error instanceof Refusal) || error.leader === undefined || !this.#view.links.has(error.leader)) throw error;
       await this.#ask(error.leader, path, body);
     }
   }
 
   /** Never repeats a request, because a request without an answer may have taken effect. */
   async #ask(node: NodeId, path: string, body: object): Promise<void> {
-    const link = this.#links.get(node);
+    const link = this.#view.links.get(node);
     if (link === undefined || !isAnswer(link.state))
       throw new Error(`this page is not connected to ${node}; if the node is running, open its own dashboard`);
     try {
@@ -163,49 +144,65 @@ export class LiveSource implements Source {
     }
   }
 
-  #findHome(): Subscription {
-    const { url } = this.options;
-    const explain = (error: Error): void => {
-      if (needsToken(error)) this.#setAccess("none");
-      this.#setProblems(new Map(needsToken(error) ? [] : [["home", `The members are unknown: ${error.message}.`]]));
-    };
-    return defer(() => this.#client(url).discover())
-      .pipe(tap({ error: explain }), retry({ delay: POLL_MS }))
-      .subscribe(({ node, members }) => {
-        this.#home = node;
-        this.#members = members;
-        this.#reconcile();
-      });
+  #discover(url: string): Observable<Discovery> {
+    return defer(() => {
+      const sentAtMs = this.now();
+      return this.#client(url)
+        .discover()
+        .pipe(
+          tap((answer) => {
+            this.#home ??= answer.node; // the first answer comes from the page's own URL
+            this.#measureClock(answer, sentAtMs);
+          }),
+        );
+    });
   }
 
-  /** Uses the nodes' latest answers to update the links, the displayed problems and the visitor's access rights. */
-  #reconcile(): void {
-    const answers = this.#answers();
-    this.#members = answers[0]?.members ?? this.#members;
+  #take(report: Report<Discovery>): void {
+    if (report.type === "view") return this.#reconcile(report.view);
+    const { node } = report;
+    switch (report.type) {
+      case "connected":
+        this.#expectsGapsThrough.set(node, this.#expectsGapsThrough.has(node) ? 0 : report.answer.seq);
+        return this.#announce(node);
+      case "disconnected": {
+        if (report.error !== null && this.#view.positions.has(node)) this.#hasLostNode = true;
+        const reason = report.error?.message ?? "the page can no longer use its address";
+        const last = this.#statuses.get(node);
+        if (last?.type === "disconnected" && last.reason === reason) return;
+        return this.#setStatus({ type: "disconnected", node, reason });
+      }
+      case "items": {
+        for (const item of report.items) this.#trackRemoval(node, item);
+        const through = this.#expectsGapsThrough.get(node) ?? 0;
+        const items = report.items.filter((item) => item.type !== "EventsMissed" || item.from > through);
+        return this.#updates.next({ type: "items", node, items });
+      }
+    }
+  }
+
+  /** Uses the nodes' latest answers to update the displayed problems and the visitor's access rights. */
+  #reconcile(view: View<Discovery>): void {
+    this.#view = view;
+    const { given, members, links, answers } = view;
     if (this.#shouldReload()) {
-      for (const link of this.#links.values()) link.subscription.unsubscribe();
+      this.#reloads.next();
       return this.options.reload();
     }
-    const urls = new Map(Object.entries(this.#members));
-    if (this.#home !== null) urls.set(this.#home, this.options.url);
-
     const problems = new Map<string, string>();
-    for (const [node, url] of urls) {
-      const link = this.#links.get(node);
-      const obstacle = this.#obstacleTo(node, url);
+    const failure = this.#home === null ? given.get(this.options.url) : null;
+    if (failure instanceof Error && !needsToken(failure))
+      problems.set("home", `The members are unknown: ${failure.message}.`);
+    for (const [node, url] of Object.entries(members)) {
+      const obstacle = node === this.#home ? null : this.#obstacleTo(node, url, members);
       if (obstacle !== null) problems.set(...obstacle);
-      if (link !== undefined && (obstacle !== null || link.url !== url)) this.#unlink(link);
-      if (url !== null && obstacle === null && !this.#links.has(node)) this.#link(node, url);
     }
-    // To show a removed member's last events, the page streams from it until the connection fails.
-    for (const link of this.#links.values())
-      if (!urls.has(link.node) && link.state instanceof Error) this.#unlink(link);
     const advice = this.#adviceAfterRemoval();
     if (advice !== null) problems.set("removed", advice);
     this.#setProblems(problems);
 
     if (answers.length > 0) this.#setAccess(answers.some(({ access }) => access === "admin") ? "admin" : "read");
-    else if ([...this.#links.values()].some(({ state }) => needsToken(state))) this.#setAccess("none");
+    else if (needsToken(failure) || [...links.values()].some(({ state }) => needsToken(state))) this.#setAccess("none");
   }
 
   /**
@@ -214,9 +211,9 @@ export class LiveSource implements Source {
    * their buffered events again.
    */
   #shouldReload(): boolean {
-    if (this.options.allowedOrigins === null) return Object.values(this.#members).some((url) => url !== null);
+    if (this.options.allowedOrigins === null) return Object.values(this.#view.members).some((url) => url !== null);
     if (this.#added === null || this.#hasLostNode) return false;
-    const home = this.#answers().find(({ node }) => node === this.#home);
+    const home = this.#view.answers.find(({ node }) => node === this.#home);
     return home?.members[this.#added] !== undefined && this.#problems.has(`policy ${this.#added}`);
   }
 
@@ -229,7 +226,7 @@ export class LiveSource implements Source {
    */
   #adviceAfterRemoval(): string | null {
     if (this.#home === null || this.#removalWitnesses.size === 0) return null;
-    const others = [...this.#links.values()].filter(({ node }) => node !== this.#home);
+    const others = [...this.#view.links.values()].filter(({ node }) => node !== this.#home);
     if (others.length === 0 || !others.every(({ state }) => state instanceof Error)) return null;
     const urls = others.map(({ url }) => `${url}/`).join(" or ");
     return `${this.#home} was removed from the cluster, so the members no longer answer its page. To see all members, open ${urls}`;
@@ -249,18 +246,12 @@ export class LiveSource implements Source {
     else this.#removalWitnesses.delete(node);
   }
 
-  /** The last answers of the connected nodes. The answer with the most recent membership comes first. */
-  #answers(): Discovery[] {
-    const answers = [...this.#links.values()].map(({ state }) => state).filter(isAnswer);
-    return answers.sort((a, b) => b.term - a.term || b.membershipIndex - a.membershipIndex);
-  }
-
   /**
    * Returns the reason why the page can't stream a member's events; null if it can. A problem that affects several
    * members has a single key, so that it is shown only once.
    */
-  #obstacleTo(node: NodeId, url: string | null): [key: string, text: string] | null {
-    const members = Object.entries(this.#members);
+  #obstacleTo(node: NodeId, url: string | null, urls: Discovery["members"]): [key: string, text: string] | null {
+    const members = Object.entries(urls);
     if (url === null) {
       const names = members.flatMap(([id, each]) => (each === null ? id : [])).join(", ");
       return [
@@ -289,7 +280,7 @@ export class LiveSource implements Source {
         `member ${node}`,
         `The page can't follow ${node}, because a content security policy can't list ${hostname}. Give ${node} an IPv4 address, or a host name of letters, digits and hyphens.`,
       ];
-    const living = [...this.#links.values()].filter(({ state }) => isAnswer(state));
+    const living = [...this.#view.links.values()].filter(({ state }) => isAnswer(state));
     const advice = living.some((link) => link.node === this.#home)
       ? "reload the page."
       : `open ${living[0]?.url ?? url}/`;
@@ -299,99 +290,30 @@ export class LiveSource implements Source {
     ];
   }
 
-  #link(node: NodeId, url: string): void {
-    const link: Link = { node, url, subscription: new Subscription(), state: null, clockOffsetMs: 0, status: null };
-    this.#links.set(node, link);
-    const session = this.#poll(link).pipe(
-      switchMap(({ seq }) => this.#follow(link, seq)),
-      tap({ error: (error: Error) => this.#noteLoss(link, error) }),
-      retry({ delay: POLL_MS }),
-    );
-    link.subscription.add(session.subscribe());
-  }
-
-  #unlink({ node, subscription, state }: Link): void {
-    subscription.unsubscribe();
-    this.#links.delete(node);
-    if (isAnswer(state))
-      this.#updates.next({ type: "disconnected", node, reason: "the page can no longer use its address" });
-  }
-
-  /** Publishes the node's events and keeps polling, until the stream or a poll fails. */
-  #follow(link: Link, lastSeq: number): Observable<unknown> {
-    const { node, url } = link;
-    // A node keeps only some of its older events, and sends an `EventsMissed` item in place of the others. On the first
-    // connection, that is normal for events up to the node's latest event (`lastSeq`), so the page ignores such items.
-    const expectsGapsThrough = this.#positions.has(node) ? 0 : lastSeq;
-    const isNews = (item: StreamItem): boolean => item.type !== "EventsMissed" || item.from > expectsGapsThrough;
-    let silentPolls = 0;
-    const events = this.#client(url)
-      .events(this.#positions.get(node) ?? "")
-      .pipe(
-        tap(({ items, id }) => {
-          for (const item of items) if (item.type !== "EventsMissed") requireNode(link, nodeOf(item));
-          silentPolls = 0;
-          if (link.status?.type !== "connected") this.#announce(link);
-          if (items.length === 0) return;
-          this.#positions.set(node, id);
-          for (const item of items) this.#trackRemoval(node, item);
-          this.#updates.next({ type: "items", node, items: items.filter(isNews) });
-        }),
-      );
-    // Detect a stalled stream. Silence alone proves nothing, because an idle node has no events. So each poll asks for
-    // the number of the node's latest event (`seq`), and counts as silent only if the stream is not at that event.
-    const polls = timer(POLL_MS).pipe(
-      switchMap(() => this.#poll(link)),
-      tap(({ seq }) => {
-        if (this.#positions.get(node)?.endsWith(`:${seq}`) !== true) silentPolls += 1;
-        if (silentPolls * POLL_MS > SILENCE_MS)
-          throw new Error(`${url} answers, but its events don't arrive; a proxy may be buffering them`);
-      }),
-      repeat(),
-    );
-    return merge(events, polls);
-  }
-
-  #poll(link: Link): Observable<Discovery> {
-    return defer(() => {
-      const sentAtMs = this.now();
-      return this.#client(link.url)
-        .discover()
-        .pipe(tap((answer) => this.#noteAnswer(link, answer, sentAtMs)));
-    });
-  }
-
-  #noteAnswer(link: Link, answer: Discovery, sentAtMs: number): void {
-    requireNode(link, answer.node);
+  #measureClock(answer: Discovery, sentAtMs: number): void {
+    const { node } = answer;
+    const offsetMs = this.#clockOffsetsMs.get(node) ?? 0;
     // Estimate the offset of the node's clock from the page's clock. The node read its clock at some point between the
     // request and the response, so the true offset lies between `leastMs` and `mostMs`. The extra 1 ms allows for
     // rounding.
     const leastMs = answer.wallTime - this.now() - 1;
     const mostMs = answer.wallTime - sentAtMs + 1;
-    // `link.clockOffsetMs` is the estimate from earlier polls. If it lies outside the range, move it to the nearer end.
+    // `offsetMs` is the estimate from earlier polls. If it lies outside the range, move it to the nearer end.
     // The middle is a worse choice: after a slow response the range is wide, and its middle may be seconds off. But if
     // the estimate is further from the range than the range is wide, discard the estimate and use the middle.
-    const nearestMs = Math.min(mostMs, Math.max(leastMs, link.clockOffsetMs));
-    const errorMs = Math.abs(nearestMs - link.clockOffsetMs);
-    link.clockOffsetMs = errorMs > mostMs - leastMs ? Math.round((leastMs + mostMs) / 2) : nearestMs;
-    if (errorMs > 0 && link.status?.type === "connected") this.#announce(link);
-    link.state = answer;
-    this.#reconcile();
+    const nearestMs = Math.min(mostMs, Math.max(leastMs, offsetMs));
+    const errorMs = Math.abs(nearestMs - offsetMs);
+    this.#clockOffsetsMs.set(node, errorMs > mostMs - leastMs ? Math.round((leastMs + mostMs) / 2) : nearestMs);
+    if (errorMs > 0 && this.#statuses.get(node)?.type === "connected") this.#announce(node);
   }
 
-  #announce(link: Link): void {
-    link.status = { type: "connected", node: link.node, clockOffsetMs: link.clockOffsetMs };
-    this.#updates.next(link.status);
+  #announce(node: NodeId): void {
+    this.#setStatus({ type: "connected", node, clockOffsetMs: this.#clockOffsetsMs.get(node) ?? 0 });
   }
 
-  #noteLoss(link: Link, error: Error): void {
-    if (this.#positions.has(link.node)) this.#hasLostNode = true;
-    if (link.status?.type !== "disconnected" || link.status.reason !== error.message) {
-      link.status = { type: "disconnected", node: link.node, reason: error.message };
-      this.#updates.next(link.status);
-    }
-    link.state = error;
-    this.#reconcile();
+  #setStatus(status: Extract<Update, { type: "connected" | "disconnected" }>): void {
+    this.#statuses.set(status.node, status);
+    this.#updates.next(status);
   }
 
   #setAccess(role: "none" | "read" | "admin"): void {
@@ -406,26 +328,15 @@ export class LiveSource implements Source {
     this.#problems = problems;
   }
 
-  #client(url: string): NodeClient {
-    return new NodeClient(url, this.#token);
+  #client(url: string, token = this.#token): NodeClient {
+    return new NodeClient(url, { token: () => token });
   }
 }
 
-function isAnswer(state: Link["state"]): state is Discovery {
+function isAnswer(state: Discovery | Error | null): state is Discovery {
   return state !== null && !(state instanceof Error);
 }
 
-function needsToken(state: Link["state"]): boolean {
+function needsToken(state: unknown): boolean {
   return state instanceof Refusal && state.status === 401;
-}
-
-function nodeOf(item: Exclude<StreamItem, { type: "EventsMissed" }>): NodeId {
-  return item.type === "CurrentState" ? item.metrics.nodeId : item.nodeId;
-}
-
-function requireNode({ node, url }: Link, sender: NodeId): void {
-  if (sender !== node)
-    throw new Error(
-      `${sender} answers at ${url} instead of ${node}; use each member's own address, not a load balancer`,
-    );
 }

@@ -1,9 +1,10 @@
+import type { Subscription } from "rxjs";
 import { GapTracker, type RunRecord } from "../../lib/cli/check/events.js";
-import { EventTail, type SseMessage } from "../../lib/cli/events-command.js";
+import { tailEvents, type TailItem } from "../../lib/cli/event-tail.js";
 import type { EventType, RaftEvent } from "../../lib/core/events.js";
 import type { ChaosMember } from "./cluster.js";
 
-/** Events that are parsed. The others are only counted. */
+/** Events that are checked. The others are only counted. */
 const READ: ReadonlySet<string> = new Set<EventType>([
   "LeadershipAcquired",
   "LeadershipLost",
@@ -23,7 +24,7 @@ export interface NoticedDamage {
  */
 export class EventWatch {
   readonly #trackers = new Map<string, GapTracker>();
-  readonly #tails = new Map<string, EventTail>();
+  readonly #tails = new Map<string, Subscription>();
   readonly #leadership = new LeadershipWatch();
   readonly #counts = new Map<string, number>();
   readonly #noticedDamage: NoticedDamage[] = [];
@@ -31,13 +32,13 @@ export class EventWatch {
   follow(member: ChaosMember): void {
     const tracker = new GapTracker(member.id);
     this.#trackers.set(member.id, tracker);
-    const onMessage = (message: SseMessage): void => this.#accept(tracker, message);
-    this.#tails.set(member.id, new EventTail(`${member.url}/events?since=start`, { onMessage }));
+    const tail = tailEvents(member.url, "since=start").subscribe((item) => this.#accept(tracker, item));
+    this.#tails.set(member.id, tail);
   }
 
   /** Stops following a node that was removed. */
   unfollow(id: string): void {
-    this.#tails.get(id)?.close();
+    this.#tails.get(id)?.unsubscribe();
     this.#tails.delete(id);
   }
 
@@ -77,13 +78,13 @@ export class EventWatch {
   }
 
   close(): void {
-    for (const tail of this.#tails.values()) tail.close();
+    for (const tail of this.#tails.values()) tail.unsubscribe();
   }
 
-  #accept(tracker: GapTracker, { id, event, data }: SseMessage): void {
-    tracker.accept(id, event);
-    this.#counts.set(event, (this.#counts.get(event) ?? 0) + 1);
-    if (READ.has(event)) this.#read(JSON.parse(data) as RaftEvent);
+  #accept(tracker: GapTracker, item: TailItem): void {
+    tracker.accept(item);
+    this.#counts.set(item.type, (this.#counts.get(item.type) ?? 0) + 1);
+    if (READ.has(item.type)) this.#read(item as RaftEvent);
   }
 
   #read(event: RaftEvent): void {

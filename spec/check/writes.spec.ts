@@ -1,4 +1,5 @@
 import { GapTracker } from "../../lib/cli/check/events.js";
+import type { TailItem } from "../../lib/cli/event-tail.js";
 import {
   Acknowledgements,
   keyOf,
@@ -190,9 +191,13 @@ function verify(store: FakeStore, written: WriteReport): Promise<VerifyReport> {
 }
 
 describe("GapTracker", () => {
+  const event = (id: string): TailItem => {
+    const [runId, seq] = id.split(":");
+    return { type: "CommitAdvanced", runId, seq: Number(seq) } as TailItem;
+  };
   const track = (...ids: string[]): GapTracker => {
     const tracker = new GapTracker("a");
-    for (const id of ids) tracker.accept(id, "CommitAdvanced");
+    for (const id of ids) tracker.accept(event(id));
     return tracker;
   };
 
@@ -218,13 +223,9 @@ describe("GapTracker", () => {
 
   it("reports events that the node announces as missed, and doesn't count them as received", () => {
     const tracker = track("r1:1");
-    tracker.accept("r1:5", "EventsMissed");
-    tracker.accept("r1:6", "CommitAdvanced");
+    tracker.accept({ type: "EventsMissed", nodeId: "a", runId: "r1", from: 2, to: 5 });
+    tracker.accept(event("r1:6"));
     expect(tracker.problems).toEqual(["node a, run r1: events 2–5 were reported as missed"]);
     expect(tracker.received).toBe(2);
-  });
-
-  it("accepts a run id with colons", () => {
-    expect(track("a:b:1", "a:b:2").problems).toEqual([]);
   });
 });

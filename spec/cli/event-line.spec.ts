@@ -48,24 +48,11 @@ describe("EventPrinter", () => {
       ),
     };
   };
-  const message = (
-    nodeId: string,
-    wallTime: number,
-    leaderId: string,
-  ): { id: string; event: string; data: string } => ({
-    id: "r:1",
-    event: "NewLeader",
-    data: JSON.stringify({
-      type: "NewLeader",
-      seq: 1,
-      runId: "r",
-      nodeId,
-      at: 1,
-      wallTime,
-      term: 1,
-      leaderId,
-      previousLeaderId: null,
-    }),
+  const message = (nodeId: string, wallTime: number, leaderId: string): RaftEvent => ({
+    ...event("NewLeader", { leaderId, previousLeaderId: null }),
+    nodeId,
+    wallTime,
+    term: 1,
   });
   const line = (nodeId: string, leaderId: string): string =>
     `${nodeId}  ${"NewLeader".padEnd(25)}  term 1  ${leaderId} leads`;
@@ -73,9 +60,9 @@ describe("EventPrinter", () => {
   it("can hold events back, and then prints them in order of time", () => {
     const { printed, printer } = setup();
     printer.hold();
-    printer.message("a", message("a", 3, "a"));
-    printer.message("a", message("a", 9, "b"));
-    printer.message("b", message("b", 4, "a"));
+    printer.item("a", message("a", 3, "a"));
+    printer.item("a", message("a", 9, "b"));
+    printer.item("b", message("b", 4, "a"));
     expect(printed).toEqual([]);
     printer.release();
     expect(printed).toEqual([line("a", "a"), line("b", "a"), line("a", "b")]);
@@ -83,18 +70,14 @@ describe("EventPrinter", () => {
 
   it("otherwise prints each event at once", () => {
     const { printed, printer } = setup();
-    printer.message("b", message("b", 9, "a"));
+    printer.item("b", message("b", 9, "a"));
     printer.notice("a", "bad", "the process was ended by SIGKILL");
     expect(printed).toEqual([line("b", "a"), "a  the process was ended by SIGKILL"]);
   });
 
   it("prints the numbers of missed events", () => {
     const { printed, printer } = setup();
-    printer.message("b", {
-      id: "r:9",
-      event: "EventsMissed",
-      data: JSON.stringify({ type: "EventsMissed", runId: "r", nodeId: "b", from: 4, to: 9 }),
-    });
+    printer.item("b", { type: "EventsMissed", from: 4, to: 9 });
     expect(printed).toEqual(["b  events 4–9 are missing, because the node has dropped them"]);
   });
 });

@@ -1,10 +1,10 @@
-import fc from "fast-check";
-import { EventTail, type SseMessage, SseParser } from "../../lib/cli/events-command.js";
+import { firstValueFrom } from "rxjs";
+import { eventsOf, tailEvents } from "../../lib/cli/event-tail.js";
 import { HttpService } from "../../lib/server/http.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { eventually } from "../support/http-fixture.js";
 
-describe("EventTail", () => {
+describe("tailEvents", () => {
   it("follows a node through a lost connection and a restart, without gaps and duplicates", async () => {
     let node = new FakeKvNode();
     const emit = (count: number): void => {
@@ -14,11 +14,8 @@ describe("EventTail", () => {
     const { port } = await service.listen("127.0.0.1", 0);
     emit(3);
     const ids: string[] = [];
-    const losses: string[] = [];
-    const tail = new EventTail(
-      `http://127.0.0.1:${port}/events?since=start`,
-      { onMessage: ({ id }) => ids.push(id), onLost: (reason) => losses.push(reason) },
-      { retryMs: 10 },
+    const tail = tailEvents(`http://127.0.0.1:${port}`, "since=start").subscribe((item) =>
+      ids.push(item.type === "EventsMissed" ? "missed" : `${item.runId}:${item.seq}`),
     );
     await eventually(() => ids.length === 3);
 
@@ -34,118 +31,23 @@ describe("EventTail", () => {
     emit(2);
     await service.listen("127.0.0.1", port);
     await eventually(() => ids.length === 7);
-    tail.close();
+    tail.unsubscribe();
     await service.close(1000);
     expect(ids).toEqual(["run-1:1", "run-1:2", "run-1:3", "run-1:4", "run-1:5", "run-2:1", "run-2:2"]);
-    expect(losses.length).toBeGreaterThanOrEqual(2);
   });
 
   it("connects again after the server has refused the stream", async () => {
     const node = new FakeKvNode();
     const service = new HttpService(node, { limits: { maxEventStreams: 1 } });
     const { port } = await service.listen("127.0.0.1", 0);
-    const url = `http://127.0.0.1:${port}/events?since=start`;
-    const ids: string[] = [];
-    const losses: string[] = [];
-    const first = new EventTail(url, { onMessage: () => undefined });
+    const url = `http://127.0.0.1:${port}`;
+    const first = tailEvents(url, "since=start").subscribe();
     await eventually(() => service.load.eventStreams === 1);
-    const second = new EventTail(
-      url,
-      { onMessage: ({ id }) => ids.push(id), onLost: (reason) => losses.push(reason) },
-      { retryMs: 10 },
-    );
-    await eventually(() => losses.length > 1);
-    expect(losses[0]).toBe("the server answered with status 503");
-    first.close();
+    const second = firstValueFrom(tailEvents(url, "since=start"));
+    await expect(firstValueFrom(eventsOf(url, "", "", {}))).rejects.toThrow("1 event streams are already open");
+    first.unsubscribe();
     node.emit("LeaseChanged", { valid: true });
-    await eventually(() => ids.length === 1);
-    second.close();
+    expect(await second).toMatchObject({ type: "LeaseChanged", seq: 1 });
     await service.close(1000);
-  });
-});
-
-describe("SseParser", () => {
-  it.each<[string, string, Partial<SseMessage>[]]>([
-    [
-      "a message with all fields",
-      'id: 7\nevent: NewLeader\ndata: {"a":1}\n\n',
-      [{ id: "7", event: "NewLeader", data: '{"a":1}' }],
-    ],
-    [
-      "several data lines are joined by line feeds",
-      "data: a\ndata\ndata: b\n\n",
-      [{ data: "a\n\nb", event: "message" }],
-    ],
-    [
-      "one space after the colon is left out, a second is not",
-      "data:a\n\ndata:  b\n\n",
-      [{ data: "a" }, { data: " b" }],
-    ],
-    ["a comment is no message", ": heartbeat\n\n", []],
-    ["an id alone is no message", "id: 7\n\n", []],
-    [
-      "an id is valid until the next id",
-      "id: 7\ndata: a\n\ndata: b\n\n",
-      [
-        { id: "7", data: "a" },
-        { id: "7", data: "b" },
-      ],
-    ],
-    [
-      "an event type is valid for one message only",
-      "event: x\ndata: a\n\ndata: b\n\n",
-      [{ event: "x" }, { event: "message" }],
-    ],
-    ["an event type without data is dropped", "event: x\n\ndata: b\n\n", [{ event: "message", data: "b" }]],
-    ["an unknown field is ignored", "colour: red\ndata: x\n\n", [{ data: "x" }]],
-    ["an unfinished message is not returned", "data: a\n", []],
-    ["later colons belong to the value", "data: a: b:c\n\n", [{ data: "a: b:c" }]],
-  ])("%s", (_, text, messages) => {
-    expect(new SseParser().push(text)).toEqual(messages.map((m) => expect.objectContaining(m) as SseMessage));
-  });
-
-  it("returns the same messages wherever the text is cut into chunks", () => {
-    const text = ": hi\nid: 1\nevent: x\ndata: ä€😀\n\nretry: 250\ndata: two\ndata: lines\n\nid: 3\ndata: three\n\n";
-    const whole = new SseParser().push(text);
-    expect(whole).toHaveLength(3);
-    fc.assert(
-      fc.property(fc.array(fc.integer({ min: 1, max: 6 }), { minLength: 1 }), (sizes) => {
-        const parser = new SseParser();
-        const messages: SseMessage[] = [];
-        for (let at = 0, i = 0; at < text.length; i += 1) {
-          const size = sizes[i % sizes.length] ?? 1;
-          messages.push(...parser.push(text.slice(at, at + size)));
-          at += size;
-        }
-        expect(messages).toEqual(whole);
-        expect([parser.lastEventId, parser.retryMs]).toEqual(["3", 250]);
-      }),
-    );
-  });
-
-  it("changes lastEventId only at the end of a message", () => {
-    const parser = new SseParser("1");
-    parser.push("id: 2\ndata: x\n");
-    expect(parser.lastEventId).toBe("1");
-    parser.push("\n");
-    expect(parser.lastEventId).toBe("2");
-  });
-
-  it("keeps the id of a heartbeat", () => {
-    const parser = new SseParser("1");
-    parser.push(": heartbeat\nid: 2\n\n");
-    expect(parser.lastEventId).toBe("2");
-  });
-
-  it("refuses an endless message", () => {
-    const parser = new SseParser();
-    const flood = (): void => {
-      for (let i = 0; i < 100; i += 1) parser.push("x".repeat(65_536));
-    };
-    expect(flood).toThrow("longer than");
-    const lines = new SseParser();
-    expect(() => {
-      for (let i = 0; i < 100; i += 1) lines.push(`data: ${"x".repeat(65_536)}\n`);
-    }).toThrow("longer than");
   });
 });

@@ -110,9 +110,11 @@ describe("rxraft events", () => {
   it("follows a node to its new address without duplicates", async () => {
     await follow({ type: ["NewLeader"] });
     lead("b", "x");
-    lead("c", "before the move");
     await showed("x leads");
-    change(2, { a: hostOf("a"), b: hostOf("c") }); // node c serves b's new address
+    await nodes.c.close();
+    nodes.c = await HttpFixture.open({}, "b"); // the same run of b, at another address
+    lead("c", "x");
+    change(2, { a: hostOf("a"), b: hostOf("c") });
     await said(`b is at ${hostOf("c")} now`);
     lead("c", "y");
     await showed("y leads");

@@ -1,6 +1,6 @@
 import type { Subscription } from "rxjs";
 import { LiveSource, type LiveSourceOptions } from "../../lib/dashboard/live-source.js";
-import type { Discovery } from "../../lib/dashboard/node-client.js";
+import type { Discovery } from "../../lib/watch/node-client.js";
 import type { Update } from "../../lib/dashboard/source.js";
 
 let members: Discovery["members"];

@@ -7,7 +7,7 @@ import type { Locator, Page } from "playwright-core";
 import { type LocalCluster, poll } from "../../lib/cli/cluster.js";
 import { EXIT } from "../../lib/cli/terminal.js";
 import { dashboardHtml } from "../../lib/dashboard/html.js";
-import { SILENCE_MS } from "../../lib/dashboard/node-client.js";
+import { SILENCE_MS } from "../../lib/watch/node-client.js";
 import { MemoryNetwork, MemoryStorage, openReplicated } from "../../lib/index.js";
 import { bearerTokens, opsHandler } from "../../lib/ops/index.js";
 import { bundlePage, describeInBrowser } from "../support/browser.js";

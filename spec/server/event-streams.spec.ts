@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import { get, type IncomingMessage } from "node:http";
-import { type SseMessage, SseParser } from "../../lib/cli/events-command.js";
+import { type SseMessage, SseParser } from "../../lib/watch/sse-parser.js";
 import { expectAfter, useFakeTimers } from "../support/fake-timers.js";
 import { eventually, HttpFixture, type RawClient } from "../support/http-fixture.js";
 import { nextAccepted } from "../transport/tcp/raw-peer.js";

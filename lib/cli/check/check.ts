@@ -9,7 +9,8 @@ import {
   type StateReport,
   untilReady,
 } from "../cluster.js";
-import { EventTail, type SseMessage } from "../events-command.js";
+import type { Subscription } from "rxjs";
+import { tailEvents } from "../event-tail.js";
 import type { HttpClient } from "../http-client.js";
 import { number, seconds, type Terminal } from "../terminal.js";
 import { Changes } from "./changes.js";
@@ -49,7 +50,7 @@ export class Check {
   /** The event trackers by node, including removed members. */
   readonly #trackers = new Map<string, GapTracker>();
   readonly #snapshots = new SnapshotWatch();
-  readonly #tails: EventTail[] = [];
+  readonly #tails: Subscription[] = [];
 
   constructor(parts: CheckParts) {
     this.#parts = parts;
@@ -85,7 +86,7 @@ export class Check {
   }
 
   close(): void {
-    for (const tail of this.#tails) tail.close();
+    for (const tail of this.#tails) tail.unsubscribe();
   }
 
   async #start(): Promise<void> {
@@ -318,11 +319,11 @@ export class Check {
   #follow(member: NodePlan): void {
     const tracker = new GapTracker(member.id);
     this.#trackers.set(member.id, tracker);
-    const onMessage = (message: SseMessage): void => {
-      tracker.accept(message.id, message.event);
-      this.#snapshots.accept(message);
-    };
-    this.#tails.push(new EventTail(`${member.url}/events?since=start`, { onMessage }));
+    const tail = tailEvents(member.url, "since=start").subscribe((item) => {
+      tracker.accept(item);
+      this.#snapshots.accept(item);
+    });
+    this.#tails.push(tail);
   }
 
   #say(what: string, text: string): void {

@@ -1,5 +1,4 @@
-import type { EventOf } from "../../core/events.js";
-import type { SseMessage } from "../events-command.js";
+import type { TailItem } from "../event-tail.js";
 
 /** The received events of one run of a node. */
 export interface RunRecord {
@@ -24,11 +23,9 @@ export class GapTracker {
 
   constructor(readonly nodeId: string) {}
 
-  /** Processes one message of `/events`: its id, `runId:seq`, and its type. */
-  accept(id: string, type: string): void {
-    const at = id.lastIndexOf(":");
-    const runId = id.slice(0, at);
-    const seq = Number(id.slice(at + 1));
+  accept(item: TailItem): void {
+    const { runId, type } = item;
+    const seq = item.type === "EventsMissed" ? item.to : item.seq;
     const run = this.#runs.get(runId) ?? { received: 0, last: 0, lastType: "" };
     this.#runs.set(runId, run);
     if (type === "EventsMissed")
@@ -61,16 +58,11 @@ export class SnapshotWatch {
   /** The installed snapshots, each with its node and its last index. */
   readonly installed: { readonly node: string; readonly through: number }[] = [];
 
-  accept({ event, data }: SseMessage): void {
-    if (event === "SnapshotSaved") this.saved += 1;
-    if (event === "SnapshotSent") {
-      const { nodeId, peer, outcome, ms } = JSON.parse(data) as EventOf<"SnapshotSent">;
-      if (outcome === "acknowledged") this.sent.push(`${nodeId} → ${peer} in ${Math.round(ms)} ms`);
-    }
-    if (event === "SnapshotInstalled") {
-      const { nodeId, last } = JSON.parse(data) as EventOf<"SnapshotInstalled">;
-      this.installed.push({ node: nodeId, through: last.index });
-    }
+  accept(item: TailItem): void {
+    if (item.type === "SnapshotSaved") this.saved += 1;
+    if (item.type === "SnapshotSent" && item.outcome === "acknowledged")
+      this.sent.push(`${item.nodeId} → ${item.peer} in ${Math.round(item.ms)} ms`);
+    if (item.type === "SnapshotInstalled") this.installed.push({ node: item.nodeId, through: item.last.index });
   }
 
   installedOn(node: string): number | null {

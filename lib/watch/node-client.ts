@@ -1,0 +1,181 @@
+import { defer, map, Observable, switchMap, take, throwError, timeout } from "rxjs";
+import type { NodeId } from "../core/entry.js";
+import type { StreamItem } from "../events/buffer.js";
+import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
+
+/** The response to `GET /discovery.json`. */
+export interface Discovery {
+  readonly node: NodeId;
+  readonly access: "read" | "write" | "admin";
+  readonly wallTime: number;
+  /** The number of the node's last event. */
+  readonly seq: number;
+  readonly term: number;
+  readonly leader: NodeId | null;
+  readonly membershipIndex: number;
+  /** The URL of each member; null if the member has no valid HTTP address. */
+  readonly members: Readonly<Record<NodeId, string | null>>;
+}
+
+/** The items that have arrived together; may be empty. A later stream can resume after `id`. */
+export interface Batch {
+  readonly items: readonly StreamItem[];
+  readonly id: string;
+}
+
+/** The server has rejected the request. Lost connections and internal server errors are plain `Error`s instead. */
+export class Refusal extends Error {
+  constructor(
+    message: string,
+    readonly status: number,
+    /** The node to ask instead, if the request needs the leader. */
+    readonly leader?: NodeId,
+  ) {
+    super(message);
+  }
+}
+
+/** True if the server does not accept the client's credentials. */
+export function isDenial(error: unknown): error is Refusal {
+  return error instanceof Refusal && (error.status === 401 || error.status === 403);
+}
+
+/** A node that sends nothing for this long counts as disconnected. */
+export const SILENCE_MS = 5000;
+const COMMAND_TIMEOUT_MS = 60_000;
+
+export interface NodeClientOptions {
+  /** Called for each request. */
+  readonly token?: () => string | null | Promise<string>;
+  /** Default: the global `fetch`. */
+  readonly fetch?: (url: string, call: Call & { readonly signal: AbortSignal }) => Promise<Response>;
+}
+
+interface Call {
+  readonly method?: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: string;
+}
+
+/** Sends requests to the `opsHandler` of one node. Unsubscribing aborts a request. */
+export class NodeClient {
+  constructor(
+    readonly url: string,
+    private readonly options: NodeClientOptions = {},
+  ) {}
+
+  discover(): Observable<Discovery> {
+    return this.#json("/discovery.json", {}, SILENCE_MS).pipe(
+      map((body) => {
+        if (isDiscovery(body)) return body;
+        throw new Error(`the server at ${this.url} is not an rxraft node`);
+      }),
+    );
+  }
+
+  post(path: string, body: object): Observable<unknown> {
+    const call = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
+    return this.#json(path, call, COMMAND_TIMEOUT_MS);
+  }
+
+  /**
+   * Emits the items of `GET /events?<query>` after `lastEventId`, and fails when the stream ends. Uses `fetch`, because
+   * `EventSource` can't send a token.
+   */
+  events(query: string, lastEventId: string): Observable<Batch> {
+    const headers = { Accept: "text/event-stream", ...(lastEventId !== "" && { "Last-Event-ID": lastEventId }) };
+    return this.#send(`/events?${query}`, { headers }).pipe(
+      switchMap((response) => this.#batchesOf(response, new SseParser(lastEventId))),
+    );
+  }
+
+  async *#batchesOf(response: Response, parser: SseParser): AsyncGenerator<Batch> {
+    for await (const text of this.#textOf(response)) {
+      const items = parser.push(text).map(({ data }) => JSON.parse(data) as StreamItem);
+      yield { items, id: parser.lastEventId };
+    }
+    throw new Error(`${this.url} has ended its event stream`);
+  }
+
+  #json(path: string, call: Call, timeoutMs: number): Observable<unknown> {
+    const silence = (): Error => new Error(`${this.url} did not answer within ${timeoutMs / 1000} s`);
+    return this.#send(path, call).pipe(
+      switchMap((response) => this.#jsonOf(response)),
+      timeout({ first: timeoutMs, with: () => throwError(silence) }),
+      take(1),
+    );
+  }
+
+  /**
+   * Emits a successful response. Does not complete, because completing would abort the request before the caller has
+   * read the body. The request is aborted when the caller unsubscribes.
+   */
+  #send(path: string, call: Call): Observable<Response> {
+    return new Observable((subscriber) => {
+      const request = new AbortController();
+      defer(() => this.#fetch(path, call, request.signal)).subscribe({
+        next: (response) => subscriber.next(response),
+        error: (error: unknown) => subscriber.error(error instanceof Error ? error : new Error(String(error))),
+      });
+      return () => request.abort();
+    });
+  }
+
+  async #fetch(path: string, call: Call, signal: AbortSignal): Promise<Response> {
+    const token = (await this.options.token?.()) ?? null;
+    const headers = { ...call.headers, ...(token !== null && { Authorization: `Bearer ${token}` }) };
+    const request = { ...call, headers, signal, credentials: "include", redirect: "error" } as const;
+    const response = await (this.options.fetch ?? fetch)(this.url + path, request).catch((cause: unknown) => {
+      // Node.js names the reason in a further `cause`. Browsers don't tell a script why a request has failed.
+      const { message = "", code = "" } = ((cause as Error).cause ?? {}) as { message?: string; code?: string };
+      const reason = message || code;
+      throw new Error(reason ? `can't reach ${this.url} (${reason})` : `this browser can't reach ${this.url}`, {
+        cause,
+      });
+    });
+    if (response.ok) return response;
+    throw errorOf(this.url + path, response.status, (await this.#jsonOf(response).catch(() => null)) as ErrorBody);
+  }
+
+  /** @throws {Error} if the body is not JSON, or is too long. */
+  async #jsonOf(response: Response): Promise<unknown> {
+    let body = "";
+    for await (const text of this.#textOf(response)) if ((body += text).length > MAX_MESSAGE_CHARACTERS) break;
+    try {
+      return JSON.parse(body);
+    } catch (cause) {
+      throw new Error(`the server at ${this.url} is not an rxraft node`, { cause });
+    }
+  }
+
+  /** Uses a reader, because Safari can't iterate over a stream. */
+  async *#textOf({ body }: Response): AsyncGenerator<string> {
+    const reader = body?.getReader();
+    const decoder = new TextDecoder();
+    for (;;) {
+      const chunk = await reader?.read().catch((cause: unknown) => {
+        throw new Error(`the connection to ${this.url} was lost`, { cause });
+      });
+      if (chunk === undefined || chunk.done) return;
+      yield decoder.decode(chunk.value as Uint8Array, { stream: true });
+    }
+  }
+}
+
+function isDiscovery(body: unknown): body is Discovery {
+  const { node, wallTime, members } = (body ?? {}) as Partial<Discovery>;
+  if (typeof node !== "string" || typeof wallTime !== "number" || !members) return false;
+  return Object.values(members).every((url) => url === null || /^https?:\/\//.test(url));
+}
+
+/** The response may come from a proxy, so its body may have any form. */
+type ErrorBody = {
+  readonly error?: { readonly message?: string; readonly leader?: { readonly id: NodeId } | null };
+} | null;
+
+function errorOf(url: string, status: number, body: ErrorBody): Error {
+  const message = body?.error?.message ?? `${url} answered with status ${status}`;
+  // The node may have acted before it failed, or before a proxy gave up.
+  const isOutcomeUnknown = status === 500 || (status > 500 && body?.error?.message === undefined);
+  return isOutcomeUnknown ? new Error(message) : new Refusal(message, status, body?.error?.leader?.id);
+}

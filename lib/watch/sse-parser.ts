@@ -1,0 +1,48 @@
+import { createParser } from "eventsource-parser";
+
+/** One message of a stream of server-sent events. */
+export interface SseMessage {
+  /** The id of the message. A message without an id inherits the last id before it, as the standard requires. */
+  readonly id: string;
+  readonly event: string;
+  readonly data: string;
+}
+
+/** rxraft's events stay below this size. A longer message means that the server is not an rxraft node. */
+export const MAX_MESSAGE_CHARACTERS = 4 * 1024 * 1024;
+
+/**
+ * Parses server-sent events with `eventsource-parser`, which ignores the id of a message without data. The server's
+ * heartbeats have an id but no data, and the client needs their ids to resume at the right place. As a workaround, this
+ * class adds an empty data line to every message before parsing, and strips that line afterwards.
+ */
+export class SseParser {
+  #isAtLineStart = true;
+  readonly #messages: SseMessage[] = [];
+  readonly #parser = createParser({
+    maxBufferSize: MAX_MESSAGE_CHARACTERS,
+    onEvent: ({ id = this.lastEventId, event = "message", data }) => {
+      this.lastEventId = id;
+      if (data !== "") this.#messages.push({ id, event, data: data.replace(/\n$/, "") });
+    },
+    onError: ({ type }) => {
+      // The standard says to ignore the other errors, such as an unknown field.
+      if (type === "max-buffer-size-exceeded")
+        throw new Error(`a message of the event stream is longer than ${MAX_MESSAGE_CHARACTERS} characters`);
+    },
+  });
+
+  constructor(public lastEventId = "") {}
+
+  /**
+   * Parses the next chunk of the stream, and returns any messages that are now complete.
+   * @throws {Error} when a message is too large.
+   */
+  push(text: string): SseMessage[] {
+    for (const line of text.match(/[^\n]*\n|[^\n]+/g) ?? []) {
+      this.#parser.feed(this.#isAtLineStart && line === "\n" ? "data\n\n" : line);
+      this.#isAtLineStart = line.endsWith("\n");
+    }
+    return this.#messages.splice(0);
+  }
+}
