@@ -73,19 +73,21 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
     since: flags.since ?? "now",
     isFiltered: true,
     ask: (endpoint) => defer(() => answerAt(endpoint, cluster)),
-    stream: ({ node, url, since }, lastEventId) =>
-      flags.node?.includes(node) === false
-        ? NEVER
-        : eventsOf(cluster.urlOf(url, ""), `since=${since}${query}`, lastEventId, credentials),
+    stream: ({ node, url, since }, lastEventId, { runId, seq }) => {
+      if (flags.node?.includes(node) === false) return NEVER;
+      // A filtered stream may break before it has sent any id. It must still resume where it began.
+      const position = lastEventId === "" && since === "now" ? `${runId}:${seq}` : lastEventId;
+      return eventsOf(cluster.urlOf(url, ""), `since=${since}${query}`, position, credentials);
+    },
     pause: (ms) => context.pause(ms, end),
   });
 }
 
 /** Reads the metrics, because the first release has no `/discovery.json`. */
-async function answerAt(endpoint: string, cluster: ClusterClient): Promise<Answer> {
-  const { nodeId, seq, term, membership } = await metricsAt(endpoint, cluster);
+async function answerAt(endpoint: string, cluster: ClusterClient): Promise<Answer & { runId: string }> {
+  const { nodeId, runId, seq, term, membership } = await metricsAt(endpoint, cluster);
   const { effective, effectiveIndex } = membership;
-  return { node: nodeId, seq, term, membershipIndex: effectiveIndex, members: addressesIn(effective) };
+  return { node: nodeId, runId, seq, term, membershipIndex: effectiveIndex, members: addressesIn(effective) };
 }
 
 function addressesIn(configuration: Configuration | null): Answer["members"] {

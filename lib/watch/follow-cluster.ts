@@ -19,7 +19,7 @@ import {
 } from "rxjs";
 import { type NodeId, ofNode } from "../core/entry.js";
 import type { StreamItem } from "../events/buffer.js";
-import { type Batch, type Discovery, isDenial, SILENCE_MS } from "./node-client.js";
+import { type Batch, type Discovery, SILENCE_MS } from "./node-client.js";
 
 /**
  * Finds the members of a cluster, and streams the events of each until the subscriber leaves. It asks every node for
@@ -40,8 +40,8 @@ export interface FollowOptions<A extends Answer> {
   /** Where the streams of the first members begin. A member that joins later is followed from its start. */
   readonly since: Since;
   readonly ask: (url: string) => Observable<A>;
-  readonly stream: (link: Readonly<Link<A>>, lastEventId: string) => Observable<Batch>;
-  /** True if a stream may leave events out. It can't be compared with the node's answers then, so it must time out. */
+  readonly stream: (link: Readonly<Link<A>>, lastEventId: string, answer: A) => Observable<Batch>;
+  /** True if a stream may leave events out. The polls never end such a stream, so it needs a timeout of its own. */
   readonly isFiltered?: boolean;
   /** Default: every URL may be used. */
   readonly mayUse?: (node: NodeId, url: string, members: Answer["members"]) => boolean;
@@ -92,7 +92,7 @@ const POLL_MS = 1000;
 /** How long a node's own URL is tried alone, before the URL that the user has given for it. */
 const HEAD_START_MS = 250;
 /** A stopping node refuses requests before it sends its last events. So a stream outlives a failed poll this long. */
-const LAST_EVENTS_MS = 500;
+const LAST_EVENTS_MS = 800;
 const MAX_POSITIONS = 1000;
 
 class Follower<A extends Answer> implements View<A> {
@@ -220,7 +220,7 @@ class Follower<A extends Answer> implements View<A> {
     const { node, url } = link;
     const { stream, isFiltered = false } = this.options;
     let silentPolls = 0;
-    const events = stream(link, this.positions.get(node) ?? "").pipe(
+    const events = stream(link, this.positions.get(node) ?? "", answer).pipe(
       tap(({ items, id }) => {
         for (const item of items) if (item.type !== "EventsMissed") requireNode(node, url, senderOf(item));
         silentPolls = 0;
@@ -240,14 +240,10 @@ class Follower<A extends Answer> implements View<A> {
       if (silentPolls * POLL_MS > SILENCE_MS)
         throw new Error(`${url} answers, but its events don't arrive; a proxy may be buffering them`);
     };
-    const failIfSilent = (error: Error): Observable<never> => {
-      if (isFiltered) return EMPTY;
-      if (isDenial(error)) throw error;
-      silentPolls += 1;
-      return timer(LAST_EVENTS_MS).pipe(switchMap(() => (silentPolls > 0 ? throwError(() => error) : EMPTY)));
-    };
+    const giveUp = (error: Error): Observable<never> =>
+      isFiltered ? EMPTY : timer(LAST_EVENTS_MS).pipe(switchMap(() => throwError(() => error)));
     const polls = defer(() => this.#pause()).pipe(
-      switchMap(() => this.#ask(node, url).pipe(catchError(failIfSilent))),
+      switchMap(() => this.#ask(node, url).pipe(catchError(giveUp))),
       tap((next) => this.#note(link, next)),
       tap(requireProgress),
       repeat(),
@@ -263,7 +259,7 @@ class Follower<A extends Answer> implements View<A> {
   }
 
   #pause(): ObservableInput<unknown> {
-    return (this.options.pause ?? timer)(POLL_MS);
+    return this.options.pause?.(POLL_MS) ?? timer(POLL_MS);
   }
 }
 

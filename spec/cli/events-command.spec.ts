@@ -121,6 +121,17 @@ describe("rxraft events", () => {
     expect(shown.match(/x leads/g)).toHaveLength(1);
   });
 
+  it("shows what a node did while its connection was lost, even if it had shown no event before", async () => {
+    await follow({ type: ["NewLeader"] });
+    await nodes.b.close();
+    await said("lost the connection to b: ");
+    await nodes.c.close();
+    nodes.c = await HttpFixture.open({}, "b");
+    lead("c", "x");
+    change(2, { a: hostOf("a"), b: hostOf("c") });
+    await showed("x leads");
+  });
+
   it("names a node without an HTTP address, and follows it once the address is known", async () => {
     change(2, { a: hostOf("a"), b: hostOf("b"), c: null });
     await follow();

@@ -120,13 +120,14 @@ describe("on a virtual clock", () => {
   beforeEach(() => {
     jest.useFakeTimers({ doNotFake: ["nextTick", "queueMicrotask"] });
     jest.spyOn(globalThis, "fetch").mockImplementation(async (input, { headers, signal } = {}) => {
-      const url = new URL(input as string);
+      const url = new URL(input);
       const header = (name: string): string | null => new Headers(headers).get(name);
       const host = hosts[url.host];
       if (host === undefined || host.isDown) throw new TypeError("fetch failed", { cause: new Error("ECONNREFUSED") });
       if (validToken !== null && header("Authorization") !== `Bearer ${validToken}`)
         return Response.json({ error: { message: "check the token" } }, { status: 401 });
-      if (url.pathname === "/events") return host.open(url, header("Last-Event-ID"), signal as AbortSignal);
+      if (url.pathname === "/events")
+        return host.open(url, header("Last-Event-ID"), signal ?? new AbortController().signal);
       return Response.json({ node: host.id, wallTime: 0, seq: host.seq, term: 1, membershipIndex: 1, members });
     });
     hosts = { a: new FakeMember("a"), b: new FakeMember("b"), c: new FakeMember("c") };
@@ -203,7 +204,7 @@ describe("on a virtual clock", () => {
     Object.assign(hosts.a, { seq: 6, keptAfter: 5 });
     watch("http://a", { since: "start" });
     const news = await after(1);
-    expect(news.filter((each) => JSON.stringify(each).match(/^"a |"a"/))).toEqual([
+    expect(news.filter((each) => /^"a |"a"/.test(JSON.stringify(each)))).toEqual([
       connected("a"),
       missed("a", "r1", 1, 5),
       "a r1:6",
@@ -242,6 +243,16 @@ describe("on a virtual clock", () => {
     hosts.b = new FakeMember("b", "r2");
     hosts.b.emit();
     expect(await after(2000)).toEqual([unreachable("b"), connected("b"), ...gaps, "b r2:1"]);
+  });
+
+  test("a member that no longer answers is unreachable, even while its old stream has events", async () => {
+    watch();
+    await after(1);
+    hosts.b.isDown = true;
+    const busy = setInterval(() => hosts.b.emit(), 100);
+    const news = await after(2000);
+    clearInterval(busy);
+    expect(news.at(-1)).toEqual(unreachable("b", "ECONNREFUSED"));
   });
 
   test("a member that is down at first has missed events when it comes up", async () => {
@@ -307,7 +318,7 @@ describe("on a virtual clock", () => {
     token = validToken = "second";
     expect(await after(5000)).toEqual([]);
     validToken = "third";
-    expect((await after(1000)).at(-1)).toMatchObject({ code: "RAFT_CONFIG", message: expect.stringContaining("401") });
+    expect((await after(2000)).at(-1)).toMatchObject({ code: "RAFT_CONFIG", message: expect.stringContaining("401") });
   });
 
   test("a token that was given for HTTPS never travels over HTTP", async () => {
