@@ -1,11 +1,25 @@
-import { defer, fromEvent, lastValueFrom, mergeMap, NEVER, type Observable, of, take, takeUntil, tap } from "rxjs";
+import {
+  catchError,
+  defer,
+  fromEvent,
+  lastValueFrom,
+  map,
+  mergeMap,
+  NEVER,
+  type Observable,
+  of,
+  take,
+  takeUntil,
+  tap,
+} from "rxjs";
 import { printable } from "../base/printable.js";
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
+import type { StreamItem } from "../events/buffer.js";
 import { ESSENTIAL_EVENTS } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
 import { type Answer, followCluster, type Report, type View } from "../watch/follow-cluster.js";
-import { isDenial } from "../watch/node-client.js";
+import { type Batch, isDenial, Refusal } from "../watch/node-client.js";
 import { type ClientCommand, type ClientContext, printJson } from "./client-command.js";
 import { AccessError, accessError, type ClusterClient, setAddressCommand } from "./cluster-client.js";
 import { EventPrinter } from "./event-line.js";
@@ -68,6 +82,7 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
   const { cluster, flags } = context;
   const { credentials } = cluster.options.http;
   const query = types.length === 0 ? "" : `&type=${types.join(",")}`;
+  const isWanted = ({ type }: StreamItem): boolean => type === "EventsMissed" || types.includes(type);
   return followCluster({
     urls: cluster.options.endpoints,
     since: flags.since ?? "now",
@@ -77,7 +92,15 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
       if (flags.node?.includes(node) === false) return NEVER;
       // A filtered stream may break before it has sent any id. It must still resume where it began.
       const position = lastEventId === "" && since === "now" ? `${runId}:${seq}` : lastEventId;
-      return eventsOf(cluster.urlOf(url, ""), `since=${since}${query}`, position, credentials);
+      const open = (filter: string): Observable<Batch> =>
+        eventsOf(cluster.urlOf(url, ""), `since=${since}${filter}`, position, credentials);
+      return open(query).pipe(
+        catchError((error: unknown) => {
+          if (!(error instanceof Refusal) || error.status !== 400 || query === "") throw error;
+          // An older node refuses the kinds that it doesn't know.
+          return open("").pipe(map(({ items, id }) => ({ items: items.filter(isWanted), id })));
+        }),
+      );
     },
     pause: (ms) => context.pause(ms, end),
   });

@@ -142,6 +142,14 @@ describe("rxraft events", () => {
     await said("c joined the cluster; following it at");
   });
 
+  it("filters the events itself if an older node doesn't know one of the kinds", async () => {
+    await follow({ type: ["NewLeader", "KindOfANewerRelease"] });
+    nodes.b.node.emit("LeaseChanged", { valid: true });
+    lead("b", "x");
+    await showed("x leads");
+    expect([notes, shown.includes("LeaseChanged")]).toEqual([[], false]);
+  });
+
   it("--node selects the nodes", async () => {
     running = command.run("events", [], [hostOf("a")], { node: ["a"] });
     await eventually(() => nodes.a.service.load.eventStreams === 1);
