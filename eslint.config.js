@@ -39,6 +39,7 @@ const PACKAGES = {
   store: ["rxjs", "croner"],
   remote: ["rxjs"],
   client: ["rxjs", "eventsource-parser"],
+  watch: ["rxjs", "eventsource-parser"],
   index: ["rxjs"],
 };
 

@@ -21,6 +21,7 @@ export {
   StoppedError,
   StorageFullError,
   TimeoutError,
+  TransportError,
 } from "../base/errors.js";
 export type { Lock, LockOptions } from "../coordination/lock.js";
 export type { Connection, Dispatched, DispatchOptions, Store } from "../store/interface.js";
@@ -29,3 +30,7 @@ export type { Job } from "../store/jobs/job-runner.js";
 export { type HoldingSlotContext, onSchedule } from "../store/jobs/on-schedule.js";
 export { type HoldingContext, whileHolding } from "../store/jobs/while-holding.js";
 export { connect, type ConnectOptions } from "./connect.js";
+export type { RaftEvent } from "../core/events.js";
+export { ofType } from "../events/operators.js";
+export type { ClusterMetrics, WatchedMember, WatchNotice } from "../watch/cluster-fold.js";
+export { type ClusterWatch, watchCluster, type WatchOptions } from "../watch/watch-cluster.js";
