@@ -1,19 +1,23 @@
 import {
   BehaviorSubject,
+  catchError,
+  combineLatest,
   defer,
   distinctUntilChanged,
-  EMPTY,
   filter,
+  finalize,
+  from,
+  ignoreElements,
   map,
   merge,
   Observable,
+  of,
   repeat,
-  retry,
+  scan,
   share,
   startWith,
   type Subscription,
   switchMap,
-  take,
   takeUntil,
   tap,
   throwError,
@@ -21,11 +25,10 @@ import {
 import { Interruption } from "../base/call.js";
 import { EncodingError, messageOf, RaftError, TransportError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
-import type { CallSignal } from "../base/ports.js";
 import { frozenDecoder } from "../codec/index.js";
 import { isPassing, pause, persist, type Surroundings } from "../coordination/persist.js";
 import type { LogIndex } from "../core/entry.js";
-import { patched } from "../remote/patch.js";
+import { patchBetween, patched } from "../remote/patch.js";
 import type { Frame, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
@@ -66,19 +69,13 @@ export class RemoteState {
 
   /** @param isWanted false while the page is hidden: a browser has only six connections to a server, for all its tabs. */
   follow(isWanted: Observable<boolean>): void {
-    this.following = isWanted
-      .pipe(
-        distinctUntilChanged(),
-        tap(() => this.setConnection("stale")),
-        switchMap((wanted) =>
-          wanted
-            ? this.throughAnyLink()
-            : this.current === null
-              ? this.throughAnyLink().pipe(this.untilShown())
-              : EMPTY,
-        ),
-      )
-      .subscribe({ error: (error: unknown) => this.end(error) });
+    const isStreaming = combineLatest([isWanted, this.shown]).pipe(
+      map(([wanted, shown]) => wanted || shown === null),
+      distinctUntilChanged(),
+    );
+    this.following = isStreaming
+      .pipe(switchMap((streaming) => (streaming ? this.throughAnyLink() : of<Connection>("stale"))))
+      .subscribe({ next: (connection) => this.setConnection(connection), error: (error: unknown) => this.end(error) });
   }
 
   /** Fetches the view once. With `known`, resolves with null if the view has that index. */
@@ -92,8 +89,8 @@ export class RemoteState {
       PATIENCE,
     );
     if (bytes === null) return null;
-    const fetched = this.decode(bytes) as Shown;
-    if (this.following !== null && fetched.index !== this.current?.index) this.show(fetched, floor);
+    const fetched = this.viewIn(bytes);
+    if (this.following !== null) this.show(fetched, floor);
     return fetched;
   }
 
@@ -128,92 +125,98 @@ export class RemoteState {
     else this.shown.error(error);
   }
 
-  private untilShown(): (signs: Observable<void>) => Observable<void> {
-    return (signs) =>
-      signs.pipe(
-        filter(() => this.current !== null),
-        take(1),
-        tap(() => this.setConnection("stale")),
-      );
-  }
-
-  /** Emits at each sign of life. Errors once the members keep refusing the client. */
-  private throughAnyLink(): Observable<void> {
+  /** Tries one link after another. Errors once the members keep refusing the client. */
+  private throughAnyLink(): Observable<Connection> {
     const { links, surroundings } = this;
     let [failures, refusals] = [0, 0];
+    const next = (link: Link, error: unknown): Observable<Connection> => {
+      links.noteFailure(link, error);
+      // One refusal may come from a token that has just expired, or from a member with other settings.
+      if (error instanceof RaftError && !isPassing(error) && ++refusals > links.count) return throwError(() => error);
+      // Each member gets a quick try before the pauses grow.
+      const pauseMs = Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** Math.floor(failures++ / links.count));
+      return this.after(pauseMs * (0.5 + surroundings.random() / 2)).pipe(
+        ignoreElements(),
+        startWith("stale" as const),
+      );
+    };
     return defer(() => {
       const link = links.current;
-      return this.through(link, () => (failures = refusals = 0)).pipe(
-        tap({ error: (error) => links.noteFailure(link, error) }),
+      return this.through(link).pipe(
+        tap(() => {
+          failures = refusals = 0;
+          links.noteSuccess(link);
+        }),
+        catchError((error: unknown) => next(link, error)),
       );
-    }).pipe(
-      retry({
-        delay: (error: unknown) => {
-          this.setConnection("stale");
-          // One refusal may come from a token that has just expired, or from a member with other settings.
-          if (error instanceof RaftError && !isPassing(error) && ++refusals > links.count)
-            return throwError(() => error);
-          // Each member gets a quick try before the pauses grow.
-          const pauseMs = Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** Math.floor(failures++ / links.count));
-          return this.after(pauseMs * (0.5 + surroundings.random() / 2));
-        },
-      }),
-    );
+    }).pipe(repeat());
   }
 
-  private through(link: Link, onLive: () => void): Observable<void> {
+  /** Shows the views of one member, and emits whenever it confirms the view. Errors when the member falls silent. */
+  private through(link: Link): Observable<"live"> {
     const floor = this.current?.index ?? 0;
-    let streamed: Shown | null = null;
-    const noteLive = (): void => {
-      onLive();
-      this.links.noteSuccess(link);
-      this.setConnection("live");
-    };
     const stream = link.frames.pipe(
       map((bytes) => (bytes === null ? null : this.frameOf(bytes))),
-      tap((frame) => {
-        if (frame?.type === "end") throw fromWire(frame.error);
-        if (frame?.type === "view") this.show((streamed = frame), floor);
-        else if (frame?.type === "patch" && streamed !== null)
-          this.show((streamed = { index: frame.index, view: patched(streamed.view, frame.patch) }), 0);
-        if (frame !== null && streamed !== null) noteLive();
-      }),
+      scan((streamed: Shown | null, frame) => this.afterFrame(streamed, frame), null),
       share(),
     );
     const polls = this.after(BUFFERED_MS).pipe(
-      switchMap(() => this.poll(link).pipe(tap(noteLive), repeat({ delay: () => this.after(POLL_MS) }))),
+      switchMap(() => this.poll(link).pipe(repeat({ delay: () => this.after(POLL_MS) }))),
       takeUntil(stream),
     );
-    const silence = (): Observable<never> =>
-      throwError(() => new TransportError(`no sign of life for ${SILENCE_MS} ms`));
-    return merge(stream, polls).pipe(
+    const silence = this.after(SILENCE_MS).pipe(
+      switchMap(() => throwError(() => new TransportError(`no sign of life for ${SILENCE_MS} ms`))),
+    );
+    let last: Shown | null = null;
+    const streamed = stream.pipe(
+      tap((shown) => {
+        if (shown !== null && shown !== last) this.show(shown, last === null ? floor : 0);
+        last = shown;
+      }),
+    );
+    return merge(streamed, polls).pipe(
       startWith(null),
-      switchMap(() => this.after(SILENCE_MS).pipe(switchMap(silence), startWith(undefined))),
+      switchMap((confirmed) => (confirmed === null ? silence : silence.pipe(startWith("live" as const)))),
     );
   }
 
-  private poll(link: Link): Observable<void> {
-    return new Observable<Uint8Array | null>((subscriber) => {
-      const known = this.current === null ? {} : { known: this.current.index };
+  /** Returns the view of a stream after its next frame. */
+  private afterFrame(streamed: Shown | null, frame: Frame | null): Shown | null {
+    if (frame?.type === "end") throw fromWire(frame.error);
+    if (frame?.type === "view") return this.sharing(frame);
+    if (frame?.type !== "patch" || streamed === null) return streamed;
+    return { index: frame.index, view: patched(streamed.view, frame.patch) };
+  }
+
+  /** Fetches the view from one member, shows it, and emits once. */
+  private poll(link: Link): Observable<true> {
+    return defer(() => {
+      const { current } = this;
       const ended = new Interruption();
-      link.call({ type: "read", timeoutMs: SILENCE_MS - BUFFERED_MS, ...known }, ended as CallSignal).then(
-        (answer) => {
-          if ("error" in answer) return subscriber.error(fromWire(answer.error));
-          subscriber.next(answer.value as Uint8Array | null);
-          subscriber.complete();
-        },
-        (error: unknown) => subscriber.error(error),
+      const call = {
+        type: "read",
+        timeoutMs: SILENCE_MS - BUFFERED_MS,
+        ...(current && { known: current.index }),
+      } as const;
+      return from(link.call(call, ended)).pipe(
+        tap((answer) => {
+          if ("error" in answer) throw fromWire(answer.error);
+          if (answer.value !== null) this.show(this.viewIn(answer.value as Uint8Array), current?.index ?? 0);
+        }),
+        map(() => true as const),
+        finalize(() => ended.abort(null)),
       );
-      return () => ended.abort(null);
-    }).pipe((answers) =>
-      defer(() => {
-        const floor = this.current?.index ?? 0;
-        return answers.pipe(
-          tap((bytes) => bytes !== null && this.show(this.frameOf(bytes) as Shown, floor)),
-          map(() => undefined),
-        );
-      }),
-    );
+    });
+  }
+
+  private viewIn(bytes: Uint8Array): Shown {
+    return this.sharing(this.frameOf(bytes) as Shown);
+  }
+
+  /** Reuses the unchanged parts of the shown view in a whole new one, so that a reconnection changes no reference. */
+  private sharing({ index, view }: Shown): Shown {
+    const old = this.current?.view;
+    return { index, view: patched(old, patchBetween(old, view)) };
   }
 
   private frameOf(bytes: Uint8Array): Frame {

@@ -66,6 +66,8 @@ export class ManualClock extends VirtualClock {
 
 /** The clock of one process. After `kill`, it calls no more callbacks. */
 export class ProcessClock implements Clock {
+  /** How far the wall clock of this machine is ahead. */
+  wallOffsetMs = 0;
   private isDead = false;
   private suspendedMs = 0;
   /** Callbacks that were due while the process was paused; null while it runs. */
@@ -102,7 +104,7 @@ export class ProcessClock implements Clock {
   }
 
   wallTime(): number {
-    return this.clock.wallTime();
+    return this.clock.wallTime() + this.wallOffsetMs;
   }
 
   schedule(delayMs: number, callback: () => void): () => void {

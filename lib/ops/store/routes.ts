@@ -1,8 +1,8 @@
 import { fromBase64 } from "../../base/base64.js";
+import { ConfigError } from "../../base/errors.js";
 import { msgpackCodec } from "../../codec/index.js";
 import type { Desk } from "../../coordination/desk.js";
 import { fieldsOf } from "../../coordination/fields.js";
-import { internalsOf } from "../../events/internals.js";
 import { isCaller } from "../../remote/calls.js";
 import { type Answer, type Caller, MAX_BATCH, PROTOCOL } from "../../remote/protocol.js";
 import type { Rights } from "../../remote/rights.js";
@@ -15,16 +15,28 @@ import { openStream } from "./stream-route.js";
 
 /** Limits the memory that clients can take up. The limits of locks, keys and sessions are the same on every member. */
 export interface StoreLimits extends ServiceLimits {
+  /** The largest request. An action may have about three quarters of it. Default 1 MiB, which is also the least. */
+  readonly maxBodyBytes: number;
   /** The most requests that are read or carried out at once. Streams and waits for locks don't count. Default 4096. */
   readonly maxInFlight: number;
   /** The memory for the bodies of those requests. Default 64 MiB. One user gets an eighth of both limits. */
   readonly maxBufferedBytes: number;
 }
 
+const MIN_BODY_BYTES = 1 << 20;
+
 /** @throws {ConfigError} */
 export function resolveStoreLimits(given: Partial<StoreLimits> = {}): StoreLimits {
-  const defaults = { ...DEFAULT_SERVICE_LIMITS, maxInFlight: 4096, maxBufferedBytes: 64 << 20 };
-  return resolveLimits(defaults, given, { maxViewBytes: 64 << 20 });
+  const defaults = {
+    ...DEFAULT_SERVICE_LIMITS,
+    maxBodyBytes: MIN_BODY_BYTES,
+    maxInFlight: 4096,
+    maxBufferedBytes: 64 << 20,
+  };
+  const limits = resolveLimits(defaults, given, { maxViewBytes: 64 << 20 });
+  if (limits.maxBodyBytes >= MIN_BODY_BYTES) return limits;
+  const allowed = `at least ${MIN_BODY_BYTES}, because clients send batches of this size; refuse large actions in \`allow\``;
+  throw new ConfigError([{ option: "limits.maxBodyBytes", value: limits.maxBodyBytes, allowed }]);
 }
 
 interface StoreRoutesParts {
@@ -46,8 +58,6 @@ const HELP = {
 };
 
 const USER_SHARE = 1 / 8;
-/** Room for the other calls of a batch, and for the fields around an action. */
-const BATCH_BYTES = 1 << 20;
 
 /** The routes of a store for clients. `storeHandler` and the key-value service serve them. */
 export class StoreRoutes {
@@ -57,14 +67,11 @@ export class StoreRoutes {
   private readonly admission: AdmissionControl;
   /** Only the users that have requests in progress. */
   private readonly users = new Map<string, { readonly admission: AdmissionControl; requests: number }>();
-  private readonly maxBodyBytes: number;
 
   constructor(private readonly parts: StoreRoutesParts) {
-    const { desk, limits } = parts;
+    const { limits } = parts;
     this.service = new StoreService(parts);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
-    const maxCommandBytes = internalsOf(desk.node.metrics)?.encoded?.maxCommandBytes ?? 0;
-    this.maxBodyBytes = Math.ceil((4 / 3) * maxCommandBytes) + BATCH_BYTES;
   }
 
   /** @param path below the store's own. @throws what `problemOf` turns into a response. */
@@ -86,11 +93,11 @@ export class StoreRoutes {
   /** Runs `handle` within the limits of all requests, and within the share of its user. */
   async admit<T>(user: string, bytes: number, handle: (growTo: (bytes: number) => void) => Promise<T>): Promise<T> {
     if (user === "") return this.admission.admit(bytes, handle);
-    const { maxInFlight, maxBufferedBytes } = this.parts.limits;
+    const { maxBodyBytes, maxInFlight, maxBufferedBytes } = this.parts.limits;
     const share = this.users.get(user) ?? {
       admission: new AdmissionControl(
         Math.ceil(USER_SHARE * maxInFlight),
-        Math.max(this.maxBodyBytes, USER_SHARE * maxBufferedBytes),
+        Math.max(maxBodyBytes, USER_SHARE * maxBufferedBytes),
       ),
       requests: 0,
     };
@@ -146,7 +153,8 @@ export class StoreRoutes {
         "bad_protocol",
         `this member speaks version ${PROTOCOL} of the protocol of rxraft/client`,
       );
-    const { maxBodyBytes, service } = this;
+    const { service } = this;
+    const { maxBodyBytes } = this.parts.limits;
     const answers = await this.admit(rights.user, exchange.declaredLength(maxBodyBytes), async (growTo) => {
       const { caller, calls } = this.batchIn(
         await exchange.readBody(maxBodyBytes, DEFAULT_OPS_LIMITS.bodyTimeoutMs, growTo),

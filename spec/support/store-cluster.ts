@@ -1,0 +1,198 @@
+import { Observable } from "rxjs";
+import { TransportError } from "../../lib/base/errors.js";
+import { openRemoteStore, type RemoteSettings } from "../../lib/client/remote-store.js";
+import { requireDesk } from "../../lib/coordination/desk.js";
+import { locksOf } from "../../lib/coordination/overview.js";
+import { newSecret, secureRandom } from "../../lib/coordination/persist.js";
+import { openReplicated, type OpenReplicatedOptions } from "../../lib/open.js";
+import type { Answer, Call, Link } from "../../lib/remote/protocol.js";
+import { type Grant, rightsOf } from "../../lib/remote/rights.js";
+import { DEFAULT_SERVICE_LIMITS, type ServiceLimits, StoreService } from "../../lib/remote/service.js";
+import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
+import type { Store } from "../../lib/store/interface.js";
+import type { ReplicatedStore } from "../../lib/store/store.js";
+import { MemoryLink } from "../../lib/testing/memory-link.js";
+import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { defined } from "./defined.js";
+import { ManualClock, ProcessClock } from "./manual-clock.js";
+import { outcomeOf } from "./memory-cluster.js";
+
+export type Words = readonly string[];
+
+export interface Member {
+  readonly id: string;
+  readonly store: ReplicatedStore<Words, string, number>;
+  readonly service: StoreService;
+  readonly clock: ProcessClock;
+}
+
+/** A remote store, and the faults of its process and its network. */
+export interface Client {
+  readonly store: Store<Words, string, number>;
+  readonly clock: ProcessClock;
+  readonly network: ClientNetwork;
+}
+
+export interface ClientNetwork {
+  /** False: everything vanishes, and the connections stay open. */
+  isUp: boolean;
+  /** The fate of each call. Default: it is delivered and answered. */
+  fateOf: (call: Call, member: string) => "deliver" | "loseAnswer" | "loseCall";
+  readonly calls: { readonly call: Call; readonly member: string }[];
+  /** Breaks the open streams. */
+  breakStreams(): void;
+}
+
+interface ClientOptions extends Partial<Pick<RemoteSettings, "hasState" | "version" | "isShown">> {
+  readonly members?: readonly string[];
+  readonly grant?: "read" | "write" | Grant<Words, string>;
+}
+
+type StoreOptions = Partial<Omit<OpenReplicatedOptions<Words, string, number>, "node">> & {
+  readonly node?: object;
+  readonly limits?: Partial<ServiceLimits>;
+};
+
+/** Three stores of a list of words, and their clients, on a manual clock. A word's result is its position, from 1. */
+export class StoreCluster {
+  readonly ids = ["a", "b", "c"];
+  readonly clock = new ManualClock();
+  readonly network = new MemoryNetwork({ clock: this.clock });
+  /** What the services have reported to `onError`. */
+  readonly errors: unknown[] = [];
+  private readonly members = new Map<string, Member>();
+  private readonly disks = new Map(this.ids.map((id) => [id, new MemoryDisk()]));
+  private clients = 0;
+
+  private constructor(private readonly options: StoreOptions) {}
+
+  static async started(options: StoreOptions = {}): Promise<StoreCluster> {
+    const cluster = new StoreCluster(options);
+    for (const id of cluster.ids) await cluster.start(id);
+    await cluster.leader();
+    return cluster;
+  }
+
+  async start(id: string): Promise<Member> {
+    const { node: settings, limits, ...options } = this.options;
+    const clock = new ProcessClock(this.clock);
+    const wiring = { storage: new MemoryStorage(this.disks.get(id)), transport: this.network.transport(), clock };
+    const node = { id, peers: { a: "a", b: "b", c: "c" }, seed: 1 + this.ids.indexOf(id), ...wiring, ...settings };
+    const reducer = (words: Words, word: string): Words => {
+      if (word === "refused") throw new Error("not this word");
+      return [...words, word];
+    };
+    const store = await this.run(
+      openReplicated({ node, reducer, initial: [], result: (words) => words.length, ...options }),
+    );
+    const service = new StoreService({
+      desk: requireDesk(store.metrics),
+      store: store as never,
+      limits: { ...DEFAULT_SERVICE_LIMITS, ...limits },
+      onError: (error) => this.errors.push(error),
+    });
+    this.members.set(id, { id, store, service, clock });
+    return this.member(id);
+  }
+
+  /** Ends a member's process. Its clients' connections break. */
+  crash(id: string): void {
+    const { clock, service } = this.member(id);
+    clock.kill();
+    this.network.detach(id);
+    defined(this.disks.get(id)).crash();
+    this.members.delete(id);
+    service.close();
+  }
+
+  member(id: string): Member {
+    return defined(this.members.get(id), `the member ${id}`);
+  }
+
+  /** Waits for an established leader that a majority follows. */
+  async leader(): Promise<Member> {
+    const find = (): Member | undefined =>
+      [...this.members.values()].find(({ id, store }) => {
+        const followers = [...this.members.values()].filter((other) => other.store.metrics.value.leaderId === id);
+        return store.metrics.value.leadership?.established === true && followers.length >= 2;
+      });
+    await this.until(() => find() !== undefined);
+    return defined(find());
+  }
+
+  async follower(): Promise<Member> {
+    const leader = await this.leader();
+    return defined([...this.members.values()].find((member) => member !== leader));
+  }
+
+  /** The owners of a lock's claims, the holder first, as the leader has applied them. */
+  async queueOf(name: string): Promise<string[]> {
+    const lock = locksOf((await this.leader()).service.desk).find((each) => each.name === name);
+    return lock === undefined ? [] : [lock.holder, ...lock.queue].map(({ owner }) => owner);
+  }
+
+  /** Clients are named "1", "2" and so on. Each begins with the first of its members. */
+  async connect({ members = this.ids, grant = "write", ...settings }: ClientOptions = {}): Promise<Client> {
+    const clock = new ProcessClock(this.clock);
+    const breaks = new Set<() => void>();
+    const network: ClientNetwork = {
+      isUp: true,
+      fateOf: () => "deliver",
+      calls: [],
+      breakStreams: () => [...breaks].forEach((each) => each()),
+    };
+    const caller = { id: newSecret(secureRandom), owner: String(++this.clients) };
+    const links = members.map((member): Link => {
+      const wire = { service: () => this.members.get(member)?.service ?? null, isUp: () => network.isUp };
+      const link = new MemoryLink(member, wire, caller, rightsOf(grant));
+      return {
+        name: member,
+        async call(call, signal) {
+          network.calls.push({ call, member });
+          const fate = network.fateOf(call, member);
+          const answer = fate === "loseCall" ? null : await link.call(call, signal);
+          return fate === "deliver" ? defined(answer) : new Promise<Answer>(() => undefined);
+        },
+        frames: new Observable((subscriber) => {
+          const fail = (): void => subscriber.error(new TransportError("the connection was reset"));
+          breaks.add(fail);
+          subscriber.add(() => breaks.delete(fail));
+          return link.frames.subscribe(subscriber);
+        }),
+      };
+    });
+    const defaults = {
+      clock,
+      random: secureRandom,
+      firstLink: 0,
+      hasState: true,
+      version: 0,
+      requestTimeoutMs: 10_000,
+    };
+    return { store: await this.run(openRemoteStore(links, { ...defaults, ...settings })), clock, network };
+  }
+
+  /** Ends a client's process. */
+  kill({ clock, network }: Client): void {
+    clock.kill();
+    network.isUp = false;
+  }
+
+  /** Lets time pass until a promise has settled. */
+  async run<T>(promise: Promise<T>, limitMs?: number): Promise<T> {
+    const outcome = outcomeOf(promise);
+    await this.until(() => outcome.state !== "pending", limitMs);
+    return promise;
+  }
+
+  /** Lets time pass until `isDone`, and returns how long that took. */
+  async until(isDone: () => boolean, limitMs = 60_000): Promise<number> {
+    const startedAt = this.clock.now();
+    await this.clock.settle();
+    while (!isDone()) {
+      if (this.clock.now() - startedAt > limitMs) throw new Error(`not within ${limitMs} ms: ${String(isDone)}`);
+      await this.clock.advance(10);
+    }
+    return this.clock.now() - startedAt;
+  }
+}
