@@ -87,6 +87,7 @@ export type { NodeOptions } from "./engine/options.js";
 export { type Proposed, type Proposer, proposeTo, type ProposeToOptions } from "./store/propose-to.js";
 export type { Applied, CallOptions, MembershipOptions, ReadOptions } from "./base/call.js";
 export type { CommittedOptions } from "./base/call.js";
+export type { DiskMachine } from "./base/disk-machine.js";
 export type { ExportedSnapshot } from "./base/ports.js";
 export type { RaftNode } from "./node/raft-node.js";
 export type { DataMetrics, ObservableValue, ReplicationMetrics, ServerMetrics } from "./events/metrics.js";
