@@ -55,10 +55,12 @@ function releaseUncommitted(leadership: LeaderState, index: LogIndex): void {
  */
 export function applyCommitted(raft: RaftState): void {
   const isBusy = raft.applyingThrough > raft.appliedIndex;
-  if (isBusy || raft.appliedIndex >= raft.commitIndex || raft.restoring !== null) return;
+  const { commitIndex, durability } = raft;
+  const through = raft.options.isStateOnDisk === true ? Math.min(commitIndex, durability.persistedIndex) : commitIndex;
+  if (isBusy || raft.appliedIndex >= through || raft.restoring !== null) return;
   const from = raft.appliedIndex + 1;
-  const entries = raft.log.slice(from, raft.commitIndex, raft.options.maxApplyBytes);
-  const to = entries === null ? raft.commitIndex : from + entries.length - 1;
+  const entries = raft.log.slice(from, through, raft.options.maxApplyBytes);
+  const to = entries === null ? through : from + entries.length - 1;
   raft.applyingThrough = to;
   raft.outbox.apply = entries === null ? { from, to, entries } : withEntries({ from, to }, entries);
 }

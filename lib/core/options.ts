@@ -13,6 +13,12 @@ export interface CoreOptions {
   /** The versions that this server reads. Default: 0 for both. A node fills them in. */
   readonly versions?: Versions;
   /**
+   * True if the state machine outlives a crash. It then gets only entries that are durable on this server, so that it
+   * is never ahead of the log (thesis §5.2). Default false. A node fills it in.
+   * @internal
+   */
+  readonly isStateOnDisk?: boolean;
+  /**
    * The shortest election timeout (§5.2). After a server has heard from a leader, it refuses to vote for this long,
    * unless the leader itself asked for the election (thesis §4.2.3). A leader steps down if no quorum has answered
    * within this time (thesis §6.2). May differ between servers. Default 500.

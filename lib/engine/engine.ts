@@ -1,4 +1,5 @@
 import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
+import { databaseOf } from "../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
@@ -15,6 +16,9 @@ import { FoundCalls } from "./calls/found-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
 import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
 import type { NodeContext } from "./context.js";
+import { Checkpoints } from "./disk/checkpoints.js";
+import { Copies } from "./disk/copies.js";
+import type { Base } from "./disk/start.js";
 import type { ResolvedOptions } from "./options.js";
 import type { Replay } from "./replay.js";
 import { SnapshotExports } from "./snapshots/exports.js";
@@ -46,6 +50,8 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
    * without data then waits to be added to an existing cluster.
    */
   readonly founders: Configuration | null;
+  /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
+  readonly base: Base;
   readonly publish: (turn: Turn) => void;
   readonly turnObserver?: TurnObserver | undefined;
   readonly resolved: ResolvedOptions;
@@ -68,6 +74,8 @@ export class Engine {
   readonly foundCalls: FoundCalls;
   readonly repairs: Repairs;
   readonly exports: SnapshotExports;
+  /** Null unless the state is in a database. */
+  readonly copies: Copies | null;
   /**
    * Emits after applied entries, the core's decisions about proposals, forwarded requests and replies, and connection
    * changes, because each of these may end pending calls. Timeouts and aborts go to `calls.interrupted` instead. Also
@@ -145,11 +153,15 @@ export class Engine {
       (range, applyMs) => this.onApplied(range, applyMs),
       (entries) => this.calls.runsOf(entries),
     );
-    this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy);
+    const { electionTimeoutMaxMs } = resolved.core;
+    const database = databaseOf(stateMachine);
+    const checkpoints = database && new Checkpoints(node, database, options.base);
+    this.snapshots = new SnapshotKeeper(node, this.applier, resolved.snapshotPolicy, checkpoints);
+    this.copies = checkpoints && new Copies(node, this.snapshots, checkpoints, 2 * electionTimeoutMaxMs);
     this.repairs = new Repairs(node, this.snapshots);
-    this.exports = new SnapshotExports(node, this.snapshots, this.repairs);
-    this.sender = new SnapshotSender(node, this.repairs, resolved.core.electionTimeoutMaxMs);
-    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots);
+    this.exports = new SnapshotExports(node, this.snapshots, this.repairs, this.copies);
+    this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, this.copies);
+    this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (copy) => this.copies?.noteReceived(copy));
   }
 
   /**
@@ -204,6 +216,7 @@ export class Engine {
     if (repaired !== undefined) report({ type: "DataRepaired", term: core.term, ...repaired });
     if (outdated !== null) this.stopApplying(outdated);
     this.loop.run();
+    this.copies?.dropSpare();
     if (damage !== null)
       this.repairs.repairSnapshot(damage, "log").catch((error: unknown) => this.fail("saveSnapshot", error));
   }

@@ -1,4 +1,4 @@
-import { CorruptLogError, FatalError, messageOf, StoppedError } from "../base/errors.js";
+import { CorruptLogError, FatalError, messageOf, StoppedError, StorageError } from "../base/errors.js";
 import { type CallSignal, type Clock, withMigration } from "../base/ports.js";
 import type { Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
@@ -30,6 +30,9 @@ export interface LocalBackendParts extends Pick<
   readonly clock: Clock;
 }
 
+/** How long a node that ends waits for the running call of its database, and for `close`. */
+const DATABASE_CLOSE_MS = 10_000;
+
 /** Runs the engine in this thread. Opens storage and transport before the engine begins, and closes them at its end. */
 export class LocalBackend implements Backend {
   /** Null until storage and transport are open. */
@@ -56,7 +59,7 @@ export class LocalBackend implements Backend {
       const stored = await parts.storage.open(identity);
       const founders = peers === undefined ? null : foundersOf(peers);
       if (founders !== null && stored.lastLog.index === 0) checkFounders(founders, parts.transport);
-      this.recall = await replay.run(stored);
+      this.recall = await replay.run(stored, identity);
       if (this.recall === "interrupted") return; // `stop` follows
       // A jump takes a snapshot. A program that never takes one may need its whole log, and may lack a real `snapshot()`.
       const keepsWholeLog = resolved.snapshotPolicy === null && stored.snapshot === null;
@@ -65,6 +68,7 @@ export class LocalBackend implements Backend {
       this.engine = new Engine({
         ...parts,
         founders,
+        base: replay.base,
         core: new RaftCore(resolved.core, { ...state, replayed: replay }, clock.now()),
         publish: (turn) => this.sink.publish(turn),
         onFault: (operation, error) => this.fail(operation, error),
@@ -86,6 +90,7 @@ export class LocalBackend implements Backend {
     const { clock, resolved, storage, transport } = this.parts;
     if (state === "failed") return this.failing;
     if (engine !== null) await leave(engine, clock, resolved.limits.drainTimeoutMs);
+    if (engine?.copies && !engine.hasEnded) await engine.copies.finish();
     // A failed engine calls `fail` in a microtask. Wait for that microtask.
     if (engine?.finishTurns() === false) await Promise.resolve();
     if (this.state === "failed") return this.failing;
@@ -94,7 +99,8 @@ export class LocalBackend implements Backend {
       await transport.stop();
     } finally {
       if (engine !== null && engine.core.commitIndex > 0) storage.saveCommit?.(engine.core.committed, true);
-      if (state !== "initial") await storage.close();
+      if (this.replay.database !== null) await this.closeDatabase().finally(() => storage.close());
+      else if (state !== "initial") await storage.close();
     }
   }
 
@@ -176,9 +182,19 @@ export class LocalBackend implements Backend {
     this.sink.end(fault);
   }
 
+  /** Comes before the storage closes, because the lock of the directory also protects the database. */
+  private closeDatabase(): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const message = `the database has not closed after ${DATABASE_CLOSE_MS} ms; check the state machine and its disk, and end this process before the node starts again`;
+      const cancel = this.parts.clock.schedule(DATABASE_CLOSE_MS, () => reject(new StorageError("close", message)));
+      void Promise.resolve(this.replay.database?.close()).then(resolve, reject).finally(cancel);
+    });
+  }
+
   private async closeAdapters(): Promise<void> {
     const { transport, storage } = this.parts;
-    for (const close of [() => transport.stop(), () => storage.close()]) {
+    const database = this.replay.database === null ? [] : [() => this.closeDatabase()];
+    for (const close of [() => transport.stop(), ...database, () => storage.close()]) {
       try {
         await close();
       } catch {

@@ -1,5 +1,6 @@
 import { MAX_TIMER_MS } from "../base/call.js";
 import { nearestName, unknownOptions } from "../base/check.js";
+import { databaseOf } from "../base/database.js";
 import { ConfigError, type ConfigProblem } from "../base/errors.js";
 import type { Clock, Codec, StateMachine, Storage, Transport } from "../base/ports.js";
 import type { NodeInfo } from "../core/configuration.js";
@@ -12,7 +13,7 @@ import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
 export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
-  Omit<CoreOptions, "id" | "seed" | "versions">
+  Omit<CoreOptions, "id" | "seed" | "versions" | "isStateOnDisk">
 > {
   /** The id of this server, unique in the cluster. A data directory is tied to the id that created it. */
   readonly id: NodeId;
@@ -144,7 +145,10 @@ export interface ResolvedOptions {
 }
 
 /** Every numeric option except `seed`. */
-type Numbers = Record<keyof NodeLimits | Exclude<keyof CoreOptions, "id" | "seed" | "versions">, number>;
+type Numbers = Record<
+  keyof NodeLimits | Exclude<keyof CoreOptions, "id" | "seed" | "versions" | "isStateOnDisk">,
+  number
+>;
 
 export const DEFAULT_LIMITS = {
   requestTimeoutMs: 10_000,
@@ -244,8 +248,9 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   if (problems.length > 0) throw new ConfigError(problems);
   const versions = { machine: options.stateMachine?.versioning?.version ?? 0, format: FORMAT };
   const seed = options.seed ?? Math.floor(Math.random() * 2 ** 32);
+  const state = databaseOf(options.stateMachine) === null ? {} : { isStateOnDisk: true };
   return {
-    core: { ...numbers, id: options.id, seed, versions },
+    core: { ...numbers, id: options.id, seed, versions, ...state },
     limits: numbers,
     snapshotPolicy: options.snapshotPolicy === null ? null : { ...options.snapshotPolicy },
     founding: options.founding ?? "auto",
@@ -389,7 +394,8 @@ function isObject(value: unknown): boolean {
 
 /**
  * Decides when a node takes a snapshot by itself, and how much of the log it keeps. If neither `entries` nor `bytes` is
- * set, a snapshot also waits until the log has grown by the size of the previous snapshot.
+ * set, a snapshot also waits until the log has grown by the size of the previous snapshot. With `onDisk`, these
+ * snapshots are small checkpoints.
  */
 export interface SnapshotPolicy {
   /** Take a snapshot after this many applied entries. Default 100 000. */
@@ -408,7 +414,8 @@ export interface SnapshotPolicy {
   /**
    * A peer that receives a snapshot also needs the entries after that snapshot. The leader keeps these entries as long
    * as their total size is at most roughly this many bytes. If they outgrow this limit, the leader compacts them anyway
-   * and sends the peer a newer snapshot. Default: 128 MiB plus four times the size of the snapshot.
+   * and sends the peer a newer snapshot. Default: 128 MiB plus four times the size of the snapshot. With `onDisk`, the
+   * limit is at least the size of the copy that the peer receives.
    */
   readonly catchUpBytes: number;
 }

@@ -1,6 +1,8 @@
+import { isCheckpoint, watchForCheckpoint } from "../base/checkpoint.js";
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
+import { type Database, databaseOf } from "../base/database.js";
 import { CorruptLogError, OutdatedError } from "../base/errors.js";
-import type { RecoveredState } from "../base/ports.js";
+import type { RecoveredState, StorageIdentity } from "../base/ports.js";
 import { findSnapshotDamage } from "../base/snapshot-damage.js";
 import { holdsEntry } from "../base/stored-commit.js";
 import type { Entries } from "../core/entries.js";
@@ -9,10 +11,14 @@ import { dueJump } from "../core/index-jump.js";
 import type { Recall } from "../events/internals.js";
 import { Applier, restoreMachine } from "./applier.js";
 import type { NodeContext } from "./context.js";
+import { checkpointOf, neededResultsAfter } from "./disk/checkpoints.js";
+import { type Base, judgeStart, needsDatabase } from "./disk/start.js";
 
 /**
  * Brings the state machine back to where it was before a restart: restores the snapshot, then applies the log through
  * the stored commit index. This happens before the engine begins, so no caller sees the steps in between.
+ *
+ * A database (`onDisk`) takes the same steps, but leaves out what it has already. So only its wrappers are rebuilt.
  */
 export class Replay {
   /** The last entry that is known to be committed. */
@@ -27,6 +33,11 @@ export class Replay {
   /** Null unless the snapshot is damaged, and the log has taken its place. */
   damage: CorruptLogError | null = null;
 
+  /** Null unless the state is in a database, and that is open. */
+  database: Database | null = null;
+  /** What kind of snapshot the storage holds; known only if the state is in a database. */
+  base: Base = "nothing";
+
   private isInterrupted = false;
   private endApplying = (): void => undefined;
 
@@ -36,14 +47,16 @@ export class Replay {
   ) {}
 
   /** @throws {CorruptLogError} if the log lacks the stored commit. Also throws the errors of storage and machine. */
-  async run(state: RecoveredState): Promise<Recall> {
+  async run(state: RecoveredState, identity: StorageIdentity): Promise<Recall> {
     const { stateMachine, storage } = this.node;
     requireCommittedEntry(state);
     this.applied = Math.max(state.snapshot?.last.index ?? 0, state.compacted.index);
     const known = dueJump(state) === null ? state.commit?.last : state.lastLog;
     this.committed = Math.max(this.applied, known?.index ?? 0);
+    const database = databaseOf(stateMachine);
+    if (database !== null) await this.openDatabase(database, state, identity);
     await stateMachine.reset();
-    if (state.snapshot !== null) await this.restore(state);
+    if (state.snapshot !== null && this.damage === null) await this.restore(state);
     if (this.outdated === null && this.applied < this.committed) {
       if (!this.isInterrupted) await this.applyLog();
       if (this.isInterrupted) return "interrupted";
@@ -65,10 +78,16 @@ export class Replay {
     const meta = dueJump(state);
     if (meta === null) return state;
     if (this.outdated !== null) throw this.outdated;
-    const chunks = paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES);
+    const { database } = this;
+    const keepAfter = neededResultsAfter(state.snapshot, state.compacted.index);
+    const chunks =
+      database === null
+        ? paced(stateMachine.snapshot(), clock, MACHINE_PACE_BYTES)
+        : checkpointOf(this.node, database, () => database.sync(meta.last, keepAfter));
     const snapshot = await storage.saveSnapshot(meta, chunks, { replaceLog: true }).finally(() => closeChunks(chunks));
     this.applied = this.committed = meta.last.index;
     this.bytes = 0;
+    this.base = "checkpoint";
     return { ...state, snapshot, compacted: meta.last, lastLog: meta.last, terms: [], configurations: [] };
   }
 
@@ -78,14 +97,38 @@ export class Replay {
     this.endApplying();
   }
 
+  /** @throws {StorageError} if the database doesn't belong to this log. */
+  private async openDatabase(database: Database, state: RecoveredState, identity: StorageIdentity): Promise<void> {
+    const { clock, storage } = this.node;
+    const owner = { clusterId: identity.clusterId, nodeId: identity.nodeId, incarnation: state.incarnation ?? 0 };
+    const mark = await database.open(owner);
+    this.database = database;
+    // Look for damage first, because a restore that fails half-way leaves it unknown where the database stands.
+    if (state.compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
+    if (this.damage !== null) this.applied = 0;
+    const snapshot = this.damage === null ? await storage.readSnapshot() : null;
+    if (snapshot !== null) this.base = (await isCheckpoint(snapshot.chunks)) ? "checkpoint" : "copy";
+    const { reached, needsRestore } = judgeStart(mark, owner, state, this.base);
+    this.committed = Math.max(this.committed, reached);
+    if (snapshot !== null) await database.expectRestore(needsRestore ? snapshot.meta.last : null);
+  }
+
   /** Restores the snapshot. If it is damaged and the log is still whole, goes back to the beginning of the log. */
   private async restore({ compacted }: RecoveredState): Promise<void> {
     const { clock, stateMachine, storage } = this.node;
+    const onCheckpoint = (): "strip" => {
+      this.base = "checkpoint";
+      if (this.database === null) throw needsDatabase();
+      return "strip";
+    };
     try {
       const snapshot = await storage.readSnapshot();
-      if (snapshot !== null)
-        this.outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES));
+      if (snapshot === null) return;
+      const chunks = watchForCheckpoint(snapshot.chunks, onCheckpoint);
+      this.outdated = await restoreMachine(stateMachine, paced(chunks, clock, MACHINE_PACE_BYTES));
     } catch (error) {
+      if (this.database !== null) throw error;
+      if (this.base === "checkpoint") throw needsDatabase();
       // The state machine may have wrapped the error of storage, so ask storage itself.
       if (compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
       if (this.damage === null) throw error;

@@ -1,5 +1,6 @@
 import { Subscription } from "rxjs";
 import { MACHINE_PACE_BYTES, paced, pacedSnapshot } from "../base/chunks.js";
+import { type Database, databaseOf, type Mark } from "../base/database.js";
 import { type Clock, type Codec, isPromise, type StateMachine } from "../base/ports.js";
 import { Run } from "../core/run.js";
 import type { CommandBatch } from "../engine/calls/command-batch.js";
@@ -26,18 +27,22 @@ interface MachineHostOptions {
 /** Runs the application's state machine in the application's thread, on behalf of the node. */
 export class MachineHost {
   private readonly subscription = new Subscription();
+  /** Null unless the node has opened a database, and has not begun to close it. */
+  private openDatabase: Database | null = null;
 
   constructor(private readonly options: MachineHostOptions) {
     const { machine, post } = options;
     this.subscription.add(machine.notices?.subscribe((notice) => post({ type: "notice", notice })));
   }
 
-  handle(message: Extract<ToApplication, { type: "apply" | "machine" }>): void {
+  handle(message: Extract<ToApplication, { type: "apply" | "machine" | "database" }>): void {
     switch (message.type) {
       case "apply":
         return this.apply(message.runs);
       case "machine":
         return this.operate(message.request, message.operation);
+      case "database":
+        return this.callDatabase(message);
       default:
         return message satisfies never;
     }
@@ -50,8 +55,10 @@ export class MachineHost {
     return machine.query(query);
   }
 
+  /** If the node's thread has died, this closes the database in its place. */
   close(): void {
     this.subscription.unsubscribe();
+    this.openDatabase?.close().catch(() => undefined); // the node has failed, and has published why
   }
 
   private apply(named: readonly CommandRun<number>[]): void {
@@ -110,6 +117,18 @@ export class MachineHost {
         : machine.restore(paced(streams.receive(request), clock, MACHINE_PACE_BYTES));
     begin().then(
       () => post({ type: "machineDone", request, error: null }),
+      (error: unknown) => this.failed(request, error),
+    );
+  }
+
+  private callDatabase({ request, method, args }: Extract<ToApplication, { type: "database" }>): void {
+    const database = databaseOf(this.options.machine) as Database; // the node's thread calls only one that exists
+    if (method === "close") this.openDatabase = null;
+    (Reflect.apply(database[method], database, args) as Promise<Mark | null | undefined>).then(
+      (mark = null) => {
+        if (method === "open") this.openDatabase = database;
+        this.options.post({ type: "machineDone", request, error: null, mark });
+      },
       (error: unknown) => this.failed(request, error),
     );
   }

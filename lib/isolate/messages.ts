@@ -1,4 +1,5 @@
 import type { ReadOptions } from "../base/call.js";
+import type { Database, Mark } from "../base/database.js";
 import type { MachineNotice } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { BackendRequest, Order } from "../engine/backend.js";
@@ -42,10 +43,16 @@ export type ToWorker =
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
   /**
    * This message has two uses:
-   * - A `reset` or `restore` has ended. `request` is the number from the `machine` message that asked for it.
+   * - A `reset`, a `restore` or a call of the database has ended. `request` is the number from the message that asked
+   *   for it. `mark` is the result of the database's `open`.
    * - The state machine has failed to apply a batch. `request` is 0.
    */
-  | { readonly type: "machineDone"; readonly request: number; readonly error: EncodedError | null }
+  | {
+      readonly type: "machineDone";
+      readonly request: number;
+      readonly error: EncodedError | null;
+      readonly mark?: Mark | null;
+    }
   | { readonly type: "notice"; readonly notice: MachineNotice }
   /** Asks for applied entries. The answer is `entries` or `readFailed`. */
   | { readonly type: "readLog"; readonly from: LogIndex; readonly maxBytes: number }
@@ -74,6 +81,8 @@ export type ToApplication =
    * `ByteStreams`, in the stream with the number `request`.
    */
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
+  /** Calls the database of a state machine on disk. The answer is `machineDone`. */
+  | { readonly type: "database"; readonly request: number; readonly method: keyof Database; readonly args: unknown[] }
   | { readonly type: "entries"; readonly entries: readonly Entry[] }
   | { readonly type: "readFailed"; readonly error: EncodedError }
   /** Asks for a `pong`, which proves that the application has handled all earlier messages. */

@@ -214,6 +214,7 @@ class ThreadBackend implements Backend {
         return this.turns.count(message.events.length);
       case "apply":
       case "machine":
+      case "database":
         return this.host.handle(message);
       case "readable":
         return this.query(message.id, message.freshAt);

@@ -1,4 +1,5 @@
 import { type Observable, Subject, Subscription } from "rxjs";
+import { DATABASE, type Database, type Mark } from "../base/database.js";
 import type {
   ConnectionChange,
   ForwardOutcome,
@@ -24,10 +25,11 @@ interface MachineProxyOptions {
   readonly streams: ByteStreams;
   /** Sends a batch of commands to the application. */
   readonly postBatch: (runs: readonly CommandRun[]) => void;
+  readonly isStateOnDisk: boolean;
 }
 
 interface PendingRequest {
-  readonly resolve: () => void;
+  readonly resolve: (mark: Mark | null) => void;
   readonly reject: (error: unknown) => void;
 }
 
@@ -47,7 +49,11 @@ export class MachineProxy implements RemoteMachine {
   } | null = null;
   #nextRequest = 1;
 
-  constructor(private readonly options: MachineProxyOptions) {}
+  readonly [DATABASE]: Database | undefined;
+
+  constructor(private readonly options: MachineProxyOptions) {
+    this[DATABASE] = options.isStateOnDisk ? this.#remoteDatabase() : undefined;
+  }
 
   [APPLY_RUNS](runs: readonly CommandRun[]): Promise<readonly undefined[]> {
     this.options.postBatch(runs);
@@ -85,7 +91,7 @@ export class MachineProxy implements RemoteMachine {
     }
     const waiting = this.#waiting.get(request);
     this.#waiting.delete(request);
-    if (error === null) waiting?.resolve();
+    if (error === null) waiting?.resolve(message.mark ?? null);
     else waiting?.reject(this.options.errors.decode(error));
   }
 
@@ -93,7 +99,23 @@ export class MachineProxy implements RemoteMachine {
     const request = this.#nextRequest++;
     this.options.post({ type: "machine", request, operation });
     begin(request);
-    return new Promise((resolve, reject) => this.#waiting.set(request, { resolve, reject }));
+    return new Promise((resolve, reject) => this.#waiting.set(request, { resolve: () => resolve(), reject }));
+  }
+
+  #remoteDatabase(): Database {
+    const call = (method: keyof Database, ...args: unknown[]): Promise<Mark | null> => {
+      const request = this.#nextRequest++;
+      this.options.post({ type: "database", request, method, args });
+      return new Promise((resolve, reject) => this.#waiting.set(request, { resolve, reject }));
+    };
+    return {
+      open: (owner) => call("open", owner),
+      expectSnapshot: async (kind) => void (await call("expectSnapshot", kind)),
+      endCopy: async () => void (await call("endCopy")),
+      expectRestore: async (last) => void (await call("expectRestore", last)),
+      sync: async (last, keepResultsAfter) => void (await call("sync", last, keepResultsAfter)),
+      close: async () => void (await call("close")),
+    };
   }
 }
 

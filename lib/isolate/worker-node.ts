@@ -79,6 +79,7 @@ export class WorkerNode {
       errors: this.#errors,
       streams: this.#streams,
       postBatch: (runs) => this.#postBatch(runs),
+      isStateOnDisk: resolved.core.isStateOnDisk === true,
     });
     const transport = new BackpressureTransport({
       inner: adapters.transport,

@@ -1,6 +1,7 @@
 import { resolve } from "node:path";
 import type { Observable } from "rxjs";
 import { refuseUnknownOptions } from "../base/check.js";
+import { watchForCheckpoint } from "../base/checkpoint.js";
 import { ConfigError, messageOf, RaftError, StorageError, StorageFullError } from "../base/errors.js";
 import {
   type IdentifiedState,
@@ -14,12 +15,12 @@ import type { Entry, LogId, LogIndex, Term } from "../core/entry.js";
 import type { SnapshotMeta } from "../core/messages.js";
 import type { DurableWrite } from "../core/turn.js";
 import { CommitFile } from "./file/commit-file.js";
-import { DirectoryLock, doAll, makeDirectory, OldFormatError } from "./file/directory.js";
+import { allowCheckpoints, DirectoryLock, doAll, makeDirectory, OldFormatError } from "./file/directory.js";
 import { Disk } from "./file/disk.js";
 import type { AroundWrite } from "./file/log-writer.js";
 import { type OpenedStore, recover } from "./file/recovery.js";
 import { isOutOfSpace } from "./file/shortages.js";
-import { type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
+import { forSnapshot, type PreparedSnapshot, prepareSnapshot, SnapshotReaders } from "./file/snapshots.js";
 import { Space } from "./file/space.js";
 import { userPath } from "./user-path.js";
 
@@ -62,6 +63,7 @@ type State =
  * rxraft.reserve   space for a snapshot on a full disk                 file/reserve.ts
  * addresses.json   only after `rxraft recover --addresses`             file/directory.ts
  * before-migration only after a migration: the old files               ../migration/directory.ts
+ * state            left to the database of a state machine on disk
  * lock-…           a socket that keeps other processes out             file/directory.ts
  * ```
  *
@@ -197,7 +199,7 @@ export class FileStorage implements Storage {
     this.#store("saveSnapshot");
     const { shortages } = this.#disk;
     try {
-      const prepared = await this.#space.whileSaving(chunks, (counted) =>
+      const prepared = await this.#space.whileSaving(this.#withFormatFor(chunks), (counted) =>
         prepareSnapshot(this.#directory, meta, counted, this.#disk.thread("background")),
       );
       const saved = await this.#inTurn(() => this.#publish(prepared, options.replaceLog));
@@ -288,6 +290,20 @@ export class FileStorage implements Storage {
       () => store.segments.close(),
       () => lock.release(),
     ]);
+  }
+
+  /** Passes on a snapshot. If it is a checkpoint, holds it open until the directory has the format for that. */
+  async *#withFormatFor(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    let isCheckpoint = false as boolean;
+    yield* watchForCheckpoint(chunks, () => {
+      isCheckpoint = true;
+      return "keep";
+    });
+    if (!isCheckpoint) return;
+    await this.#inTurn(async () => {
+      this.#store("saveSnapshot");
+      await forSnapshot(allowCheckpoints(this.#directory, this.#disk.thread("background")));
+    });
   }
 
   /** Replacing the snapshot file and opening it never overlap. */

@@ -3,6 +3,7 @@ import { CorruptLogError, StoppedError, StorageError, StorageFullError } from ".
 import type { ExportedSnapshot } from "../../base/ports.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { NodeContext } from "../context.js";
+import type { Copies } from "../disk/copies.js";
 import type { SnapshotKeeper } from "./keeper.js";
 import type { Repairs } from "./repairs.js";
 
@@ -46,6 +47,7 @@ export class SnapshotExports {
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "stateMachine" | "storage">,
     private readonly keeper: SnapshotKeeper,
     private readonly repairs: Repairs,
+    private readonly copies: Copies | null,
   ) {}
 
   take(step: ExportStep): Promise<unknown> {
@@ -84,6 +86,7 @@ export class SnapshotExports {
     if (core.isStorageFull) return null;
     const needed = this.keeper.applied.index;
     try {
+      if (this.copies !== null) return await this.copies.export();
       // A snapshot that was already under way may be too old.
       while ((await this.repairs.takeIntact()).last.index < needed);
     } catch (error) {
@@ -99,8 +102,10 @@ export class SnapshotExports {
   private fromMemory(): Promise<ExportedSnapshot> {
     const { stateMachine, clock } = this.node;
     return this.keeper.whenStill(async (meta) => {
-      const measured = pacedSnapshot(stateMachine.snapshot(), clock);
-      const chunks = pacedSnapshot(stateMachine.snapshot(), clock);
+      const [measured, chunks] = this.keeper.checkpoints?.copyTwice() ?? [
+        pacedSnapshot(stateMachine.snapshot(), clock),
+        pacedSnapshot(stateMachine.snapshot(), clock),
+      ];
       let bytes = 0;
       try {
         for await (const { length } of measured) bytes += length;

@@ -6,6 +6,7 @@ import type { EventBodies } from "../../core/events.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { Applier } from "../applier.js";
 import { checkStorage, type NodeContext } from "../context.js";
+import type { Checkpoints } from "../disk/checkpoints.js";
 import type { SnapshotPolicy } from "../options.js";
 import { Policy } from "./policy.js";
 import { Waits } from "./waits.js";
@@ -14,12 +15,14 @@ import { Waits } from "./waits.js";
 const RETRY_MS = 1;
 
 type Trigger = EventBodies["SnapshotStarted"]["trigger"];
+/** Matters only if the state is in a database. */
+type Kind = "checkpoint" | "copy";
 
 /**
  * Takes snapshots of this node's state machine (paper §7), when the snapshot policy requires one or `takeSnapshot()` is
  * called. Compacts the log after each snapshot, if there is a policy. Only one snapshot is saved at a time. While a
  * snapshot is being saved, the state machine goes on applying commands; these are not part of the snapshot. If a
- * snapshot fails, the previous one stays in force.
+ * snapshot fails, the previous one stays in force. If the state is in a database, `Checkpoints` supplies the bytes.
  */
 export class SnapshotKeeper {
   /**
@@ -45,9 +48,10 @@ export class SnapshotKeeper {
     private readonly node: Pick<NodeContext, "clock" | "core" | "fail" | "loop" | "stateMachine" | "storage">,
     private readonly applier: Pick<Applier, "isIdle">,
     policy: Partial<SnapshotPolicy> | null,
+    readonly checkpoints: Checkpoints | null = null,
   ) {
     this.applied = node.core.snapshot?.last ?? { index: 0, term: 0 };
-    this.policy = policy === null ? null : new Policy(policy, node.core, node.storage.space);
+    this.policy = policy === null ? null : new Policy(policy, node.core, node.storage.space, checkpoints);
     this.waits = new Waits(node.clock);
   }
 
@@ -55,14 +59,28 @@ export class SnapshotKeeper {
    * Takes a snapshot. If a snapshot is already being taken, returns the promise of that snapshot. Rejects if the state
    * machine or the storage fails, if nothing is applied yet, or if the node ends.
    */
-  take(trigger: Trigger): Promise<SnapshotMeta> {
-    this.taking ??= this.saveOrMakeRoom(trigger).finally(() => (this.taking = null));
+  take(trigger: Trigger, kind: Kind = "checkpoint"): Promise<SnapshotMeta> {
+    this.taking ??= this.saveOrMakeRoom(trigger, kind).finally(() => (this.taking = null));
     return this.taking;
+  }
+
+  /** The latest durable snapshot. */
+  get stored(): SnapshotMeta | null {
+    return this.checkpoints?.stored ?? this.node.core.snapshot;
+  }
+
+  get isTaking(): boolean {
+    return this.taking !== null;
+  }
+
+  /** Resolves when the snapshot that is being taken has ended. Its caller has the error. */
+  async whenIdle(): Promise<void> {
+    await this.taking?.catch(() => undefined);
   }
 
   /** Saves a snapshot that begins after this call, even if nothing was applied since the latest one. */
   async rewrite(): Promise<SnapshotMeta> {
-    while (this.taking !== null) await this.taking.catch(() => undefined); // its caller has the error
+    while (this.isTaking) await this.whenIdle();
     return await this.take("repair");
   }
 
@@ -105,8 +123,8 @@ export class SnapshotKeeper {
    */
   async freeSpace(): Promise<void> {
     await this.dropObsoleteLog(this.node.core.snapshot);
-    // A snapshot that is under way may be old, or may have met the full disk. Its caller has the error.
-    await this.taking?.catch(() => undefined);
+    // A snapshot that is under way may be old, or may have met the full disk.
+    await this.whenIdle();
     if ((this.policy?.obsoleteIndex(this.applied.index) ?? null) === null) return;
     await this.dropObsoleteLog(await this.take("policy"));
   }
@@ -179,17 +197,17 @@ export class SnapshotKeeper {
   }
 
   /** If the snapshot doesn't fit, tries once more after a compaction. That may also be one that the user has asked for. */
-  private async saveOrMakeRoom(trigger: Trigger): Promise<SnapshotMeta> {
+  private async saveOrMakeRoom(trigger: Trigger, kind: Kind): Promise<SnapshotMeta> {
     const { core } = this.node;
     const { compactedIndex } = core;
     try {
-      return await this.whenStill((meta) => this.save(meta, trigger));
+      return await this.whenStill((meta) => this.save(meta, trigger, kind));
     } catch (error) {
       if (!(error instanceof StorageFullError)) throw error;
       await this.dropObsoleteLog(core.snapshot);
       if (core.compactedIndex === compactedIndex) throw error;
       await this.waits.unlessEnded(this.compacting);
-      return await this.whenStill((meta) => this.save(meta, trigger));
+      return await this.whenStill((meta) => this.save(meta, trigger, kind));
     }
   }
 
@@ -199,22 +217,25 @@ export class SnapshotKeeper {
     if (through !== null && !this.isLogLastCopy) await this.compact(through);
   }
 
-  private async save(meta: Omit<SnapshotMeta, "bytes">, trigger: Trigger): Promise<SnapshotMeta> {
+  private async save(meta: Omit<SnapshotMeta, "bytes">, trigger: Trigger, kind: Kind): Promise<SnapshotMeta> {
     const { core, stateMachine, storage, clock, loop } = this.node;
-    const { policy } = this;
+    const { policy, checkpoints, stored } = this;
     const { last } = meta;
-    if (core.snapshot?.last.index === last.index && trigger !== "repair") return core.snapshot;
+    const isCopy = kind === "copy";
+    const isAsWanted = checkpoints === null || (checkpoints.isCopyStored === isCopy && !this.isSnapshotDamaged);
+    if (stored?.last.index === last.index && isAsWanted && trigger !== "repair") return stored;
     const startedAt = clock.now();
     policy?.noteBegun();
     loop.report({ type: "SnapshotStarted", term: core.term, trigger, last });
     let chunks: AsyncGenerator<Uint8Array, void> | undefined;
     try {
-      chunks = pacedSnapshot(stateMachine.snapshot(), clock);
+      chunks = checkpoints?.begin(last, isCopy) ?? pacedSnapshot(stateMachine.snapshot(), clock);
       const saved = await storage.saveSnapshot(meta, this.untilDurable(chunks, last), { replaceLog: false });
       this.isSnapshotDamaged = false;
       // If the indexes differ, storage has saved a newer snapshot from the leader in the meantime. `SnapshotReceiver`
       // tells the core about that snapshot.
       if (saved.last.index !== last.index) return saved;
+      checkpoints?.noteStored(saved, isCopy);
       const ms = clock.now() - startedAt;
       // The core ignores a snapshot that covers no new entry.
       if (core.snapshot?.last.index === last.index)
@@ -226,7 +247,9 @@ export class SnapshotKeeper {
     } catch (error) {
       // Close the stream, because storage may have failed before it read a chunk. If the state machine runs in another
       // thread, an open stream would keep the snapshot's state in memory there forever.
-      if (chunks !== undefined) closeChunks(chunks).catch(() => undefined);
+      const closing = chunks && closeChunks(chunks).catch(() => undefined);
+      if (isCopy) await closing; // a database makes one copy at a time
+      if (isCopy && error instanceof StoppedError) throw error; // given up for the checkpoint of a clean stop
       loop.report({
         type: "SnapshotFailed",
         term: core.term,
@@ -244,6 +267,7 @@ export class SnapshotKeeper {
   private async *untilDurable(chunks: AsyncIterable<Uint8Array>, last: LogId): AsyncGenerator<Uint8Array> {
     yield* chunks;
     while (this.node.core.persistedIndex < last.index && !this.mayOvertakeLog(last)) await this.waits.pause(RETRY_MS);
+    while ((this.checkpoints?.openings ?? 0) > 0) await this.waits.pause(RETRY_MS);
   }
 
   /**

@@ -1,6 +1,7 @@
 import type { StorageSpace } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { RaftCore } from "../../core/raft.js";
+import type { Checkpoints } from "../disk/checkpoints.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../options.js";
 
 const MIB = 1 << 20;
@@ -32,6 +33,8 @@ interface Span {
  *     max(state, 64 MiB)            the log that makes a snapshot due
  *     32 MiB + 64 MiB               the log behind the snapshot, and its growth while the next one is saved
  *     32 MiB                        what storage allocates in advance
+ *
+ * If the state is in a database, "state" is the size of a checkpoint. Only what a peer may hold follows that of a copy.
  */
 export class Policy {
   /** The entries since the latest snapshot began, whether or not it was saved. */
@@ -45,6 +48,7 @@ export class Policy {
     private readonly given: Partial<SnapshotPolicy>,
     private readonly core: Pick<RaftCore, "snapshot" | "compactedIndex" | "catchUpIndex">,
     private readonly space: Pick<StorageSpace, "logBytesAfter" | "freeBytes"> | undefined,
+    private readonly checkpoints: Pick<Checkpoints, "checkpointBytes" | "copyBytes" | "lent"> | null = null,
   ) {
     this.current = emptySpan(core.snapshot?.last.index ?? 0);
   }
@@ -70,6 +74,8 @@ export class Policy {
 
   get isDue(): boolean {
     const { given, current, stateBytes, freeBytes } = this;
+    const { lentIndex } = this;
+    if (lentIndex < Infinity && this.mayCatchUp(lentIndex, current.through)) return false;
     const { entries = DEFAULT_SNAPSHOT_POLICY.entries, bytes = DEFAULT_SNAPSHOT_POLICY.bytes } = given;
     const hasEnoughEntries = current.through - current.after >= entries;
     if (given.entries !== undefined || given.bytes !== undefined) return hasEnoughEntries || current.bytes >= bytes;
@@ -83,7 +89,7 @@ export class Policy {
 
   /** The index through which to compact the log after a snapshot at `last`. */
   compactionIndex(last: LogIndex): LogIndex {
-    const { catchUpIndex } = this.core;
+    const catchUpIndex = Math.min(this.core.catchUpIndex, this.lentIndex);
     // The entries that have arrived during the snapshot serve a lagging peer, too.
     const kept = this.keptAfter(last, Math.min(Math.max(0, MAX_KEPT_BYTES - this.growthBytes), this.freeBytes / 4));
     return catchUpIndex < kept && this.mayCatchUp(catchUpIndex, last) ? catchUpIndex : kept;
@@ -102,7 +108,16 @@ export class Policy {
   }
 
   private get stateBytes(): number {
-    return this.core.snapshot?.bytes ?? 0;
+    return this.checkpoints?.checkpointBytes ?? this.core.snapshot?.bytes ?? 0;
+  }
+
+  /** The last entry of the oldest copy that a peer is receiving, and that the log still continues; Infinity for none. */
+  private get lentIndex(): LogIndex {
+    let oldest = Infinity;
+    if (this.checkpoints !== null)
+      for (const { index } of this.checkpoints.lent)
+        if (index >= this.core.compactedIndex) oldest = Math.min(oldest, index);
+    return oldest;
   }
 
   private get freeBytes(): number {
@@ -125,6 +140,11 @@ export class Policy {
 
   private mayCatchUp(reached: LogIndex, last: LogIndex): boolean {
     const { catchUpBytes } = this.given;
+    if (this.checkpoints !== null) {
+      const { copyBytes } = this.checkpoints;
+      const limit = Math.max(copyBytes, catchUpBytes ?? BASE_CATCH_UP_BYTES + 4 * copyBytes);
+      return this.bytesBetween(reached, last) <= Math.min(limit, this.freeBytes);
+    }
     if (catchUpBytes === undefined)
       return this.bytesBetween(reached, last) <= Math.min(BASE_CATCH_UP_BYTES + 4 * this.stateBytes, this.freeBytes);
     return this.earlier.reduce((sum, { through, bytes }) => sum + (through > reached ? bytes : 0), 0) <= catchUpBytes;

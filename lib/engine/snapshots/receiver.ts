@@ -1,4 +1,5 @@
 import { ByteQueue, crc32, MACHINE_PACE_BYTES, paced } from "../../base/chunks.js";
+import { databaseOf } from "../../base/database.js";
 import { messageOf, StorageFullError } from "../../base/errors.js";
 import type { StateMachine, Storage, Transport } from "../../base/ports.js";
 import type { LogId, NodeId, Term } from "../../core/entry.js";
@@ -73,6 +74,7 @@ export class SnapshotReceiver {
     private readonly node: ReceiverContext,
     private readonly applier: Pick<Applier, "whenIdle">,
     private readonly keeper: Pick<SnapshotKeeper, "noteRestored">,
+    private readonly onRestored: (snapshot: SnapshotMeta) => void = () => undefined,
   ) {}
 
   /** The time at which the current snapshot began to arrive, monotonic ms; Infinity if there is none. */
@@ -200,11 +202,13 @@ export class SnapshotReceiver {
       if (this.hasEnded()) return;
       await stateMachine.reset();
       if (this.hasEnded()) return;
+      void databaseOf(stateMachine)?.expectRestore(saved.last);
       const outdated = await restoreMachine(stateMachine, paced(snapshot.chunks, clock, MACHINE_PACE_BYTES));
       if (outdated !== null) fail("restore", outdated); // not fatal: the node stops applying but keeps replicating
       this.keeper.noteRestored(saved.last);
       loop.enqueue({ type: "snapshotInstalled", snapshot: saved });
       if (this.current === reception) this.current = null;
+      this.onRestored(saved);
     } catch (error) {
       fail("restore", error);
     }

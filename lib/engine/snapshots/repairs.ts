@@ -31,7 +31,7 @@ export class Repairs {
 
   /** Like `SnapshotKeeper.take`. If the stored snapshot is up to date, verifies it, and replaces it if it is damaged. */
   async takeIntact(): Promise<SnapshotMeta> {
-    const stored = this.node.core.snapshot;
+    const { stored } = this.keeper;
     const taken = await this.keeper.take("manual");
     const damage = taken === stored ? await this.findDamage() : null;
     if (damage === null) return taken;

@@ -8,6 +8,7 @@ import { Queue } from "../../core/queue.js";
 import type { RaftCore } from "../../core/raft.js";
 import type { Input } from "../../core/turn.js";
 import type { NodeContext } from "../context.js";
+import type { Copies } from "../disk/copies.js";
 import type { Repairs } from "./repairs.js";
 
 /**
@@ -29,13 +30,14 @@ type Ending = Extract<Input, { type: "snapshotSendEnded" }>["outcome"];
  */
 export class SnapshotSender {
   private readonly transfers = new Map<NodeId, SnapshotTransfer>();
-  /** For each peer that has had a transfer: the `Repairs.generation` of the bytes that it may still hold. */
+  /** For each peer that has had a transfer: the `generation` of the bytes that it may still hold. */
   private readonly generations = new Map<NodeId, number>();
   private attempts = 0;
 
   /**
    * @param stallMs if a peer does not reply for this long, the sender sends a probe. The time doubles with each
    * unanswered probe.
+   * @param copies null unless the state is in a database. The stored snapshot may then be a checkpoint.
    */
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "fail" | "loop" | "storage" | "transport"> & {
@@ -43,6 +45,7 @@ export class SnapshotSender {
     },
     private readonly repairs: Pick<Repairs, "generation" | "repairSnapshot">,
     private readonly stallMs: number,
+    private readonly copies: Pick<Copies, "generation" | "lend"> | null = null,
   ) {}
 
   send(peer: NodeId): void {
@@ -50,7 +53,8 @@ export class SnapshotSender {
     const { clock, core } = this.node;
     const transfer = new SnapshotTransfer(peer, core.term, clock.now(), () => (this.attempts += 1));
     this.transfers.set(peer, transfer);
-    if (!this.generations.has(peer)) this.generations.set(peer, this.repairs.generation);
+    // The peer may hold bytes from before this node's restart. A snapshot has outlived that, but a copy is made anew.
+    if (!this.generations.has(peer) && this.copies === null) this.generations.set(peer, this.generation);
     this.run(transfer).then(
       (ending) => this.finish(transfer, ending),
       (error: unknown) => this.fail(transfer, error),
@@ -87,6 +91,11 @@ export class SnapshotSender {
     for (const peer of this.transfers.keys()) this.cancel(peer, "leadershipLost");
   }
 
+  /** Changes whenever the stored bytes may change while their last entry and their length stay the same. */
+  private get generation(): number {
+    return this.repairs.generation + (this.copies?.generation ?? 0);
+  }
+
   private cancel(peer: NodeId, outcome: EventBodies["SnapshotSent"]["outcome"]): void {
     const transfer = this.transfers.get(peer);
     if (transfer === undefined) return;
@@ -102,6 +111,7 @@ export class SnapshotSender {
    */
   private async run(transfer: SnapshotTransfer): Promise<Ending> {
     let source = null as SnapshotSource | null;
+    const loan = this.copies?.lend();
     try {
       while (!transfer.isOver) {
         transfer.skipAhead();
@@ -114,11 +124,15 @@ export class SnapshotSender {
         await source?.close();
         const offset = transfer.sent;
         const { compactedIndex } = this.node.core;
-        const snapshot = await this.node.storage.readSnapshot(offset);
+        const snapshot = await (loan ?? this.node.storage).readSnapshot(offset);
         if (snapshot === null) return "failed";
         source = new SnapshotSource(snapshot.meta, paced(snapshot.chunks, this.node.clock), offset);
-        if (this.generations.get(transfer.peer) !== this.repairs.generation)
-          return await this.startOver(transfer, snapshot.meta);
+        if (this.generations.get(transfer.peer) !== this.generation) {
+          const isNewCopy = loan !== undefined && transfer.meta === null;
+          const ending = await this.startOver(transfer, snapshot.meta);
+          if (ending !== "superseded" || !isNewCopy) return ending;
+          transfer.restartWith(snapshot.meta); // nothing was sent in vain, so this is still the same transfer
+        }
         transfer.meta ??= snapshot.meta;
         if (snapshot.meta.last.index !== transfer.meta.last.index && !transfer.isOver) return "superseded";
         // Only faulty storage returns a snapshot that ends before `compactedIndex`. Without this check, the loop would
@@ -127,16 +141,17 @@ export class SnapshotSender {
       }
       return "acknowledged";
     } finally {
+      loan?.end();
       await source?.close();
     }
   }
 
   /**
-   * Makes the peer drop what it has received before a repair, because it can't tell the old bytes from the new ones. A
-   * probe for a snapshot of another length does that. The core then begins a new transfer.
+   * Makes the peer drop what it has received of an earlier generation, because it can't tell the old bytes from the new
+   * ones. A probe for a snapshot of another length does that.
    */
   private async startOver(transfer: SnapshotTransfer, meta: SnapshotMeta): Promise<Ending> {
-    const { generation } = this.repairs;
+    const { generation } = this;
     transfer.restartWith({ ...meta, bytes: meta.bytes + 1 });
     if (!transfer.isOver) this.probe(transfer);
     while (!transfer.isOver && !transfer.isAttemptAnswered) if (!(await this.waitForReply(transfer))) return "failed";

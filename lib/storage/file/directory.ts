@@ -220,8 +220,10 @@ interface StoredIdentity extends StorageIdentity {
   readonly incarnation: Incarnation;
 }
 
-/** The format version of the directory. Raise it when older builds can't read what this build writes. */
+/** The format version of a new directory. Raise it when older builds can't read what this build writes. */
 const FORMAT_VERSION = 3;
+/** The version of a directory that has held a checkpoint. Older builds would take that for the whole state. */
+const CHECKPOINT_FORMAT_VERSION = 4;
 
 /**
  * Reads `rxraft.json`, which names the format version, the cluster and the node. Returns null if the file is missing.
@@ -236,11 +238,12 @@ export async function readIdentity(file: string, files = POOL): Promise<StoredId
   const { formatVersion, clusterId, nodeId, incarnation, checksum } = parse(text);
   // Check the version first, because other versions may have other fields.
   if (formatVersion === 2) throw new OldFormatError(file);
-  if (typeof formatVersion === "number" && formatVersion > FORMAT_VERSION)
-    throw new OutdatedError(FORMAT_VERSION, formatVersion, null, file);
-  if (typeof formatVersion === "number" && formatVersion !== FORMAT_VERSION) throw olderVersion(file, formatVersion);
+  if (typeof formatVersion === "number" && formatVersion > CHECKPOINT_FORMAT_VERSION)
+    throw new OutdatedError(CHECKPOINT_FORMAT_VERSION, formatVersion, null, file);
+  const version = formatVersion === CHECKPOINT_FORMAT_VERSION ? formatVersion : FORMAT_VERSION;
+  if (typeof formatVersion === "number" && formatVersion !== version) throw olderVersion(file, formatVersion);
   const isComplete = typeof clusterId === "string" && typeof nodeId === "string" && typeof incarnation === "number";
-  if (!isComplete || checksum !== checksumOf({ clusterId, nodeId, incarnation })) {
+  if (!isComplete || checksum !== checksumOf({ clusterId, nodeId, incarnation }, version)) {
     throw damage("identity", null, `${file} does not match its checksum`);
   }
   return { clusterId, nodeId, incarnation };
@@ -263,9 +266,22 @@ export async function createIdentity(
   files: Files,
 ): Promise<StoredIdentity> {
   const identity = { clusterId, nodeId, incarnation: randomIncarnation() };
-  const content = { format: "rxraft", formatVersion: FORMAT_VERSION, ...identity, checksum: checksumOf(identity) };
-  await replaceFile(file, `${JSON.stringify(content, null, 2)}\n`, files);
+  await replaceFile(file, identityText(identity, FORMAT_VERSION), files);
   return identity;
+}
+
+/** Raises the format version of a directory, unless that was done before. Call it before a checkpoint is published. */
+export async function allowCheckpoints(directory: string, files: Files): Promise<void> {
+  const file = join(directory, IDENTITY_FILE);
+  const identity = await readIdentity(file, files);
+  if (identity === null) throw damage("identity", null, `${file} is missing`);
+  const text = identityText(identity, CHECKPOINT_FORMAT_VERSION);
+  if ((await readText(file, files)) !== text) await replaceFile(file, text, files);
+}
+
+function identityText(identity: StoredIdentity, formatVersion: number): string {
+  const content = { format: "rxraft", formatVersion, ...identity, checksum: checksumOf(identity, formatVersion) };
+  return `${JSON.stringify(content, null, 2)}\n`;
 }
 
 export function randomIncarnation(): Incarnation {
@@ -290,8 +306,8 @@ function olderVersion(file: string, version: number): StorageError {
   );
 }
 
-function checksumOf({ clusterId, nodeId, incarnation }: StoredIdentity): number {
-  return crc32(`${FORMAT_VERSION}\n${clusterId}\n${nodeId}\n${incarnation}`);
+function checksumOf({ clusterId, nodeId, incarnation }: StoredIdentity, formatVersion: number): number {
+  return crc32(`${formatVersion}\n${clusterId}\n${nodeId}\n${incarnation}`);
 }
 
 function parse(text: string): Partial<Record<"formatVersion" | "checksum" | "move" | keyof StoredIdentity, unknown>> {

@@ -90,9 +90,9 @@ export async function prepareSnapshot(
   files: Files,
 ): Promise<PreparedSnapshot> {
   const temporary = join(directory, `${NAME}.tmp-${randomUUID()}`);
-  const discard = (): Promise<void> => onDisk(files.rm(temporary, { force: true }));
+  const discard = (): Promise<void> => forSnapshot(files.rm(temporary, { force: true }));
   try {
-    const handle = await onDisk(files.open(temporary, "wx", FILE_MODE));
+    const handle = await forSnapshot(files.open(temporary, "wx", FILE_MODE));
     try {
       const bytes = await writeChunks(handle, chunks);
       const complete: SnapshotMeta = {
@@ -101,15 +101,15 @@ export async function prepareSnapshot(
         configurationIndex: meta.configurationIndex,
         bytes,
       };
-      await onDisk(handle.writeFile(footerOf(complete)));
-      await onDisk(handle.sync());
+      await forSnapshot(handle.writeFile(footerOf(complete)));
+      await forSnapshot(handle.sync());
       return {
         meta: complete,
         publish: (isBeingRead = false) => publish(directory, temporary, isBeingRead, files),
         discard,
       };
     } finally {
-      await onDisk(handle.close());
+      await forSnapshot(handle.close());
     }
   } catch (error) {
     await discard().catch(() => undefined); // if this fails, the next start removes the file
@@ -253,7 +253,7 @@ async function renameUnlessInUse(from: string, to: string, files: Files): Promis
 }
 
 /** Wraps a file-system error in a `StorageError` or a `StorageFullError`. */
-async function onDisk<T>(io: Promise<T>): Promise<T> {
+export async function forSnapshot<T>(io: Promise<T>): Promise<T> {
   try {
     return await io;
   } catch (error) {
@@ -278,8 +278,8 @@ async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>):
     viewOf(records).setUint32(start(), crc32(records.subarray(start() + CRC_BYTES, end), number));
     number++;
     filled = 0;
-    if (end > 0 && (isLast || start() === 0)) await onDisk(handle.writeFile(records.subarray(0, end)));
-    if (!isLast && number % CHUNKS_PER_SYNC === 0) await onDisk(handle.datasync());
+    if (end > 0 && (isLast || start() === 0)) await forSnapshot(handle.writeFile(records.subarray(0, end)));
+    if (!isLast && number % CHUNKS_PER_SYNC === 0) await forSnapshot(handle.datasync());
   };
   for await (const chunk of chunks) {
     for (let from = 0; from < chunk.length;) {

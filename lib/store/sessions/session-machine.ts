@@ -1,6 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
+import { passDatabase } from "../../base/database.js";
 import { lendPrepare } from "../../base/deprecated.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
 import { checkCommandFormat, hasNewerFormat } from "../../base/formats.js";
@@ -99,6 +100,7 @@ export function withSessions<C, R, Q = never, A = never>(
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
   const stampOf = commandVersions(version, options.versionOf);
   const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf);
+  passDatabase(machine, wrapped);
   // If `machine` has no `query` method, the new state machine must have no `query` method either.
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }

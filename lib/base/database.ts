@@ -1,0 +1,59 @@
+/** How a node reaches the database of `onDisk`, through any wrappers of the state machine and across threads. */
+import type { Incarnation, LogId, LogIndex } from "../core/entry.js";
+import { ConfigError } from "./errors.js";
+import type { StorageIdentity } from "./ports.js";
+
+export const DATABASE = Symbol.for("rxraft.database");
+
+/** The storage that a database belongs to. */
+export interface Owner extends StorageIdentity {
+  readonly incarnation: Incarnation;
+}
+
+/** What a database says about itself: whose it is, and the last entry that its state includes. */
+export interface Mark extends Owner, LogId {}
+
+/**
+ * What the database adds to the next snapshot. `checkpoint`: nothing. `copy`: its whole state. `still copy`: the same,
+ * but no command is applied until it is read, so that a second copy has the same state.
+ */
+export type SnapshotKind = "checkpoint" | "copy" | "still copy";
+
+/**
+ * The node still calls `reset`, `snapshot` and `restore` of the outermost state machine, because a wrapper may have
+ * state in memory, as `withSessions` has. Beforehand, it tells the database what its part in that call is. So a wrapper
+ * has nothing to do but to pass on this object.
+ */
+export interface Database {
+  /** From now on, `apply` leaves out the commands that the returned mark covers. */
+  open(owner: Owner): Promise<Mark | null>;
+  expectSnapshot(kind: SnapshotKind): Promise<void>;
+  /** Ends the latest copy. A wrapper's stream that is closed early may never have touched the database's. */
+  endCopy(): Promise<void>;
+  /** @param last the last entry of the snapshot; null if the database has that state, and must stay as it is. */
+  expectRestore(last: LogId | null): Promise<void>;
+  /** Makes the state durable. It must include the entry `last`, and may be further. */
+  sync(last: LogId, keepResultsAfter: LogIndex): Promise<void>;
+  /** Waits for the running call, and refuses all later ones. Does nothing unless the database is open. */
+  close(): Promise<void>;
+}
+
+/** Null unless the state machine keeps its state on disk. */
+export function databaseOf(machine: object | undefined): Database | null {
+  return (machine as { readonly [DATABASE]?: Database } | undefined)?.[DATABASE] ?? null;
+}
+
+/**
+ * Gives a wrapper the database of the machine that it wraps, if there is one. After a restart, the wrapper rebuilds its
+ * state from the log, and needs the results of the commands for that.
+ * @throws {ConfigError} if the database keeps no results.
+ */
+export function passDatabase(machine: object, wrapper: object): void {
+  const database = databaseOf(machine);
+  if (database === null) return;
+  if ("hasResults" in database && database.hasResults === false) {
+    const allowed = "a method that returns stored results, because sessions answer retries with them after a restart";
+    throw new ConfigError([{ option: "machine.results", value: undefined, allowed }]);
+  }
+  Object.assign(wrapper, { [DATABASE]: database });
+}
