@@ -1,4 +1,5 @@
 import type { Observable } from "rxjs";
+import { passDatabase } from "../../base/database.js";
 import {
   type Clock,
   type Codec,
@@ -75,8 +76,10 @@ export function machineOptions(
   application: Clock,
 ): Required<Pick<NodeOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec">> {
   const valueCodec = machine.valueCodec ?? msgpackCodec();
+  const created = machine.create();
+  const stored = server.database?.wrap(created, application) ?? created;
   return {
-    stateMachine: new ObservedMachine(machine.create(), valueCodec, server, process, application),
+    stateMachine: new ObservedMachine(stored, valueCodec, server, process, application),
     commandCodec: sessionCodec(taggedCodecOf(machine)),
   };
 }
@@ -115,6 +118,7 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
       maxResultsPerSession: maxResultsPerSession * factor,
     });
     this.#sessions = sessions;
+    passDatabase(sessions, this);
     this.notices = sessions.notices;
     this.versioning = { version, neededFor: (command) => sessions.versioning?.neededFor(command) ?? 0 };
   }
@@ -182,6 +186,7 @@ class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, 
 
   constructor(private readonly machine: StateMachine<unknown, unknown, unknown, unknown>) {
     if (machine.query !== undefined) this.query = (query) => machine.query?.(query);
+    passDatabase(machine, this);
   }
 
   apply(batch: readonly Committed<TaggedCommand>[]): readonly unknown[] | Promise<readonly unknown[]> {

@@ -110,6 +110,11 @@ export interface SimulationPlan {
    * threads then exchange their messages in memory. Default 0.
    */
   readonly threadShare?: number;
+  /**
+   * The probability that a server keeps its state in a database (`onDisk`), of which a crash loses any suffix of the
+   * unsynced transactions. Applies only to the built-in state machines. Default 0.
+   */
+  readonly databaseShare?: number;
   /** True if every node runs jobs on schedules. Default false. */
   readonly hasSchedules?: boolean;
   /** Upgrades the state machine server by server, and rolls servers back. Only in a run that changes no members. */
@@ -163,6 +168,7 @@ export function planOf(seed: number): SimulationPlan {
     ...workloadOf(seed),
     ...electionsOf(seed),
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
+    databaseShare: new Dice(seed, "databases").pick([0, 0, 0, 0, 0, 0.5, 1]),
     hasRollouts,
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
     isFoundedManually: new Dice(seed, "founding").chance(0.3),

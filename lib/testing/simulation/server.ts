@@ -16,10 +16,11 @@ import { machineOptions } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
 import { Process, ProcessStorage, ProcessTransport, wait } from "./process.js";
 import { ServerRun } from "./run.js";
+import { ServerDatabase } from "./server-database.js";
 import { ApplicationThread, createSimulatedThreadNode, type ThreadSettings } from "./thread.js";
 
-/** A word in an error message that identifies a disk fault: a failed fsync, a full disk, or corrupt data. */
-type DiskError = "EIO" | "ENOSPC" | "checksum";
+/** A word in an error message that identifies a disk fault: a failed fsync, a full disk, corrupt data, or the wrong database. */
+type DiskError = "EIO" | "ENOSPC" | "checksum" | "open: the database";
 
 /** A simulated application counts as hung after this long. */
 const HUNG_MS = 500;
@@ -40,6 +41,8 @@ export class SnapshotFault extends Error {
  */
 export class SimulatedServer {
   disk: MemoryDisk;
+  /** Null unless the server keeps its state in a database. */
+  readonly database: ServerDatabase | null;
   readonly dice: Dice;
   /** The current run, which lasts from the node's start to its stop or crash. Null while the server is down. */
   run: ServerRun | null = null;
@@ -75,6 +78,9 @@ export class SimulatedServer {
   ) {
     this.dice = new Dice(cluster.seed, `server ${id}`);
     this.disk = this.#newDisk();
+    const { seed, plan, hasBuiltInMachine } = cluster;
+    const hasDatabase = hasBuiltInMachine && new Dice(seed, `state of ${id}`).chance(plan.databaseShare ?? 0);
+    this.database = hasDatabase ? new ServerDatabase(this) : null;
   }
 
   #newDisk(): MemoryDisk {
@@ -97,6 +103,7 @@ export class SimulatedServer {
   /** Swaps in an empty disk. The server must be down, and keeps its id. */
   loseDisk(): void {
     this.disk = this.#newDisk();
+    this.database?.files.transactions.splice(0);
     this.expectedErrors.clear();
     this.cluster.note(`${this.id} loses its data`);
     this.cluster.invariants.replaceDisk(this.id, this.disk.image);
@@ -146,6 +153,9 @@ export class SimulatedServer {
     }
     this.disk.limitBytes(null);
     this.expectedErrors.delete("ENOSPC");
+    this.database?.prepare();
+    const mustRefuse = this.database?.mustRefuse === true;
+    this.expectedErrors[mustRefuse ? "add" : "delete"]("open: the database");
     const { cluster, id } = this;
     const runId = `${id}-${(this.#runs += 1)}`;
     const process = new Process(cluster.clock, this.dice.between([0, 1e6]), this.dice.pick(cluster.clockRates));
@@ -165,6 +175,7 @@ export class SimulatedServer {
     run.node.start().then(
       () => {
         if (this.isDamaged) cluster.fail(new Error(`${runId} starts although its disk is corrupt`));
+        if (mustRefuse) cluster.fail(new Error(`${runId} starts although its database is wrong`));
         if (run.state === "starting") run.state = "running";
       },
       () => undefined, // `node.events` fails with the same error, which `#observe` handles
@@ -313,6 +324,7 @@ export class SimulatedServer {
     this.run = null;
     if (disk.failure !== null) this.expectedErrors.delete("EIO");
     disk.crash({ survivingWrites });
+    this.database?.crash();
     cluster.network.detach(id);
     run.loseCalls();
     cluster.guard(() => {

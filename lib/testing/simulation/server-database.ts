@@ -1,0 +1,89 @@
+import { CHECKPOINT_HEADER } from "../../base/checkpoint.js";
+import type { Clock, StateMachine } from "../../base/ports.js";
+import { decodeMark, encodeMark } from "../../engine/disk/mark.js";
+import { onDisk } from "../../engine/disk/on-disk.js";
+import { must } from "../invariants.js";
+import { DatabaseMachine, SimulatedDatabase } from "./database.js";
+import { Dice } from "./plan.js";
+import { wait } from "./process.js";
+import type { SimulatedServer } from "./server.js";
+
+type AnyStateMachine = StateMachine<unknown, unknown, unknown, unknown>;
+
+/** The share of starts at which the operator has put the wrong database in place, while there are faults. */
+const MISTAKE_SHARE = 0.15;
+
+/** The database of a simulated server whose state is on disk, and the mistakes that an operator makes with it. */
+export class ServerDatabase {
+  files = new SimulatedDatabase();
+  /** Wrong files that the current run must refuse. The operator then puts the right ones back. */
+  #wrong: SimulatedDatabase | null = null;
+  readonly #dice: Dice;
+
+  constructor(private readonly server: SimulatedServer) {
+    this.#dice = new Dice(server.cluster.seed, `database of ${server.id}`);
+  }
+
+  get mustRefuse(): boolean {
+    return this.#wrong !== null;
+  }
+
+  /** Called before each start. */
+  prepare(): void {
+    const { cluster, id, isDamaged } = this.server;
+    this.#wrong = null;
+    const hasFaults = cluster.plan.faults.length > 0 && !cluster.faults.isOver;
+    if (!hasFaults || isDamaged || this.files.mark === null || !this.#dice.chance(MISTAKE_SHARE)) return;
+    const mistake = this.#dice.pick(["older", "empty", "foreign", "ahead"] as const);
+    const files = this.#filesFor(mistake);
+    cluster.note(`the database of ${id} is ${mistake}`);
+    const isBehind = (mistake === "older" || mistake === "empty") && files.reached >= this.#checkpointIndex;
+    if (isBehind)
+      this.files = files; // the log or a copy brings it up to date
+    else this.#wrong = files;
+  }
+
+  /** The state machine of a run. */
+  wrap(machine: AnyStateMachine, clock: Clock): AnyStateMachine {
+    const { cluster } = this.server;
+    const delay = (): Promise<void> => wait(clock, this.#dice.between(cluster.plan.syncLatencyMs));
+    const onMark = (mark: string): void => cluster.guard(() => this.#markIsDurable(mark));
+    return onDisk(new DatabaseMachine(this.#wrong ?? this.files, machine, { delay, onMark }));
+  }
+
+  crash(): void {
+    const { files } = this;
+    const surviving = this.#dice.whole(0, files.unsynced);
+    this.server.cluster.note(`of ${files.unsynced} unsynced transactions of ${this.server.id} ${surviving} survive`);
+    files.crash(surviving);
+  }
+
+  #filesFor(mistake: "older" | "empty" | "foreign" | "ahead"): SimulatedDatabase {
+    const { files, server } = this;
+    const mark = decodeMark(files.mark);
+    if (mistake === "empty" || mark === null) return new SimulatedDatabase();
+    if (mistake === "older") return files.copy(this.#dice.whole(1, files.transactions.length));
+    const change =
+      mistake === "foreign" ? { incarnation: mark.incarnation + 1 } : { index: server.disk.image.lastLog.index + 1 };
+    const wrong = files.copy();
+    wrong.transactions.push({ type: "sync", mark: encodeMark({ ...mark, ...change }), keepResultsAfter: 0 });
+    return wrong;
+  }
+
+  /** 0 unless the stored snapshot is a checkpoint. */
+  get #checkpointIndex(): number {
+    const { snapshot } = this.server.disk.image;
+    const isCheckpoint = CHECKPOINT_HEADER.every((byte, i) => snapshot?.chunks[0]?.[i] === byte);
+    return isCheckpoint ? (snapshot?.meta.last.index ?? 0) : 0;
+  }
+
+  #markIsDurable(text: string): void {
+    const { id, disk } = this.server;
+    const { index = 0, term = 0 } = decodeMark(text) ?? {};
+    must(
+      index <= disk.image.compacted.index || disk.image.entries.at(index)?.term === term,
+      "the mark of a database never passes the durable log",
+      () => `${id} stores the mark ${index} of term ${term}; its log on disk ends at ${disk.image.lastLog.index}`,
+    );
+  }
+}
