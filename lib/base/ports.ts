@@ -109,7 +109,7 @@ export type MachineNotice = { [K in NoticeKind]: { readonly type: K } & EventBod
 /**
  * The application's part of a node: it applies the log's commands to a state. It must be deterministic: the same
  * commands in the same order must give the same results and the same state on every node. So it must not depend on
- * time, randomness or the host that it runs on.
+ * time, randomness or the host that it runs on. For a state that is in a database, see `onDisk`.
  *
  * `C` is the type of a command, `R` of its result, `Q` of a query, `A` of its answer.
  */

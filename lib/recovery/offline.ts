@@ -2,7 +2,8 @@ import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { addressProblems } from "../base/address.js";
 import { refuseUnknownOptions } from "../base/check.js";
-import { ConfigError, StorageError } from "../base/errors.js";
+import { isCheckpoint } from "../base/checkpoint.js";
+import { ConfigError, CorruptLogError, StorageError } from "../base/errors.js";
 import type { IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
 import { printable } from "../base/printable.js";
 import { findSnapshotDamage } from "../base/snapshot-damage.js";
@@ -111,6 +112,8 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * Terms and indexes go on above all that the old cluster can have used. For that, the node replaces its log with a
  * snapshot at its next start.
  *
+ * The database of a state machine on disk stays in place, and the node goes on with it.
+ *
  * The old data is kept in a folder inside `dataDir`. The switch to the new data is atomic, even if the process crashes.
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {CorruptLogError} if data of this node is damaged, and neither its snapshot nor its log replaces it.
@@ -134,6 +137,7 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
       "Otherwise stop all nodes, and recover only the node whose last entry has the highest term. If several tie, choose the one with the highest entry number.",
       ...howOthersJoin(configuration),
       `The old data of ${id} is kept in ${join(dataDir, "before-recovery-…")}.`,
+      ...((await holdsCheckpoint(storage)) ? [KEEP_THE_DATABASE] : []),
     ];
     if (!(await confirm(statement.join("\n")))) return false;
     const start = historyStart({ index: state.lastLog.index + 1, term: state.hardState.term }, Date.now());
@@ -149,6 +153,19 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
   });
   if (isConfirmed) await withStorage(dataDir, identity, async () => undefined); // opening swaps in the new data
   return isConfirmed;
+}
+
+const KEEP_THE_DATABASE =
+  "The state is in a database. Leave it in place: the node goes on with it. The old data is of use only with a copy of the database as it is now. On the other members, move the databases aside too.";
+
+async function holdsCheckpoint(storage: Storage): Promise<boolean> {
+  try {
+    const snapshot = await storage.readSnapshot();
+    return snapshot !== null && (await isCheckpoint(snapshot.chunks));
+  } catch (error) {
+    if (error instanceof CorruptLogError) return false; // `copyData` judges the damage
+    throw error;
+  }
 }
 
 /**

@@ -110,8 +110,8 @@ describe("data directories", () => {
     await storage.close();
     const file = join(path, "rxraft.json");
     const content = readFileSync(file, "utf8");
-    writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 4'));
-    await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(/format 4.*newer rxraft.*upgrade rxraft/);
+    writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 5'));
+    await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(/format 5.*newer rxraft.*upgrade rxraft/);
     writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 1'));
     await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(
       /format 1.*older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster/,

@@ -1,4 +1,4 @@
-import { StorageError } from "../../base/errors.js";
+import { StoppedError, StorageError } from "../../base/errors.js";
 import type { ExportedSnapshot } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { SnapshotMeta } from "../../core/messages.js";
@@ -101,7 +101,10 @@ export class Copies {
     const { checkpoints, keeper } = this;
     const isReady = (): boolean =>
       checkpoints.isCopyStored && !keeper.isSnapshotDamaged && (checkpoints.stored?.last.index ?? 0) >= needed;
-    while (keeper.isTaking || !isReady()) await (keeper.isTaking ? keeper.whenIdle() : keeper.take(trigger, "copy"));
+    while (keeper.isTaking || !isReady()) {
+      if (checkpoints.isStopping) throw new StoppedError("stopping");
+      await (keeper.isTaking ? keeper.whenIdle() : keeper.take(trigger, "copy"));
+    }
     checkpoints.openings += 1;
     const snapshot = await this.node.storage.readSnapshot(offset).finally(() => (checkpoints.openings -= 1));
     if (snapshot === null) throw new StorageError("readSnapshot", "storage saved a snapshot and now has none");

@@ -49,15 +49,23 @@ function requireOwner(mark: Mark, { clusterId, nodeId, incarnation }: Owner): vo
 /** Only durable entries are applied. So a log without the entry of the mark has lost acknowledged writes. */
 function placeInLog(mark: Mark, state: RecoveredState): LogIndex {
   const { compacted, lastLog } = state;
-  // After a recovery, the mark jumps before the log does. A crash may have come in between.
-  const jump = dueJump(state)?.last;
-  if (jump?.index === mark.index && jump.term === mark.term) return lastLog.index;
+  if (hasJumpedFirst(mark, state)) return lastLog.index;
   if (mark.index < compacted.index || termAt(state, mark.index) === mark.term) return mark.index;
   throw new StorageError(
     "open",
     `the database has applied entry ${mark.index} of term ${mark.term}, but the log lacks that entry and ends with entry ${lastLog.index} of term ${lastLog.term}. ` +
       `So the data directory is an old copy, and has forgotten votes and writes. Put the current directory back. ${REJOIN}`,
   );
+}
+
+/**
+ * After a recovery, the mark jumps before the log does (`core/index-jump.ts`). A crash may have come in between, and
+ * even a second recovery. The mark then has the term of a marker, the only configuration that begins a later term.
+ */
+function hasJumpedFirst(mark: Mark, state: RecoveredState): boolean {
+  const first = state.terms.find(({ term }) => term === mark.term)?.first ?? 0;
+  const isMarker = first > 1 && state.configurations.some(({ index }) => index === first);
+  return isMarker && mark.index > state.lastLog.index && dueJump(state) !== null;
 }
 
 function termAt({ compacted, lastLog, terms }: RecoveredState, index: LogIndex): Term | undefined {

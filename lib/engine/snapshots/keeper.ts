@@ -186,6 +186,7 @@ export class SnapshotKeeper {
   }
 
   private describeState(): Omit<SnapshotMeta, "bytes"> {
+    this.waits.throwIfEnded(); // `applied` no longer follows the state machine
     if (this.outdated !== null) throw this.outdated;
     if (this.applied.index === 0)
       throw new StorageError(

@@ -7,6 +7,11 @@ export class Waits {
 
   constructor(private readonly clock: Pick<Clock, "schedule">) {}
 
+  /** @throws the error of `end`, if it was called. */
+  throwIfEnded(): void {
+    if (this.error !== null) throw this.error;
+  }
+
   pause(ms: number): Promise<void> {
     let cancelTimer = (): void => undefined;
     const elapsed = new Promise<void>((resolve) => (cancelTimer = this.clock.schedule(ms, resolve)));
