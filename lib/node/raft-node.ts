@@ -184,7 +184,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
   /**
    * Takes a snapshot of the applied state (paper §7). Resolves when the snapshot is durable. If a snapshot is already
    * being taken, the call waits for that snapshot instead of starting another. Afterwards the log is compacted as
-   * `snapshotPolicy` says. If that option is null, the log stays as it is; see `compactLog`.
+   * `snapshotPolicy` says. If that option is null, the log stays as it is; see `compactLog`. With `onDisk`, the
+   * snapshot is a checkpoint: the database is made durable, but not copied.
    * @throws the error of state machine or storage, or a StorageError if no entry is applied yet. The previous snapshot
    * stays in force.
    * @throws {StoppedError} if the node is not running, or stops before the snapshot is saved.
@@ -195,6 +196,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Takes a snapshot and opens it for reading. The snapshot contains everything that a `read` with these options would
    * see. `saveBackup` of `rxraft/recovery` writes such a snapshot to a file. Read the chunks before you stop the node,
    * because `stop` closes the snapshot. If the data disk is full, the chunks come straight from the state machine.
+   * A database of `onDisk` is then read twice, and applies no command during the first pass.
    * @param options `timeoutMs` and `signal` apply to the whole call. By default, read and snapshot have their own limits.
    * @throws the errors of `read` and `takeSnapshot`.
    */

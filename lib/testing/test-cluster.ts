@@ -11,6 +11,7 @@ import { createRaftNode, openReplicated, type OpenReplicatedOptions, type RaftNo
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
+import { SnapshotWork } from "./snapshot-work.js";
 import { TestClock } from "./test-clock.js";
 
 /** The options that the cluster gives to each node. */
@@ -112,7 +113,7 @@ export async function openTestStores<S, A, R = never>(
   return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
 }
 
-type Member = Pick<RaftNode<never, never>, "metrics" | "stop">;
+type Member = Pick<RaftNode<never, never>, "events" | "metrics" | "stop">;
 
 /** A wait fails after this many election timeouts. */
 const MAX_TIMEOUTS = 30;
@@ -121,7 +122,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   readonly clock = new TestClock();
   readonly network = new MemoryNetwork({ clock: this.clock });
   readonly #disks: ReadonlyMap<NodeId, MemoryDisk>;
-  readonly #runs = new Map<NodeId, { readonly member: M; readonly transport: MemoryTransport }>();
+  readonly #runs = new Map<NodeId, { readonly member: M; readonly transport: MemoryTransport; readonly work: SnapshotWork }>();
   #closing: Promise<void> | null = null;
 
   static async open<C, M extends Member>(
@@ -204,8 +205,9 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     if (run === undefined) return;
     this.#runs.delete(id);
     this.network.detach(id);
-    let hasStopped = false;
-    await Promise.all([run.member.stop().finally(() => (hasStopped = true)), this.#skipUntil(() => hasStopped)]);
+    // What follows the node's last turn, such as closing a database, needs real time.
+    const hasEnded = (): boolean => run.member.metrics.value.runningState !== "running";
+    await Promise.all([run.member.stop(), this.#skipUntil(hasEnded)]);
   }
 
   async restart(id: NodeId): Promise<M> {
@@ -215,7 +217,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     const storage = new MemoryStorage(this.#disks.get(id));
     const transport = this.network.transport();
     const member = await this.openMember({ id, peers, storage, transport, clock: this.clock });
-    this.#runs.set(id, { member, transport });
+    this.#runs.set(id, { member, transport, work: new SnapshotWork(member) });
     return member;
   }
 
@@ -236,10 +238,10 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     for (;;) {
       await this.clock.nextRound();
       if (isDone() || this.clock.now() >= deadline) return;
-      // Don't skip ahead while entries are being applied. An asynchronous state machine needs real time to finish. If
-      // the clock jumped ahead meanwhile, the calls that wait for these entries would time out.
+      // Don't skip ahead while entries are being applied, or a snapshot is saved or restored. An asynchronous state
+      // machine needs real time to finish. If the clock jumped ahead meanwhile, the calls that wait would time out.
       const isApplying = this.#running().some(({ applied, committed }) => applied.index < committed.index);
-      if (!isApplying) this.clock.skip(deadline);
+      if (!isApplying && ![...this.#runs.values()].some(({ work }) => work.isUnderWay)) this.clock.skip(deadline);
     }
   }
 

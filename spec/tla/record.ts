@@ -35,8 +35,8 @@ export async function record(seed: number, turns: number, plan = eventfulPlan(se
     };
   };
   try {
-    // No threads: the specification needs the events of all nodes in the order in which they happened.
-    await simulate({ seed, turns, plan: { ...plan, threadShare: 0 }, nodes: 3 + (seed % 3), tamper });
+    // No threads: the specification needs the events of all nodes in the order in which they happened. Nor has it databases.
+    await simulate({ seed, turns, plan: { ...plan, threadShare: 0, databaseShare: 0 }, nodes: 3 + (seed % 3), tamper });
   } catch (error) {
     if (!(error instanceof SimulationError)) throw error;
     failures.push(error.cause);

@@ -168,7 +168,7 @@ export function planOf(seed: number): SimulationPlan {
     ...workloadOf(seed),
     ...electionsOf(seed),
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
-    databaseShare: new Dice(seed, "databases").pick([0, 0, 0, 0, 0, 0.5, 1]),
+    databaseShare: new Dice(seed, "state").pick([0, 0, 0, 0, 0, 0.5, 1]),
     hasRollouts,
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
     isFoundedManually: new Dice(seed, "founding").chance(0.3),

@@ -2,10 +2,12 @@ import { text } from "node:stream/consumers";
 import { isCheckpoint, CHECKPOINT_HEADER, watchForCheckpoint } from "../../../lib/base/checkpoint.js";
 import { ConfigError, msgpackCodec, onDisk, withSessions } from "../../../lib/index.js";
 import { DatabaseMachine, SimulatedDatabase } from "../../../lib/testing/simulation/database.js";
+import { openTestNodes } from "../../../lib/testing/test-cluster.js";
 import { defined } from "../../support/defined.js";
 import { DiskCluster, type ListDatabase } from "../../support/disk-cluster.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
+import { ThreadedCluster } from "../../support/threaded-cluster.js";
 
 function listDatabase(): ListDatabase {
   return new DatabaseMachine(new SimulatedDatabase<string>(), new ListMachine());
@@ -43,6 +45,36 @@ describe("onDisk", () => {
     await expect(cluster.join("b", { stateMachine })).rejects.toThrow(/another node uses this state machine/);
     await cluster.write("a", "x");
     expect(await cluster.words("a")).toEqual(["x"]);
+  });
+});
+
+describe("the database", () => {
+  it("is closed even if the node's thread has to be terminated", async () => {
+    const machine = listDatabase();
+    const close = jest.spyOn(machine, "close");
+    const cluster = new ThreadedCluster({ ids: ["a"], settings: () => ({ stateMachine: onDisk(machine) }) });
+    const [{ node, worker }] = await cluster.start();
+    worker.freeze();
+    await expect(cluster.result(node.stop())).rejects.toThrow(/has not answered/);
+    expect(close).toHaveBeenCalledTimes(1);
+  });
+
+  it("may take real time in a test cluster, whose clock skips idle time", async () => {
+    const delay = async (): Promise<void> => {
+      for (let round = 0; round < 2_000; round += 1) await new Promise(setImmediate);
+    };
+    const databases = new Map(["a", "b", "c"].map((id) => [id, new SimulatedDatabase<string>()]));
+    await using cluster = await openTestNodes({
+      stateMachine: (id) => onDisk(new DatabaseMachine(defined(databases.get(id)), new ListMachine(), { delay })),
+      node: { snapshotPolicy: { keepEntries: 0 } },
+    });
+    await cluster.stop("c");
+    const leader = await cluster.leader();
+    await leader.propose("x");
+    await leader.takeSnapshot();
+    const restarted = await cluster.restart("c");
+    await cluster.caughtUp();
+    expect(await restarted.read("", { consistency: "stale" })).toEqual(["x"]);
   });
 });
 
