@@ -123,8 +123,9 @@ export class MachineHost {
 
   private callDatabase({ request, method, args }: Extract<ToApplication, { type: "database" }>): void {
     const database = databaseOf(this.options.machine) as Database; // the node's thread calls only one that exists
+    const call = database[method].bind(database) as (...given: unknown[]) => Promise<Mark | null | undefined>;
     if (method === "close") this.openDatabase = null;
-    (Reflect.apply(database[method], database, args) as Promise<Mark | null | undefined>).then(
+    call(...args).then(
       (mark = null) => {
         if (method === "open") this.openDatabase = database;
         this.options.post({ type: "machineDone", request, error: null, mark });

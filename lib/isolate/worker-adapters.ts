@@ -108,13 +108,15 @@ export class MachineProxy implements RemoteMachine {
       this.options.post({ type: "database", request, method, args });
       return new Promise((resolve, reject) => this.#waiting.set(request, { resolve, reject }));
     };
+    const order = (method: keyof Database, ...args: unknown[]): Promise<void> =>
+      call(method, ...args).then(() => undefined);
     return {
       open: (owner) => call("open", owner),
-      expectSnapshot: async (kind) => void (await call("expectSnapshot", kind)),
-      endCopy: async () => void (await call("endCopy")),
-      expectRestore: async (last) => void (await call("expectRestore", last)),
-      sync: async (last, keepResultsAfter) => void (await call("sync", last, keepResultsAfter)),
-      close: async () => void (await call("close")),
+      expectSnapshot: (kind) => order("expectSnapshot", kind),
+      endCopy: () => order("endCopy"),
+      expectRestore: (last) => order("expectRestore", last),
+      sync: (last, keepResultsAfter) => order("sync", last, keepResultsAfter),
+      close: () => order("close"),
     };
   }
 }

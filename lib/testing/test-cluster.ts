@@ -122,7 +122,10 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   readonly clock = new TestClock();
   readonly network = new MemoryNetwork({ clock: this.clock });
   readonly #disks: ReadonlyMap<NodeId, MemoryDisk>;
-  readonly #runs = new Map<NodeId, { readonly member: M; readonly transport: MemoryTransport; readonly work: SnapshotWork }>();
+  readonly #runs = new Map<
+    NodeId,
+    { readonly member: M; readonly transport: MemoryTransport; readonly work: SnapshotWork }
+  >();
   #closing: Promise<void> | null = null;
 
   static async open<C, M extends Member>(

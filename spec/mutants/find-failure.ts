@@ -41,7 +41,13 @@ export async function findFailure(mutant: Mutant | null): Promise<string | null>
 async function simulate(scripts: Transpiled, { turns, plan }: Circumstances, expected: RegExp): Promise<string | null> {
   const { stdout } = await promisify(execFile)(
     process.execPath,
-    [scripts.file(SCRIPT), String(SEEDS), String(turns), JSON.stringify({ databaseShare: 0, ...plan }), expected.source],
+    [
+      scripts.file(SCRIPT),
+      String(SEEDS),
+      String(turns),
+      JSON.stringify({ databaseShare: 0, ...plan }),
+      expected.source,
+    ],
     { maxBuffer: 1 << 24 },
   );
   const caught = JSON.parse(stdout) as { readonly said: string } | null;

@@ -1,4 +1,5 @@
 import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
+import { DISK_MUTANTS } from "./disk-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
 export interface Circumstances {
@@ -56,19 +57,6 @@ const LEASES: Circumstances = {
     operationGapMs: [5, 40],
     callGapMs: [1, 5],
     readShare: 0.6,
-  },
-};
-
-/** Nodes that keep their state in databases, take many checkpoints on slow disks, and often crash. */
-const DATABASES: Circumstances = {
-  turns: 600,
-  plan: {
-    databaseShare: 1,
-    syncLatencyMs: [5, 30],
-    faults: ["crash", "slow disk"],
-    faultGapMs: [0, 150],
-    operations: ["snapshot"],
-    operationGapMs: [5, 20],
   },
 };
 
@@ -571,25 +559,5 @@ export const MUTANTS: readonly Mutant[] = [
     circumstances: JOINT_CONFIGURATIONS,
     expectedFailure: /voters keep their incarnations/,
   },
-  {
-    name: "applies entries to its database before they are on its own disk",
-    file: "lib/core/commit.ts",
-    edits: [["raft.options.isStateOnDisk === true", "false"]],
-    circumstances: DATABASES,
-    expectedFailure: /never passes the durable log/,
-  },
-  {
-    name: "saves a checkpoint without syncing its database",
-    file: "lib/engine/disk/checkpoints.ts",
-    edits: [["    await sync();\n  })();", "  })();"]],
-    circumstances: DATABASES,
-    expectedFailure: /without an injected fault: start: open: the database/,
-  },
-  {
-    name: "lets its database delete results before the checkpoint is durable",
-    file: "lib/engine/disk/checkpoints.ts",
-    edits: [["this.database.sync(last, keepAfter)", "this.database.sync(last, last.index)"]],
-    circumstances: DATABASES,
-    expectedFailure: /a retry returns its first result/,
-  },
+  ...DISK_MUTANTS,
 ];

@@ -107,7 +107,7 @@ class MarkedDatabase<C, R> implements Database {
     const kind = this.nextSnapshot;
     this.nextSnapshot = null;
     if (kind === null) throw misused("snapshot");
-    if (kind === "checkpoint") return (async function* () {})();
+    if (kind === "checkpoint") return noBytes();
     // Later batches wait for their turn, so the copy has the state of this moment.
     const begun = Promise.resolve(
       this.inTurn(async () => {
@@ -209,7 +209,7 @@ class MarkedDatabase<C, R> implements Database {
       this.requireUsable();
       try {
         const outcome = step();
-        return isPromise(outcome) ? (outcome as Promise<T>).catch(refuseFromNowOn) : outcome;
+        return isPromise(outcome) ? outcome.catch(refuseFromNowOn) : outcome;
       } catch (error) {
         return refuseFromNowOn(error);
       }
@@ -260,6 +260,10 @@ async function* readCopy(begun: Promise<Copy>, onEnd: () => void): AsyncGenerato
   } finally {
     onEnd();
   }
+}
+
+async function* noBytes(): AsyncGenerator<Uint8Array> {
+  yield* [];
 }
 
 function misused(method: string): StorageError {

@@ -163,7 +163,8 @@ export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
   async #perform(transaction: Transaction<C>): Promise<void> {
     switch (transaction.type) {
       case "apply":
-        return void (await this.#applyBatch(transaction.batch));
+        await this.#applyBatch(transaction.batch);
+        return;
       case "sync":
         for (const index of this.#results.keys())
           if (index <= transaction.keepResultsAfter) this.#results.delete(index);

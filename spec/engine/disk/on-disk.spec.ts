@@ -1,5 +1,6 @@
 import { text } from "node:stream/consumers";
 import { isCheckpoint, CHECKPOINT_HEADER, watchForCheckpoint } from "../../../lib/base/checkpoint.js";
+import { databaseOf } from "../../../lib/base/database.js";
 import { ConfigError, msgpackCodec, onDisk, withSessions } from "../../../lib/index.js";
 import { DatabaseMachine, SimulatedDatabase } from "../../../lib/testing/simulation/database.js";
 import { openTestNodes } from "../../../lib/testing/test-cluster.js";
@@ -20,7 +21,8 @@ describe("onDisk", () => {
   });
 
   it("needs stored results only under withSessions", async () => {
-    const forget = (machine: ListDatabase): ListDatabase => Object.defineProperty(machine, "results", { value: undefined });
+    const forget = (machine: ListDatabase): ListDatabase =>
+      Object.defineProperty(machine, "results", { value: undefined });
     expect(() => withSessions(onDisk(forget(listDatabase())), { resultCodec: msgpackCodec() })).toThrow(
       /machine\.results/,
     );
@@ -91,6 +93,27 @@ describe("a checkpoint", () => {
     ]);
     expect(cluster.disk("a").image.compacted.index).toBe(9);
     expect(copies).not.toHaveBeenCalled();
+  });
+
+  it("frees the log when the disk is full, without a copy", async () => {
+    const cluster = await DiskCluster.of(["a"], { snapshotPolicy: {} });
+    await cluster.write("a", "x".repeat(2 << 20));
+    cluster.run("a").full.next("ENOSPC");
+    await cluster.until(() => cluster.disk("a").image.entries.bytes === 0);
+    expect(cluster.stored("a")).toBe("checkpoint");
+  });
+
+  it("stores no mark after a batch has failed, because the batch may have taken effect", async () => {
+    const cluster = await DiskCluster.of(["a"]);
+    const machine = defined(cluster.machines.get("a"));
+    const sync = jest.spyOn(machine, "sync");
+    machine.apply = () => new Promise((_, reject) => cluster.clock.schedule(5, () => reject(new Error("EIO"))));
+    const { node, options } = cluster.run("a");
+    outcomeOf(node.propose("x"));
+    await cluster.advance(1);
+    const syncing = defined(databaseOf(options.stateMachine)).sync({ index: 2, term: 2 }, 0);
+    await expect(cluster.result(syncing)).rejects.toThrow("EIO");
+    expect(sync).not.toHaveBeenCalled();
   });
 
   it("stops the node if the sync fails, and keeps the log", async () => {

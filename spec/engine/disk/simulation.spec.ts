@@ -10,7 +10,12 @@ test("simulated nodes with databases, with and without threads, keep every invar
       threadShare: 0.5,
       faults: ["crash"],
       faultGapMs: [50, 300],
-      node: { electionTimeoutMinMs: 100, electionTimeoutMaxMs: 200, heartbeatIntervalMs: 30, snapshotPolicy: { entries: 5, keepEntries: 0 } },
+      node: {
+        electionTimeoutMinMs: 100,
+        electionTimeoutMaxMs: 200,
+        heartbeatIntervalMs: 30,
+        snapshotPolicy: { entries: 5, keepEntries: 0 },
+      },
     },
   });
   expect(counts.events["NodeStarted"]).toBeGreaterThan(5);
