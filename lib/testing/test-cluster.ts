@@ -9,9 +9,11 @@ import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { createRaftNode, openReplicated, type OpenReplicatedOptions, type RaftNodeOptions } from "../open.js";
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
+import type { Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
 import { SnapshotWork } from "./snapshot-work.js";
+import { type TestClientOptions, TestClients } from "./test-clients.js";
 import { TestClock } from "./test-clock.js";
 
 /** The options that the cluster gives to each node. */
@@ -75,6 +77,17 @@ export interface TestCluster<M> extends AsyncDisposable {
   close(): Promise<void>;
 }
 
+/** A test cluster of replicated stores, to which remote stores can connect. */
+export interface TestStores<S, A, R = never> extends TestCluster<ReplicatedStore<S, A, R>> {
+  /**
+   * Opens a remote store, as `connect` of `rxraft/client` does, but without HTTP and on the cluster's clock. `close()`
+   * stops it. `V` is the type of its view.
+   */
+  connect<V = S>(options?: TestClientOptions<S, A>): Promise<Store<V, A, R>>;
+  /** Lets everything between a remote store and the members vanish, until `heal()`. */
+  cutOff(client: Pick<Store<unknown, never>, "stop">): void;
+}
+
 /**
  * Starts three nodes in memory. Resolves once they have a leader.
  * @throws {ConfigError} if an option is wrong.
@@ -107,7 +120,7 @@ export async function openTestNodes<C, R, Q = never, A = never>(
  */
 export async function openTestStores<S, A, R = never>(
   options: TestStoresOptions<S, A, R>,
-): Promise<TestCluster<ReplicatedStore<S, A, R>>> {
+): Promise<TestStores<S, A, R>> {
   if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node"]);
   const { ids: _ids, node, ...store } = options;
   return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
@@ -126,12 +139,13 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     NodeId,
     { readonly member: M; readonly transport: MemoryTransport; readonly work: SnapshotWork }
   >();
+  readonly #clients: TestClients;
   #closing: Promise<void> | null = null;
 
   static async open<C, M extends Member>(
     { ids = ["a", "b", "c"], node }: CommonOptions<C>,
     openMember: (wiring: Wiring) => Promise<M>,
-  ): Promise<TestCluster<M>> {
+  ): Promise<MemoryCluster<M>> {
     if (!isListOfIds(ids))
       throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
     const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
@@ -152,6 +166,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     private readonly openMember: (wiring: Wiring) => Promise<M>,
   ) {
     this.#disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
+    this.#clients = new TestClients(ids, (id) => this.#runs.get(id)?.member, this.clock);
   }
 
   get members(): readonly M[] {
@@ -200,6 +215,15 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
 
   heal(): void {
     this.network.heal();
+    this.#clients.heal();
+  }
+
+  connect<V, A, R>(options: TestClientOptions<never, never> = {}): Promise<Store<V, A, R>> {
+    return this.#skipWhile(this.#clients.connect(options));
+  }
+
+  cutOff(client: Pick<Store<unknown, never>, "stop">): void {
+    this.#clients.cutOff(client);
   }
 
   async stop(id: NodeId): Promise<void> {
@@ -225,7 +249,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   close(): Promise<void> {
-    this.#closing ??= Promise.all(this.ids.map((id) => this.stop(id)))
+    const stopMembers = (): Promise<unknown> => Promise.all(this.ids.map((id) => this.stop(id)));
+    this.#closing ??= (this.#clients.isEmpty ? stopMembers() : this.#skipWhile(this.#clients.stop()).then(stopMembers))
       .then(() => undefined)
       .finally(() => this.clock.close());
     return this.#closing;
@@ -233,6 +258,11 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  async #skipWhile<T>(work: Promise<T>): Promise<T> {
+    let isDone = false;
+    return (await Promise.all([work.finally(() => (isDone = true)), this.#skipUntil(() => isDone)]))[0];
   }
 
   /** Lets time pass until `isDone` returns true, but for `limitMs` at most. */

@@ -110,13 +110,26 @@ describe("rxraft events", () => {
   it("follows a node to its new address without duplicates", async () => {
     await follow({ type: ["NewLeader"] });
     lead("b", "x");
-    lead("c", "before the move");
     await showed("x leads");
-    change(2, { a: hostOf("a"), b: hostOf("c") }); // node c serves b's new address
+    await nodes.c.close();
+    nodes.c = await HttpFixture.open({}, "b"); // the same run of b, at another address
+    lead("c", "x");
+    change(2, { a: hostOf("a"), b: hostOf("c") });
     await said(`b is at ${hostOf("c")} now`);
     lead("c", "y");
     await showed("y leads");
     expect(shown.match(/x leads/g)).toHaveLength(1);
+  });
+
+  it("shows what a node did while its connection was lost, even if it had shown no event before", async () => {
+    await follow({ type: ["NewLeader"] });
+    await nodes.b.close();
+    await said("lost the connection to b: ");
+    await nodes.c.close();
+    nodes.c = await HttpFixture.open({}, "b");
+    lead("c", "x");
+    change(2, { a: hostOf("a"), b: hostOf("c") });
+    await showed("x leads");
   });
 
   it("names a node without an HTTP address, and follows it once the address is known", async () => {
@@ -127,6 +140,14 @@ describe("rxraft events", () => {
     ]);
     change(3, { a: hostOf("a"), b: hostOf("b"), c: hostOf("c") });
     await said("c joined the cluster; following it at");
+  });
+
+  it("filters the events itself if an older node doesn't know one of the kinds", async () => {
+    await follow({ type: ["NewLeader", "KindOfANewerRelease"] });
+    nodes.b.node.emit("LeaseChanged", { valid: true });
+    lead("b", "x");
+    await showed("x leads");
+    expect([notes, shown.includes("LeaseChanged")]).toEqual([[], false]);
   });
 
   it("--node selects the nodes", async () => {
