@@ -249,8 +249,11 @@ export class SnapshotKeeper {
       // Close the stream, because storage may have failed before it read a chunk. If the state machine runs in another
       // thread, an open stream would keep the snapshot's state in memory there forever.
       const closing = chunks && closeChunks(chunks).catch(() => undefined);
-      if (isCopy) await closing; // a database makes one copy at a time
-      if (isCopy && error instanceof StoppedError) throw error; // given up for the checkpoint of a clean stop
+      if (isCopy) {
+        await closing; // a database makes one copy at a time
+        policy?.noteCopyFailed();
+        if (error instanceof StoppedError) throw error; // given up for the checkpoint of a clean stop
+      }
       loop.report({
         type: "SnapshotFailed",
         term: core.term,

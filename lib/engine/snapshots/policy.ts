@@ -64,6 +64,15 @@ export class Policy {
     this.current = emptySpan(this.current.through);
   }
 
+  /** Undoes `noteBegun`. Otherwise, copies that fail again and again would keep every checkpoint from becoming due. */
+  noteCopyFailed(): void {
+    const { current, earlier } = this;
+    const begun = earlier.at(-1);
+    if (begun?.through !== current.after) return; // the leader's snapshot has come in between
+    earlier.pop();
+    this.current = { after: begun.after, through: current.through, bytes: begun.bytes + current.bytes };
+  }
+
   noteSaved(): void {
     this.growthBytes = this.bytesBetween(this.current.after, this.current.through);
   }
