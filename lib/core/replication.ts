@@ -197,6 +197,9 @@ function needsSnapshot(raft: RaftState, peer: PeerProgress): boolean {
 /** Sends the latest snapshot, because the next entry that the peer needs is compacted away (§7). */
 function sendSnapshot(raft: RaftState, peer: PeerProgress): void {
   if (raft.snapshot === null) return;
+  // A database must be copied first. That is only worth it for a peer that has just answered, and so said who it is.
+  if (raft.options.isStateOnDisk === true && peer.lastContactAt !== raft.now)
+    return probe(raft, peer, peer.next, "contact");
   peer.sentSnapshot = raft.snapshot.last.index;
   enterState(raft, peer, { type: "snapshot", through: peer.sentSnapshot });
   raft.outbox.snapshotSends.push({ peer: peer.id });
