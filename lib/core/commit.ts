@@ -55,14 +55,19 @@ function releaseUncommitted(leadership: LeaderState, index: LogIndex): void {
  */
 export function applyCommitted(raft: RaftState): void {
   const isBusy = raft.applyingThrough > raft.appliedIndex;
-  const { commitIndex, durability } = raft;
-  const through = raft.options.isStateOnDisk === true ? Math.min(commitIndex, durability.persistedIndex) : commitIndex;
+  const through = applicableIndex(raft);
   if (isBusy || raft.appliedIndex >= through || raft.restoring !== null) return;
   const from = raft.appliedIndex + 1;
   const entries = raft.log.slice(from, through, raft.options.maxApplyBytes);
   const to = entries === null ? through : from + entries.length - 1;
   raft.applyingThrough = to;
   raft.outbox.apply = entries === null ? { from, to, entries } : withEntries({ from, to }, entries);
+}
+
+/** The last entry that the state machine may get. A database must never be ahead of the log on disk (thesis §5.2). */
+export function applicableIndex(raft: RaftState): LogIndex {
+  const { commitIndex, durability } = raft;
+  return raft.options.isStateOnDisk === true ? Math.min(commitIndex, durability.persistedIndex) : commitIndex;
 }
 
 /** Records that the state machine has applied every entry through `through`. */

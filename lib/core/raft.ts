@@ -1,4 +1,4 @@
-import { applyCommitted, handleApplied } from "./commit.js";
+import { applicableIndex, applyCommitted, handleApplied } from "./commit.js";
 import { type Configuration, isOnlyVoter, type Membership, type Versions } from "./configuration.js";
 import {
   checkElectionTimeout,
@@ -161,6 +161,14 @@ export class RaftCore {
     return this.#raft.commitIndex;
   }
 
+  /**
+   * The last entry that the state machine may get. Below `commitIndex` only while a database waits for the log's disk.
+   * @internal
+   */
+  get applicableIndex(): LogIndex {
+    return applicableIndex(this.#raft);
+  }
+
   /** The last entry that is known to be committed. */
   get committed(): LogId {
     return plainLogId(this.#raft.log.idAt(this.#raft.commitIndex));
@@ -243,8 +251,8 @@ export class RaftCore {
 
   /** About how long the state machine needs for the committed entries, in ms; 0 unless it is known to be slow. */
   get applyBacklogMs(): number {
-    const { commitIndex, appliedIndex, fitness } = this.#raft;
-    return (commitIndex - appliedIndex) * fitness.lag.msPerEntry;
+    const { appliedIndex, fitness } = this.#raft;
+    return (this.applicableIndex - appliedIndex) * fitness.lag.msPerEntry;
   }
 
   /** True once this server has learned that the cluster removed it. */
@@ -440,7 +448,7 @@ function refuse(raft: RaftState, input: Input): void {
  */
 function finishTurn(raft: RaftState): void {
   if (raft.founding !== null) continueFounding(raft, raft.founding);
-  raft.fitness.lag.follow(raft.appliedIndex, raft.commitIndex, raft.now);
+  raft.fitness.lag.follow(raft.appliedIndex, applicableIndex(raft), raft.now);
   judgeFitness(raft);
   checkElectionTimeout(raft);
   if (raft.leadership !== null) {

@@ -208,8 +208,8 @@ export class ClientCalls {
    * follower can't store those entries.
    */
   refuseBlockedReads(): void {
-    const { appliedIndex, commitIndex } = this.node.core;
-    if (appliedIndex < commitIndex) return;
+    const { appliedIndex, applicableIndex } = this.node.core;
+    if (appliedIndex < applicableIndex) return;
     this.reads.rejectConfirmed(
       () =>
         new StorageFullError(
@@ -224,8 +224,8 @@ export class ClientCalls {
    * a read once it is older than `storageStallMs`.
    */
   refuseStalledReads(now: number): void {
-    const { appliedIndex, commitIndex } = this.node.core;
-    if (appliedIndex < commitIndex) return;
+    const { appliedIndex, applicableIndex } = this.node.core;
+    if (appliedIndex < applicableIndex) return;
     this.reads.rejectConfirmed(() => this.behindError("its disk is stalled"), now - this.node.limits.storageStallMs);
   }
 
@@ -341,7 +341,7 @@ export class ClientCalls {
   /**
    * The error for a local proposal on a follower whose disk is stalled; null on any other node. The leader soon stops
    * sending entries to such a follower, so the command would take effect, but its caller would never learn that. Most
-   * stalls are short, so the first refusals invite a retry. A leader needs no refusal: it applies from memory.
+   * stalls are short, so the first refusals invite a retry. A leader applies from memory, or hands over.
    */
   private diskRefusal(): Error | null {
     const { clock, core, limits } = this.node;
