@@ -56,9 +56,7 @@ export class Copies {
       readSnapshot: async (offset) => {
         const startedAt = node.clock.now();
         try {
-          const snapshot = await this.open("policy", 0, offset);
-          lent.index = snapshot.meta.last.index;
-          return snapshot;
+          return await this.open("policy", 0, offset, lent);
         } catch (error) {
           // The core begins the next transfer as soon as this one has failed.
           await keeper.waits.pause(Math.max(this.pauseMs, BACKOFF_FACTOR * (node.clock.now() - startedAt)));
@@ -97,7 +95,13 @@ export class Copies {
     await Promise.race([saved, keeper.waits.pause(LAST_CHECKPOINT_MS)]).catch(() => undefined);
   }
 
-  private async open(trigger: "policy" | "manual", needed: LogIndex, offset: number): Promise<ExportedSnapshot> {
+  /** @param lent gets the copy's last entry before storage opens it, so that no checkpoint begins meanwhile. */
+  private async open(
+    trigger: "policy" | "manual",
+    needed: LogIndex,
+    offset: number,
+    lent?: { index: LogIndex },
+  ): Promise<ExportedSnapshot> {
     const { checkpoints, keeper } = this;
     const isReady = (): boolean =>
       checkpoints.isCopyStored && !keeper.isSnapshotDamaged && (checkpoints.stored?.last.index ?? 0) >= needed;
@@ -105,6 +109,7 @@ export class Copies {
       if (checkpoints.isStopping) throw new StoppedError("stopping");
       await (keeper.isTaking ? keeper.whenIdle() : keeper.take(trigger, "copy"));
     }
+    if (lent !== undefined) lent.index = checkpoints.stored?.last.index ?? Infinity;
     checkpoints.openings += 1;
     const snapshot = await this.node.storage.readSnapshot(offset).finally(() => (checkpoints.openings -= 1));
     if (snapshot === null) throw new StorageError("readSnapshot", "storage saved a snapshot and now has none");
