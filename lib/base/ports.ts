@@ -324,7 +324,8 @@ export interface Storage {
   /**
    * Saves a snapshot. When the promise resolves, the snapshot is durable and `readSnapshot` returns it. If `chunks`
    * throws an error, the call rejects with the same error, and the previous snapshot remains the latest. After a crash
-   * during the call, the latest snapshot is the previous one or the new one, and it is complete.
+   * during the call, the latest snapshot is the previous one or the new one, and it is complete. A snapshot replaces
+   * one that has the same last entry.
    * @param options with `replaceLog`, the store removes the whole log in the same atomic step, and the next entry
    * follows `meta.last`. The node uses this option for snapshots from the leader.
    * @returns the description of the latest snapshot. If the store already has a snapshot that is newer than `meta`, the

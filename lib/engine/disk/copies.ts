@@ -1,3 +1,4 @@
+import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { StoppedError, StorageError } from "../../base/errors.js";
 import type { ExportedSnapshot } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -113,7 +114,9 @@ export class Copies {
     checkpoints.openings += 1;
     const snapshot = await this.node.storage.readSnapshot(offset).finally(() => (checkpoints.openings -= 1));
     if (snapshot === null) throw new StorageError("readSnapshot", "storage saved a snapshot and now has none");
-    return snapshot;
+    return offset > 0
+      ? snapshot
+      : { meta: snapshot.meta, chunks: watchForCheckpoint(snapshot.chunks, refuseCheckpoint) };
   }
 
   private release(): void {
@@ -131,4 +134,12 @@ export class Copies {
     while (this.isSpare) await keeper.take("policy").catch(() => keeper.waits.pause(this.pauseMs));
     this.isReplacing = false;
   }
+}
+
+/** A checkpoint would pass for the whole state: a backup would be worthless, and a peer would lose its log for it. */
+function refuseCheckpoint(): never {
+  throw new StorageError(
+    "readSnapshot",
+    "storage has returned a checkpoint, although it has saved a copy of the database since; saveSnapshot must replace a snapshot that has the same last entry",
+  );
 }
