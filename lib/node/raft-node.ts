@@ -196,7 +196,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Takes a snapshot and opens it for reading. The snapshot contains everything that a `read` with these options would
    * see. `saveBackup` of `rxraft/recovery` writes such a snapshot to a file. Read the chunks before you stop the node,
    * because `stop` closes the snapshot. If the data disk is full, the chunks come straight from the state machine.
-   * A database of `onDisk` is then read twice, and applies no command during the first pass.
+   * A database of `onDisk` is then read twice, and applies no command during the first pass. Such an export ends if
+   * nobody reads it for a minute.
    * @param options `timeoutMs` and `signal` apply to the whole call. By default, read and snapshot have their own limits.
    * @throws the errors of `read` and `takeSnapshot`.
    */

@@ -1,11 +1,14 @@
 import { closeChunks, pacedSnapshot } from "../../base/chunks.js";
 import { CorruptLogError, StoppedError, StorageError, StorageFullError } from "../../base/errors.js";
-import type { ExportedSnapshot } from "../../base/ports.js";
+import type { Clock, ExportedSnapshot } from "../../base/ports.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { NodeContext } from "../context.js";
 import type { Copies } from "../disk/copies.js";
 import type { SnapshotKeeper } from "./keeper.js";
 import type { Repairs } from "./repairs.js";
+import type { Waits } from "./waits.js";
+
+const MAX_UNREAD_MS = 60_000;
 
 /** An export is read in steps of plain data, so that it works alike within a thread and between two. */
 export type ExportStep = { readonly action: "open" } | { readonly action: "read" | "close"; readonly id: number };
@@ -113,9 +116,46 @@ export class SnapshotExports {
         closeChunks(chunks).catch(() => undefined); // the caller gets the first error
         throw error;
       }
-      return { meta: { ...meta, bytes }, chunks: exactly(bytes, chunks) };
+      const watched = this.keeper.checkpoints === null ? chunks : whileRead(chunks, clock, this.keeper.waits);
+      return { meta: { ...meta, bytes }, chunks: exactly(bytes, watched) };
     });
   }
+}
+
+/**
+ * Closes a copy of a database that nobody reads any more. While it is open, no peer can get one, and the database keeps
+ * its old state besides the new one, on a disk that is short of space.
+ */
+function whileRead(
+  chunks: AsyncGenerator<Uint8Array, void>,
+  clock: Pick<Clock, "now">,
+  waits: Waits,
+): AsyncIterable<Uint8Array> {
+  let readAt = clock.now();
+  let isOver = false as boolean;
+  const leftMs = (): number => readAt + MAX_UNREAD_MS - clock.now();
+  const watch = async (): Promise<void> => {
+    while (!isOver && leftMs() > 0) await waits.pause(leftMs());
+    isOver = true;
+    await closeChunks(chunks);
+  };
+  watch().catch(() => undefined); // the node has ended, or the copy has failed; its reader gets an error either way
+  return (async function* () {
+    try {
+      for await (const chunk of chunks) {
+        if (isOver) break;
+        readAt = clock.now();
+        yield chunk;
+      }
+      if (!isOver) return;
+      throw new StorageError(
+        "exportSnapshot",
+        `the export comes straight from the database, and was ended because nobody has read it for ${MAX_UNREAD_MS} ms; export again, and read without long pauses`,
+      );
+    } finally {
+      isOver = true;
+    }
+  })();
 }
 
 async function* exactly(bytes: number, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
