@@ -38,6 +38,13 @@ export interface Database {
   close(): Promise<void>;
 }
 
+/** A database in the thread of its state machine. */
+export interface LocalDatabase extends Database {
+  readonly hasResults: boolean;
+  /** True if a wrapper sees each batch first. */
+  isWrapped: boolean;
+}
+
 /** Null unless the state machine keeps its state on disk. */
 export function databaseOf(machine: object | undefined): Database | null {
   return (machine as { readonly [DATABASE]?: Database } | undefined)?.[DATABASE] ?? null;
@@ -49,11 +56,12 @@ export function databaseOf(machine: object | undefined): Database | null {
  * @throws {ConfigError} if the database keeps no results.
  */
 export function passDatabase(machine: object, wrapper: object): void {
-  const database = databaseOf(machine);
+  const database = databaseOf(machine) as LocalDatabase | null;
   if (database === null) return;
-  if ("hasResults" in database && database.hasResults === false) {
+  if (!database.hasResults) {
     const allowed = "a method that returns stored results, because sessions answer retries with them after a restart";
     throw new ConfigError([{ option: "machine.results", value: undefined, allowed }]);
   }
+  database.isWrapped = true;
   Object.assign(wrapper, { [DATABASE]: database });
 }

@@ -1,4 +1,4 @@
-import { DATABASE, type Database, type Mark, type Owner, type SnapshotKind } from "../../base/database.js";
+import { DATABASE, type LocalDatabase, type Mark, type Owner, type SnapshotKind } from "../../base/database.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import { ConfigError, OutdatedError, StoppedError, StorageError } from "../../base/errors.js";
 import { type Committed, isPromise, type StateMachine } from "../../base/ports.js";
@@ -40,7 +40,8 @@ export function onDisk<C, R, Q = never, A = never>(machine: DiskMachine<C, R, Q,
 }
 
 /** Keeps the node's side of the contract of `DiskMachine`: one call at a time, and a mark that never moves back. */
-class MarkedDatabase<C, R> implements Database {
+class MarkedDatabase<C, R> implements LocalDatabase {
+  isWrapped = false;
   /** Null while the database is closed. */
   private owner: Owner | null = null;
   private reached: LogId = ORIGIN;
@@ -202,7 +203,9 @@ class MarkedDatabase<C, R> implements Database {
   private change<T>(step: () => T | Promise<T>): T | Promise<T> {
     const refuseFromNowOn = (error: unknown): never => {
       // A machine that is too old for an entry has applied nothing of the batch, and gets the entries before it again.
-      if (!(error instanceof OutdatedError && error.index !== null)) this.refusal ??= { error };
+      // But a wrapper has seen them by then, and would leave them out as retries: the mark must not pass them.
+      const mayGoOn = error instanceof OutdatedError && error.index !== null && !this.isWrapped;
+      if (!mayGoOn) this.refusal ??= { error };
       throw error;
     };
     return this.inTurn(() => {
