@@ -12,7 +12,7 @@ import type { Recall } from "../events/internals.js";
 import { Applier, restoreMachine } from "./applier.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./disk/checkpoints.js";
-import { type Base, judgeStart, needsDatabase } from "./disk/start.js";
+import { type Base, judgeStart, needsDatabase, type Start } from "./disk/start.js";
 
 /**
  * Brings the state machine back to where it was before a restart: restores the snapshot, then applies the log through
@@ -54,14 +54,18 @@ export class Replay {
     const known = dueJump(state) === null ? state.commit?.last : state.lastLog;
     this.committed = Math.max(this.applied, known?.index ?? 0);
     const database = databaseOf(stateMachine);
-    if (database !== null) await this.openDatabase(database, state, identity);
+    const isRebuilt = database !== null && (await this.openDatabase(database, state, identity)) === "log";
     await stateMachine.reset();
-    if (state.snapshot !== null && this.damage === null) await this.restore(state);
+    if (state.snapshot !== null && this.damage === null && !isRebuilt) await this.restore(state);
     if (this.outdated === null && this.applied < this.committed) {
       if (!this.isInterrupted) await this.applyLog();
       if (this.isInterrupted) return "interrupted";
     }
     if (this.damage !== null && this.outdated !== null) throw this.damage;
+    if (isRebuilt && state.snapshot !== null) {
+      if (this.outdated !== null) throw this.outdated;
+      await database.sync(state.snapshot.last, 0); // makes the stored checkpoint true again
+    }
     // Entry 1 is the first configuration, which leaves the state as it is.
     const goesOn = state.lastLog.index > Math.max(1, this.committed);
     return goesOn && storage.saveCommit !== undefined && state.commit?.isFinal !== true ? "uncertain" : "complete";
@@ -98,19 +102,24 @@ export class Replay {
   }
 
   /** @throws {StorageError} if the database doesn't belong to this log. */
-  private async openDatabase(database: Database, state: RecoveredState, identity: StorageIdentity): Promise<void> {
+  private async openDatabase(
+    database: Database,
+    state: RecoveredState,
+    identity: StorageIdentity,
+  ): Promise<Start["needs"]> {
     const { clock, storage } = this.node;
     const owner = { clusterId: identity.clusterId, nodeId: identity.nodeId, incarnation: state.incarnation ?? 0 };
     const mark = await database.open(owner);
     this.database = database;
     // Look for damage first, because a restore that fails half-way leaves it unknown where the database stands.
     if (state.compacted.index === 0) this.damage = await findSnapshotDamage(storage, (chunks) => paced(chunks, clock));
-    if (this.damage !== null) this.applied = 0;
     const snapshot = this.damage === null ? await storage.readSnapshot() : null;
     if (snapshot !== null) this.base = (await isCheckpoint(snapshot.chunks)) ? "checkpoint" : "copy";
-    const { reached, needsRestore } = judgeStart(mark, owner, state, this.base);
+    const { reached, needs } = judgeStart(mark, owner, state, this.base);
     this.committed = Math.max(this.committed, reached);
-    if (snapshot !== null) await database.expectRestore(needsRestore ? snapshot.meta.last : null);
+    if (snapshot === null || needs === "log") this.applied = state.compacted.index;
+    else await database.expectRestore(needs === "copy" ? snapshot.meta.last : null);
+    return needs;
   }
 
   /** Restores the snapshot. If it is damaged and the log is still whole, goes back to the beginning of the log. */

@@ -1,9 +1,10 @@
 import { DATABASE, type LocalDatabase, type Mark, type Owner, type SnapshotKind } from "../../base/database.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
-import { ConfigError, OutdatedError, StoppedError, StorageError } from "../../base/errors.js";
+import { ConfigError, messageOf, OutdatedError, StoppedError, StorageError } from "../../base/errors.js";
 import { type Committed, isPromise, type StateMachine } from "../../base/ports.js";
 import { type LogId, type LogIndex, ORIGIN } from "../../core/entry.js";
 import { decodeMark, encodeMark } from "./mark.js";
+import { REJOIN } from "./start.js";
 
 const METHODS = ["open", "apply", "sync", "snapshot", "restore", "close"] as const;
 
@@ -169,11 +170,15 @@ class MarkedDatabase<C, R> implements LocalDatabase {
   /** Only a start meets commands that are applied already. No caller waits for them, but a wrapper may. */
   private async recall(known: readonly Committed<C>[]): Promise<readonly R[]> {
     if (this.machine.results === undefined) return new Array<R>(known.length);
-    const results = await this.machine.results(known.map(({ index }) => index));
-    if (results.length === known.length) return results;
-    throw new Error(
-      `the state machine returned ${results.length} results for ${known.length} indexes; \`results\` must return one result for each index, in order`,
-    );
+    const indexes = known.map(({ index }) => index);
+    try {
+      const results = await this.machine.results(indexes);
+      if (results.length === indexes.length) return results;
+      throw new Error(`results() must return one result for each index, but returned ${results.length}`);
+    } catch (cause) {
+      const problem = `the database has not returned the results of entries ${indexes[0]} to ${indexes.at(-1)} (${messageOf(cause)})`;
+      throw new StorageError("open", `${problem}. Check results() and sync(), and the disk. ${REJOIN}`, { cause });
+    }
   }
 
   private async *untilClosing(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {

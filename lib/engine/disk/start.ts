@@ -10,11 +10,11 @@ export type Base = "nothing" | "checkpoint" | "copy";
 export interface Start {
   /** The database includes the log through this entry, which is therefore committed. */
   readonly reached: LogIndex;
-  /** True if the stored copy must replace the database. */
-  readonly needsRestore: boolean;
+  /** What takes the database as far as the stored snapshot: the copy that replaces it, or the log from its start. */
+  readonly needs: "nothing" | "copy" | "log";
 }
 
-const REJOIN =
+export const REJOIN =
   "If the other voters have a leader (rxraft status), move this node's data directory and its database aside, and start the node without `peers`: the leader then sends it all data. If no other node has the data, restore a backup (rxraft help restore)";
 
 /**
@@ -25,8 +25,9 @@ export function judgeStart(mark: Mark | null, owner: Owner, state: RecoveredStat
   if (mark !== null) requireOwner(mark, owner);
   const reached = mark === null ? 0 : placeInLog(mark, state);
   const covered = base === "nothing" ? 0 : (state.snapshot?.last.index ?? 0);
-  if (reached >= covered) return { reached, needsRestore: false };
-  if (base === "copy") return { reached, needsRestore: true };
+  if (reached >= covered) return { reached, needs: "nothing" };
+  if (base === "copy") return { reached, needs: "copy" };
+  if (state.compacted.index === 0) return { reached, needs: "log" };
   throw new StorageError(
     "open",
     `the database ${mark === null ? "is empty" : `ends with entry ${mark.index}`}, but this node has already made it durable through entry ${covered}, and keeps no other copy of that state. ` +

@@ -70,11 +70,11 @@ export class ServerDatabase {
     return wrong;
   }
 
-  /** 0 unless the stored snapshot is a checkpoint. */
+  /** 0 unless the stored snapshot is a checkpoint, and the log no longer begins with entry 1. */
   get #checkpointIndex(): number {
-    const { snapshot } = this.server.disk.image;
+    const { snapshot, compacted } = this.server.disk.image;
     const isCheckpoint = CHECKPOINT_HEADER.every((byte, i) => snapshot?.chunks[0]?.[i] === byte);
-    return isCheckpoint ? (snapshot?.meta.last.index ?? 0) : 0;
+    return isCheckpoint && compacted.index > 0 ? (snapshot?.meta.last.index ?? 0) : 0;
   }
 
   #markIsDurable(text: string): void {
