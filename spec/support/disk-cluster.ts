@@ -2,6 +2,7 @@ import { CHECKPOINT_HEADER } from "../../lib/base/checkpoint.js";
 import type { NodeId } from "../../lib/core/entry.js";
 import { type DiskMachine, onDisk } from "../../lib/index.js";
 import { DatabaseMachine, SimulatedDatabase } from "../../lib/testing/simulation/database.js";
+import { defined } from "./defined.js";
 import { ListMachine } from "./list-machine.js";
 import { MemoryCluster, type NodeRun, type NodeSettings, outcomeOf } from "./memory-cluster.js";
 
@@ -70,4 +71,18 @@ export class DiskCluster extends MemoryCluster {
     await this.result(this.node(id).takeSnapshot());
     await this.settle();
   }
+}
+
+/** A cluster in which `behind` is down, and lacks these words, which the leader has compacted away. */
+export async function withLaggard(
+  words: readonly string[],
+  settings?: NodeSettings,
+): Promise<{ cluster: DiskCluster; leader: string; behind: string }> {
+  const cluster = await DiskCluster.of(["a", "b", "c"], settings);
+  const { id: leader } = await cluster.leader();
+  const behind = defined(cluster.ids.find((id) => id !== leader));
+  cluster.crash(behind);
+  await cluster.write(leader, ...words);
+  await cluster.checkpoint(leader);
+  return { cluster, leader, behind };
 }

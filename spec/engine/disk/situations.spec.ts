@@ -1,24 +1,9 @@
 import { Random } from "../../../lib/core/random.js";
 import { defined } from "../../support/defined.js";
-import { DiskCluster } from "../../support/disk-cluster.js";
-import type { NodeSettings } from "../../support/memory-cluster.js";
+import { DiskCluster, withLaggard } from "../../support/disk-cluster.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
 
 const IDS = ["a", "b", "c"];
-
-/** A cluster in which `behind` is down, and lacks these words, which the leader has compacted away. */
-async function withLaggard(
-  words: readonly string[],
-  settings?: NodeSettings,
-): Promise<{ cluster: DiskCluster; leader: string; behind: string }> {
-  const cluster = await DiskCluster.of(IDS, settings);
-  const { id: leader } = await cluster.leader();
-  const behind = defined(IDS.find((id) => id !== leader));
-  cluster.crash(behind);
-  await cluster.write(leader, ...words);
-  await cluster.checkpoint(leader);
-  return { cluster, leader, behind };
-}
 
 async function expectEqualLists(cluster: DiskCluster, leader: string): Promise<string[]> {
   const { index } = cluster.node(leader).metrics.value.lastLog;
@@ -125,6 +110,7 @@ describe("situations that broke other systems", () => {
       const { cluster, leader, behind } = await withLaggard(LARGE.slice(0, 2), POLICY);
       blockFrom(cluster, () => 1);
       await cluster.start(behind);
+      await cluster.until(() => cluster.stored(leader) === "copy");
       const logBytes: number[] = [];
       for (let i = 0; i < 40; i += 1) {
         await cluster.write(leader, "w".repeat(1 << 15));

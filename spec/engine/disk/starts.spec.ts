@@ -161,6 +161,26 @@ describe("a start that finds a checkpoint", () => {
     await expectRefusal(cluster, /ends with entry 4.*through entry 5.*its database aside.*restore a backup/);
   });
 
+  it.each(["deleted", "older"])("rebuilds a database that is %s from a whole log, and syncs it", async (mistake) => {
+    const cluster = await DiskCluster.of(["a"], { snapshotPolicy: {} });
+    await cluster.write("a", "x");
+    const older = cluster.database("a").copy();
+    await cluster.write("a", "y");
+    await cluster.checkpoint("a");
+    cluster.databases.set("a", mistake === "older" ? older : new SimulatedDatabase());
+    await cluster.restart("a");
+    expect(await cluster.words("a")).toEqual(["x", "y"]);
+    expect(cluster.database("a").unsynced).toBe(0); // the log may now be compacted without another checkpoint
+  });
+
+  it("refuses a database that has lost results, and says what to do", async () => {
+    const cluster = await alone();
+    await cluster.checkpoint("a");
+    await cluster.write("a", "z");
+    cluster.onMachine = (machine) => (machine.results = () => Promise.reject(new Error("no such row")));
+    await expect(cluster.restart("a")).rejects.toThrow(/results of entries 5 to 5 \(no such row\).*database aside/);
+  });
+
   it("refuses a state machine without onDisk, and gives it no byte of the checkpoint", async () => {
     const cluster = await alone();
     await cluster.checkpoint("a");
