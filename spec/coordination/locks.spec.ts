@@ -27,7 +27,7 @@ describe("a lock", () => {
       expect(calls.filter(({ value }) => value?.held)).toEqual([call]);
       expect(call.value?.fencingToken).toBeGreaterThan(token);
       token = defined(call.value).fencingToken;
-      await cluster.run(defined(call.value)[Symbol.asyncDispose]());
+      await cluster.run(Promise.resolve(defined(call.value)[Symbol.asyncDispose]()));
       await cluster.clock.advance(20);
     }
     expect(await cluster.queueOf("x")).toEqual([]);
@@ -158,7 +158,7 @@ describe("a lock", () => {
     ["x", { timeoutMs: 0 }, "a number above 0"],
   ])("refuses a wrong name or option (%#)", async (name, options, message) => {
     const cluster = await StoreCluster.started();
-    await expect(cluster.member("a").store.lock(name, options)).rejects.toThrow(message);
+    await expect(cluster.member("a").store.lock(name, options as never)).rejects.toThrow(message);
   });
 
   test("is one of at most 100 of a user, who can't end the locks of others", async () => {

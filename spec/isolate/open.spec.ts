@@ -11,6 +11,7 @@ import {
   waitFor,
   withSessions,
 } from "../../lib/index.js";
+import { FORMAT } from "../../lib/core/versions.js";
 import { openRaftNode, openReplicated } from "../../lib/open.js";
 import { saveBackup } from "../../lib/recovery/index.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
@@ -63,9 +64,9 @@ describe("a thread of its own, which is the default", () => {
     await old.dispatch(1).finally(() => old.stop());
     await using store = await openReplicated({ ...counter, version: 1, versionOf: (by) => (by < 0 ? 1 : 0) });
     await store.dispatch(2);
-    expect(await store.node.upgrade()).toEqual({ machine: 0, format: 1 });
+    expect(await store.node.upgrade()).toEqual({ machine: 0, format: FORMAT });
     await store.dispatch(-5);
-    expect(store.metrics.value.versions?.agreed).toEqual({ machine: 1, format: 1 });
+    expect(store.metrics.value.versions?.agreed).toEqual({ machine: 1, format: FORMAT });
     expect(store.state.value).toBe(-2);
   });
 

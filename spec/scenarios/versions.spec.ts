@@ -212,7 +212,7 @@ describe("the format of rxraft", () => {
     await found({ c: { isSilent: true } });
     expect(agreed("a")).toEqual({ machine: 0, format: 0 });
     await expect(during(store("b").node.upgrade())).rejects.toThrow(
-      "format 1 of rxraft on every member, but c did not",
+      `format ${FORMAT} of rxraft on every member, but c did not`,
     );
     await start("c");
     await clock.advance(10_000);
