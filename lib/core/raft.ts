@@ -165,7 +165,7 @@ export class RaftCore {
    * The last entry that the state machine may get. Below `commitIndex` only while a database waits for the log's disk.
    * @internal
    */
-  get applicableIndex(): LogIndex {
+  get applicableIndex(): number {
     return applicableIndex(this.#raft);
   }
 
