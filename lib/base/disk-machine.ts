@@ -45,7 +45,10 @@ export interface DiskMachine<C, R, Q = never, A = never> {
   sync(mark: string, keepResultsAfter: LogIndex): void | Promise<void>;
   /** Like `StateMachine.prepare`. May be called while the database is closed. */
   prepare?(command: C): C;
-  /** Answers a query from the current state without changing it. */
+  /**
+   * Answers a query from the current state without changing it. The node doesn't wait for an asynchronous answer, so
+   * `apply`, `restore` and `close` may begin meanwhile.
+   */
   query?(query: Q): A | Promise<A>;
   /**
    * Returns the whole state at the moment of the call, as bytes. The node goes on calling `apply` and `sync` while it
