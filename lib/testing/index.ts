@@ -4,6 +4,7 @@
  * linearizability checker.
  */
 export { journalModel, type JournalOperation, type KnownJournal } from "./deprecated.js";
+export { type DiskMachineFixture, diskMachineSuite } from "./disk-machine-suite.js";
 export { FakeNode, type FakeNodeOptions } from "./fake-node.js";
 export { type DiskImage, Invariants, InvariantViolation, type ObservedRun } from "./invariants.js";
 export {
