@@ -15,39 +15,47 @@ export const START_TIMEOUT_MS = 60_000;
 export type Member = Program<MemberOrders>;
 
 /** Durable nodes, each in the process of an application that also has the callers. */
-export class Cluster implements Contestant {
+export class Cluster<Orders extends Pick<MemberOrders, "leads"> = MemberOrders> implements Contestant {
   private constructor(
     readonly name: string,
-    readonly members: Member[],
-    private readonly startMember: (at: number) => Promise<Member>,
+    readonly members: Program<Orders>[],
+    private readonly startMember: (at: number) => Promise<Program<Orders>>,
   ) {}
 
-  static async start(name: string, size: number, startMember: (at: number) => Promise<Member>): Promise<Cluster> {
+  static async start<Orders extends Pick<MemberOrders, "leads">>(
+    name: string,
+    size: number,
+    startMember: (at: number) => Promise<Program<Orders>>,
+  ): Promise<Cluster<Orders>> {
     const members = await Promise.all(Array.from({ length: size }, (_, at) => startMember(at)));
     const cluster = new Cluster(name, members, startMember);
     await cluster.roles();
     return cluster;
   }
 
-  async load(order: LoadOrder): Promise<Load> {
+  async load(this: Cluster, order: LoadOrder): Promise<Load> {
     const { leader, follower } = await this.roles();
     return await (order.isOnFollower === true ? follower : leader).ask("load", order);
   }
 
   /** Waits for a leader. */
-  async roles(): Promise<Record<"leader" | "follower" | "other", Member>> {
-    const find = async (): Promise<Member | null> =>
-      this.members[(await Promise.all(this.members.map((member) => member.ask("leads")))).indexOf(true)] ?? null;
+  async roles(): Promise<Record<"leader" | "follower" | "other", Program<Orders>>> {
+    const find = async (): Promise<Program<Orders> | null> =>
+      this.members[(await Promise.all(this.members.map(leads))).indexOf(true)] ?? null;
     const leader = await poll(find, AbortSignal.timeout(START_TIMEOUT_MS), `a leader of ${this.name}`);
     const [follower = leader, other = leader] = this.members.filter((member) => member !== leader);
     return { leader, follower, other };
   }
 
   /** Starts a member again after it has been killed. */
-  async restart(killed: Member): Promise<Member> {
+  async restart(killed: Program<Orders>): Promise<Program<Orders>> {
     const at = this.members.indexOf(killed);
     return (this.members[at] = await this.startMember(at));
   }
+}
+
+function leads(member: Program<Pick<MemberOrders, "leads">>): Promise<boolean> {
+  return member.ask("leads");
 }
 
 interface RxraftOptions {

@@ -9,6 +9,7 @@ import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { service } from "./parts/service.js";
+import { sqlite } from "./parts/sqlite.js";
 import { Report } from "./report.js";
 import { type Setting, Stage } from "./stage.js";
 
@@ -29,6 +30,7 @@ const PARTS = [
   { name: "state", measure: largeState, title: "snapshots of a large state, beside a writer" },
   { name: "step", measure: longestStep, title: "the longest synchronous step" },
   { name: "waiting", measure: waiting, title: "the cost of a proposal while others wait" },
+  { name: "sqlite", measure: sqlite, title: "only on request: the SQLite example with a small and a large database" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
 
@@ -37,13 +39,14 @@ const USAGE = `npm run bench -- [part …] [options]
 Measures this library beside its peers, and prints the tables of docs/benchmarks.md. The first run builds the peers in
 .build/peers, with Go, Rust and apt. It names a peer that it can't build, and leaves it out.
 
-Parts (default: all):
+Parts (default: all but sqlite):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
 
   --rounds <count>      how many turns each system gets; the tables show medians (default 5)
   --seconds <count>     how long a turn lasts (default 1)
   --warm-up <seconds>   how long a new cluster runs before its first turn (default 12)
   --state-mb <size>     the size of the state in the part "state" (default: 1, then 10, then 100)
+  --rows-mb <size>      the size of the large database in the part "sqlite"; the small one has a tenth (default 2000)
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
@@ -63,6 +66,7 @@ function parseFlags(args: readonly string[]): Setting | null {
       seconds: text,
       "warm-up": text,
       "state-mb": text,
+      "rows-mb": text,
       "no-peers": { type: "boolean" },
       build: text,
       against: { type: "string", multiple: true },
@@ -73,12 +77,13 @@ function parseFlags(args: readonly string[]): Setting | null {
   for (const name of positionals)
     if (!NAMES.includes(name)) throw new Error(`there is no part "${name}"; the parts are ${NAMES.join(", ")}`);
   return {
-    parts: positionals.length === 0 ? NAMES : positionals,
+    parts: positionals.length === 0 ? NAMES.filter((name) => name !== "sqlite") : positionals,
     rounds: integerFlag("rounds", values.rounds, 1, 1000, 5),
     seconds: secondsFlag("seconds", values.seconds ?? "1"),
     warmUpSeconds: secondsFlag("warm-up", values["warm-up"] ?? "12"),
     stateMegabytes:
       values["state-mb"] === undefined ? [1, 10, 100] : [integerFlag("state-mb", values["state-mb"], 1, 10_000, 1)],
+    rowsMegabytes: integerFlag("rows-mb", values["rows-mb"], 10, 1_000_000, 2000),
     hasPeers: values["no-peers"] !== true,
     against: (values.against ?? []).map((build) => buildFlag("against", build)),
     build: buildFlag("build", values.build ?? "dist"),

@@ -19,6 +19,7 @@ export interface Setting {
   readonly seconds: number;
   readonly warmUpSeconds: number;
   readonly stateMegabytes: readonly number[];
+  readonly rowsMegabytes: number;
 }
 
 /** What a part of the benchmark runs on. It owns the part's processes, ports and directories. */
