@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { bundle } from "../../sqlite/bundle.js";
 import { addressOf, Cluster, IDS } from "../cluster.js";
 import { median, timeOf } from "../load.js";
+import type { Program } from "../orders.js";
 import type { AloneOrders } from "../programs/sqlite-alone.js";
 import type { SqliteOrders } from "../programs/sqlite-member.js";
 import { numbers } from "../report.js";
@@ -10,18 +11,19 @@ import type { Stage } from "../stage.js";
 import { noteFailures } from "../turns.js";
 
 const HEAP = { NODE_OPTIONS: "--max-old-space-size=256" };
-/** What a node writes between two restarts. */
-const BETWEEN_RESTARTS_BYTES = 1e6;
+const FEW_BYTES = 1e6;
 
-/** A filled cluster, and what it took to fill it. */
+/** A cluster of which two nodes are filled, and what that took. */
 interface Filled {
   readonly cluster: Cluster<SqliteOrders>;
-  readonly directory: string;
+  readonly leader: Program<SqliteOrders>;
+  /** The member that has lost its directory before the filling. */
+  readonly lost: Program<SqliteOrders>;
   readonly megabytesPerSecond: number;
-  /** Of the node that has written most. */
+  /** By the follower. The leader writes the same files, but its count includes the log that it has sent. */
   readonly writtenMiB: number;
   readonly aloneMiB: number;
-  /** The median of the nodes' peaks. */
+  /** Of the node that has needed more. */
   readonly peakMiB: number;
 }
 
@@ -33,7 +35,8 @@ export async function sqlite(stage: Stage): Promise<void> {
   const [each, ratio] = [`${numbers(sizes)} MB`, `${numbers([large])} MB over ${numbers([small])} MB`];
 
   const both = [await fill(stage, small), await fill(stage, large)] as const;
-  const all = (name: Exclude<keyof Filled, "cluster" | "directory">): number[] => both.map((filled) => filled[name]);
+  const all = (name: Exclude<keyof Filled, "cluster" | "leader" | "lost">): number[] =>
+    both.map((filled) => filled[name]);
   const amplification = both.map(({ writtenMiB, aloneMiB }) => writtenMiB / aloneMiB);
   report.budget(`bytes written while filling, over SQLite alone, ${each}`, amplification, { atMost: [3, 3] });
   report.budget(`peak memory of a node while filling, ${ratio}`, [both[1].peakMiB / both[0].peakMiB], {
@@ -44,13 +47,7 @@ export async function sqlite(stage: Stage): Promise<void> {
   report.figure("the same: written by SQLite alone", all("aloneMiB"), "MiB");
   report.figure("the same: peak memory of a node", all("peakMiB"), "MiB");
 
-  const rounds: (readonly [number, number])[] = [];
-  while (rounds.length < setting.rounds) rounds.push([await restartMs(both[0]), await restartMs(both[1])]);
-  const restarts = [median(rounds.map(([ms]) => ms)), median(rounds.map(([, ms]) => ms))] as const;
-  report.budget(`restart after a clean stop, ${ratio}`, [restarts[1] / restarts[0]], { atMost: [1.5] });
-  report.figure(`restart with ${each}`, restarts, "ms");
-
-  const joins = [await replaceFollower(stage, both[0]), await replaceFollower(stage, both[1])];
+  const joins = [await addFollower(stage, both[0]), await addFollower(stage, both[1])];
   const of = (name: keyof (typeof joins)[number]): number[] => joins.map((join) => join[name]);
   report.budget(`transfers to a new follower under writes, ${each}`, of("transfers"), { atMost: [1, 1] });
   const elections = of("elections");
@@ -61,6 +58,12 @@ export async function sqlite(stage: Stage): Promise<void> {
   report.figure("the same: the slowest write", of("slowestMs"), "ms");
   report.figure("the same: peak memory of the leader", of("leaderMiB"), "MiB");
   report.figure("the same: peak memory of the follower", of("followerMiB"), "MiB");
+
+  const rounds: (readonly [number, number])[] = [];
+  while (rounds.length < setting.rounds) rounds.push([await restartMs(both[0]), await restartMs(both[1])]);
+  const restarts = [median(rounds.map(([ms]) => ms)), median(rounds.map(([, ms]) => ms))] as const;
+  report.budget(`restart after a clean stop, ${ratio}`, [restarts[1] / restarts[0]], { atMost: [1.5] });
+  report.figure(`restart with ${each}`, restarts, "ms");
 }
 
 async function fill(stage: Stage, megabytes: number): Promise<Filled> {
@@ -82,39 +85,28 @@ async function fill(stage: Stage, megabytes: number): Promise<Filled> {
     const node = JSON.stringify({ id, peers, dataDir: join(directory, id) });
     return stage.start<SqliteOrders>(process.execPath, [script, node], HEAP).ready();
   });
-  const { leader } = await cluster.roles();
-  const ms = await timeOf(async () => {
-    await leader.ask("fill", { bytes });
-    await Promise.all(cluster.members.map((member) => member.ask("catchUp")));
-  });
-  const usages = await Promise.all(cluster.members.map((member) => member.ask("usage")));
-  return {
-    cluster,
-    directory,
-    megabytesPerSecond: (1000 * megabytes) / ms,
-    writtenMiB: Math.max(...usages.map((usage) => usage.writtenBytes)) / 2 ** 20,
-    aloneMiB: writtenBytes / 2 ** 20,
-    peakMiB: median(usages.map(({ peakMiB }) => peakMiB)),
-  };
-}
-
-async function restartMs({ cluster }: Filled): Promise<number> {
-  const { leader, follower } = await cluster.roles();
-  await leader.ask("fill", { bytes: BETWEEN_RESTARTS_BYTES });
-  await follower.ask("stop");
-  await follower.kill();
-  const restarted = await cluster.restart(follower);
-  await restarted.ask("catchUp");
-  return await restarted.ask("startMs");
-}
-
-async function replaceFollower(stage: Stage, { cluster, directory }: Filled) {
-  stage.progress(`a new follower catches up with ${cluster.name}`);
-  const { leader, follower: lost } = await cluster.roles();
-  const term = await leader.ask("term");
+  const { leader, follower, other: lost } = await cluster.roles();
+  await leader.ask("fill", { bytes: FEW_BYTES }); // the first command waits for the version of every member
   await lost.kill();
   rmSync(join(directory, IDS[cluster.members.indexOf(lost)] ?? ""), { recursive: true });
 
+  const ms = await timeOf(() => leader.ask("fill", { bytes: bytes - FEW_BYTES }));
+  await follower.ask("catchUp");
+  const [leaders, followers] = [await leader.ask("usage"), await follower.ask("usage")];
+  return {
+    cluster,
+    leader,
+    lost,
+    megabytesPerSecond: (1000 * megabytes) / ms,
+    writtenMiB: followers.writtenBytes / 2 ** 20,
+    aloneMiB: writtenBytes / 2 ** 20,
+    peakMiB: Math.max(leaders.peakMiB, followers.peakMiB),
+  };
+}
+
+async function addFollower(stage: Stage, { cluster, leader, lost }: Filled) {
+  stage.progress(`a new follower catches up with ${cluster.name}`);
+  const term = await leader.ask("term");
   await leader.ask("startWriting");
   let follower = lost;
   const ms = await timeOf(async () => (follower = await cluster.restart(lost)).ask("catchUp"));
@@ -131,4 +123,14 @@ async function replaceFollower(stage: Stage, { cluster, directory }: Filled) {
     leaderMiB: (await leader.ask("usage")).peakMiB,
     followerMiB: (await follower.ask("usage")).peakMiB,
   };
+}
+
+async function restartMs({ cluster }: Filled): Promise<number> {
+  const { leader, follower } = await cluster.roles();
+  await leader.ask("fill", { bytes: FEW_BYTES });
+  await follower.ask("stop");
+  await follower.kill();
+  const restarted = await cluster.restart(follower);
+  await restarted.ask("catchUp");
+  return await restarted.ask("startMs");
 }

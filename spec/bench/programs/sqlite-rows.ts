@@ -12,8 +12,12 @@ export function rowsOfCommand(): Uint8Array[] {
   return Array.from({ length: ROWS_PER_COMMAND }, (_, at) => bytes.subarray(at * ROW_BYTES, (at + 1) * ROW_BYTES));
 }
 
-/** What Linux has counted for all threads of this process since it began. */
+/**
+ * What Linux has counted for all threads of this process since it began. `wchar` has the bytes of all write calls, even
+ * to sockets. `write_bytes` would be wrong: it counts a whole folio of up to 2 MiB for each append to the log, although
+ * only the changed blocks go to the disk.
+ */
 export function usage(): { readonly writtenBytes: number; readonly peakMiB: number } {
-  const writtenBytes = Number(/^write_bytes: (\d+)/m.exec(readFileSync("/proc/self/io", "utf8"))?.[1]);
+  const writtenBytes = Number(/^wchar: (\d+)/m.exec(readFileSync("/proc/self/io", "utf8"))?.[1]);
   return { writtenBytes, peakMiB: process.resourceUsage().maxRSS / 1024 };
 }
