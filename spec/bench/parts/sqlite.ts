@@ -115,7 +115,7 @@ async function addFollower(stage: Stage, { cluster, leader, lost }: Filled) {
   const [ours, theirs] = [await leader.ask("catchUp"), await follower.ask("catchUp")];
   if (ours !== theirs) throw new Error(`the leader has ${String(ours)} rows, and the follower ${String(theirs)}`);
   return {
-    transfers: load.transfers,
+    transfers: await follower.ask("transfers"),
     elections: (await leader.ask("term")) - term,
     seconds: ms / 1000,
     perSecond: load.perSecond,

@@ -1,5 +1,5 @@
 // The process of an application with the SQLite example. The callers are in the same process.
-import { ofType, openSession } from "rxraft";
+import { type EventOf, ofType, openSession } from "rxraft";
 import { openSqlite, type SqliteOptions } from "../../../examples/sqlite/database.js";
 import { closedLoop } from "../load.js";
 import { obey } from "../orders.js";
@@ -19,14 +19,23 @@ const db = await openSqlite({
 });
 const startMs = performance.now() - startedAt;
 
-const insert = () => db.run("insert", rowsOfCommand());
+// A transfer counts once bytes of it arrive. It begins anew if they are of another snapshot, or have arrived before.
 let transfers = 0;
+let latest: EventOf<"SnapshotReceived"> | undefined;
+db.node.events.pipe(ofType("SnapshotReceived")).subscribe((part) => {
+  if (part.receivedBytes === 0) return;
+  if (latest?.last.index !== part.last.index || part.receivedBytes < latest.receivedBytes) transfers += 1;
+  latest = part;
+});
+
+const insert = () => db.run("insert", rowsOfCommand());
 let writer: { readonly stop: AbortController; readonly load: ReturnType<typeof closedLoop> } | undefined;
 
 const ORDERS = {
   leads: () => db.node.metrics.value.leadership?.established === true,
   term: () => db.node.metrics.value.term,
   startMs: () => startMs,
+  transfers: () => transfers,
   usage,
   stop: () => db.stop(),
 
@@ -44,14 +53,13 @@ const ORDERS = {
   },
 
   startWriting() {
-    db.node.events.pipe(ofType("SnapshotSent")).subscribe(() => (transfers += 1));
     const stop = new AbortController();
     writer = { stop, load: closedLoop({ callers: 1, warmSeconds: 0, seconds: Infinity }, insert, stop) };
   },
-  async stopWriting() {
+  stopWriting() {
     if (writer === undefined) throw new Error("nobody is writing");
     writer.stop.abort();
-    return { ...(await writer.load), transfers };
+    return writer.load;
   },
 };
 
