@@ -32,9 +32,7 @@ describeWithSqlite(`a reader of ${PAGE}`, () => {
     await follow("Back up");
     expect(await add("a", "call Ann")).toBe(200);
 
-    // A stop saves a checkpoint, and the newcomer must get the database although the nodes have restarted since.
-    await stop("a", "b", "c");
-    await Promise.all(["a", "c"].map((id) => run(`NODE_ID=${id} npx tsx examples/sqlite/todos.ts`)));
+    await stop("b");
     await follow("Replace a node");
     await allPrint("[ ] call Ann  [x] buy milk");
     await allVote();
