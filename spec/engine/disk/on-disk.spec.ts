@@ -1,11 +1,14 @@
 import { text } from "node:stream/consumers";
 import { isCheckpoint, CHECKPOINT_HEADER, watchForCheckpoint } from "../../../lib/base/checkpoint.js";
+import { databaseOf } from "../../../lib/base/database.js";
 import { ConfigError, msgpackCodec, onDisk, withSessions } from "../../../lib/index.js";
 import { DatabaseMachine, SimulatedDatabase } from "../../../lib/testing/simulation/database.js";
+import { openTestNodes } from "../../../lib/testing/test-cluster.js";
 import { defined } from "../../support/defined.js";
 import { DiskCluster, type ListDatabase } from "../../support/disk-cluster.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { outcomeOf } from "../../support/memory-cluster.js";
+import { ThreadedCluster } from "../../support/threaded-cluster.js";
 
 function listDatabase(): ListDatabase {
   return new DatabaseMachine(new SimulatedDatabase<string>(), new ListMachine());
@@ -18,7 +21,8 @@ describe("onDisk", () => {
   });
 
   it("needs stored results only under withSessions", async () => {
-    const forget = (machine: ListDatabase): ListDatabase => Object.defineProperty(machine, "results", { value: undefined });
+    const forget = (machine: ListDatabase): ListDatabase =>
+      Object.defineProperty(machine, "results", { value: undefined });
     expect(() => withSessions(onDisk(forget(listDatabase())), { resultCodec: msgpackCodec() })).toThrow(
       /machine\.results/,
     );
@@ -46,6 +50,36 @@ describe("onDisk", () => {
   });
 });
 
+describe("the database", () => {
+  it("is closed even if the node's thread has to be terminated", async () => {
+    const machine = listDatabase();
+    const close = jest.spyOn(machine, "close");
+    const cluster = new ThreadedCluster({ ids: ["a"], settings: () => ({ stateMachine: onDisk(machine) }) });
+    const [{ node, worker }] = await cluster.start();
+    worker.freeze();
+    await expect(cluster.result(node.stop())).rejects.toThrow(/has not answered/);
+    expect(close).toHaveBeenCalledTimes(1);
+  });
+
+  it("may take real time in a test cluster, whose clock skips idle time", async () => {
+    const delay = async (): Promise<void> => {
+      for (let round = 0; round < 2_000; round += 1) await new Promise(setImmediate);
+    };
+    const databases = new Map(["a", "b", "c"].map((id) => [id, new SimulatedDatabase<string>()]));
+    await using cluster = await openTestNodes({
+      stateMachine: (id) => onDisk(new DatabaseMachine(defined(databases.get(id)), new ListMachine(), { delay })),
+      node: { snapshotPolicy: { keepEntries: 0 } },
+    });
+    await cluster.stop("c");
+    const leader = await cluster.leader();
+    await leader.propose("x");
+    await leader.takeSnapshot();
+    const restarted = await cluster.restart("c");
+    await cluster.caughtUp();
+    expect(await restarted.read("", { consistency: "stale" })).toEqual(["x"]);
+  });
+});
+
 describe("a checkpoint", () => {
   it("copies nothing, and keeps the results since the checkpoint before it", async () => {
     const cluster = await DiskCluster.of(["a"], { snapshotPolicy: { entries: 3, keepEntries: 0 } });
@@ -59,6 +93,27 @@ describe("a checkpoint", () => {
     ]);
     expect(cluster.disk("a").image.compacted.index).toBe(9);
     expect(copies).not.toHaveBeenCalled();
+  });
+
+  it("frees the log when the disk is full, without a copy", async () => {
+    const cluster = await DiskCluster.of(["a"], { snapshotPolicy: {} });
+    await cluster.write("a", "x".repeat(2 << 20));
+    cluster.run("a").full.next("ENOSPC");
+    await cluster.until(() => cluster.disk("a").image.entries.bytes === 0);
+    expect(cluster.stored("a")).toBe("checkpoint");
+  });
+
+  it("stores no mark after a batch has failed, because the batch may have taken effect", async () => {
+    const cluster = await DiskCluster.of(["a"]);
+    const machine = defined(cluster.machines.get("a"));
+    const sync = jest.spyOn(machine, "sync");
+    machine.apply = () => new Promise((_, reject) => cluster.clock.schedule(5, () => reject(new Error("EIO"))));
+    const { node, options } = cluster.run("a");
+    outcomeOf(node.propose("x"));
+    await cluster.advance(1);
+    const syncing = defined(databaseOf(options.stateMachine)).sync({ index: 2, term: 2 }, 0);
+    await expect(cluster.result(syncing)).rejects.toThrow("EIO");
+    expect(sync).not.toHaveBeenCalled();
   });
 
   it("stops the node if the sync fails, and keeps the log", async () => {
