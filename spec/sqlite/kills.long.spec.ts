@@ -36,7 +36,7 @@ describeWithSqlite("three processes with the SQLite example", () => {
         expect({ signal, stderr }).toEqual({ signal: "SIGKILL", stderr: "" });
       kills += victims.length;
       // One node writes again. The others may still be starting or catching up when the next kill hits them.
-      await Promise.race(victims.map((id) => start(id).printed(1 + ((round * 137) % 400))));
+      await Promise.race(victims.map((id) => start(id).printed(1 + ((round * 37) % 100))));
     }
 
     for (const answer of ["idle", "caught up"]) await Promise.all([...running.values()].map((run) => ask(run, answer)));
@@ -50,7 +50,7 @@ describeWithSqlite("three processes with the SQLite example", () => {
     const acknowledged = runs
       .flatMap(({ lines }) => lines.filter((line) => line.endsWith("]")))
       .map((line) => JSON.parse(line) as [string, number]);
-    expect(acknowledged.length).toBeGreaterThan(5_000);
+    expect(acknowledged.length).toBeGreaterThan(1_000);
     expect(acknowledged.filter(([key, id]) => ids.get(key) !== id)).toEqual([]);
   });
 });

@@ -6,7 +6,7 @@ import { openSqlite, type SqliteOptions } from "../../examples/sqlite/database.j
 
 const CALLERS = 8;
 /** After so many of its own rows, the node drops its log. So the kills also hit checkpoints, transfers and restores. */
-const COMPACT_EVERY = 300;
+const COMPACT_EVERY = 150;
 
 const { node, run } = JSON.parse(process.argv[2] ?? "") as { node: SqliteOptions<never>["node"]; run: number };
 const db = await openSqlite({
