@@ -10,7 +10,7 @@ import {
 import { DatabaseMachine, SimulatedDatabase } from "../../../lib/testing/simulation/database.js";
 import { defined } from "../../support/defined.js";
 import { DiskCluster, withLaggard } from "../../support/disk-cluster.js";
-import { ListMachine } from "../../support/list-machine.js";
+import type { ListMachine } from "../../support/list-machine.js";
 import { MemoryCluster, outcomeOf } from "../../support/memory-cluster.js";
 
 const IDS = ["a", "b", "c"];
