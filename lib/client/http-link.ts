@@ -153,7 +153,7 @@ async function errorOf(response: Response, url: string, bodyBytes: number): Prom
   const { status } = response;
   const isJson = response.headers.get("content-type")?.includes("json") === true;
   const body = (await (isJson ? response.json() : response.body?.cancel())?.catch(() => null)) as
-    { readonly error?: { readonly message?: unknown } } | null | undefined;
+    { readonly error?: { readonly code?: unknown; readonly message?: unknown } } | null | undefined;
   const said = typeof body?.error?.message === "string" ? body.error.message : null;
   const message = said ?? `status ${status}`;
   if (status === 401 || status === 403)
@@ -163,13 +163,19 @@ async function errorOf(response: Response, url: string, bodyBytes: number): Prom
     return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });
   }
   if (status >= 500 || status === 408 || status === 429) return new TransportError(message);
+  if (body?.error?.code === "no_state" || body?.error?.code === "no_locks") return misconfigured(`${url}: ${message}`);
   const what =
     status === 0 || (status >= 300 && status < 400)
       ? "it redirects"
       : response.ok
         ? "it sends something else"
         : message;
+  const ofService = `${new URL(url).origin}/store`;
+  const advice =
+    url === ofService
+      ? "if this is rxraft serve, upgrade it"
+      : `for rxraft serve, connect to ${ofService} with \`state: false\``;
   return misconfigured(
-    `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted, or for rxraft serve the path /store`,
+    `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted; ${advice}`,
   );
 }

@@ -14,6 +14,10 @@ export class LingeringRequests {
   private readonly open = new Map<() => void, Server | null>();
   private timer: NodeJS.Timeout | undefined;
 
+  get count(): number {
+    return this.open.size;
+  }
+
   /** Calls `end` when the client leaves or the server closes, unless the returned function is called before. */
   add({ incoming, outgoing, gone }: Exchange, end: () => void): () => void {
     const { server = null } = incoming.socket as Socket & { readonly server?: Server | null };

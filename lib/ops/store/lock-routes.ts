@@ -12,7 +12,7 @@ import { badParameter, choiceParam, decodePercent, type Exchange, HttpProblem, p
 import { DEFAULT_OPS_LIMITS } from "../limits.js";
 import type { StoreRoutes } from "./routes.js";
 
-const MAX_WAIT_MS = 60_000;
+export const MAX_WAIT_MS = 60_000;
 const PATIENCE = { attemptMs: 2_000 };
 
 /** `GET /locks`: the locks that the client may see, as this member has applied them. */
@@ -37,6 +37,7 @@ export async function putClaim(
   const owner = params.get("owner") ?? exchange.incoming.socket.remoteAddress ?? "a client";
   if (!isName(owner)) throw badParameter(`owner must have 1 to ${MAX_NAME} characters`);
   const coordinator = routes.service.coordinatorFor(request.name, { owner }, rights);
+  if (waitMs > 0 && request.token === undefined) routes.requireRoomToWait();
   const { clock } = routes.service.desk;
   const startedAt = clock.now();
   let renewedAt = startedAt;

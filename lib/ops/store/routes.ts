@@ -8,7 +8,7 @@ import { type Answer, type Caller, MAX_BATCH, PROTOCOL } from "../../remote/prot
 import type { Rights } from "../../remote/rights.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, type ServiceLimits, StoreService } from "../../remote/service.js";
 import { type Exchange, HttpProblem } from "../exchange.js";
-import { AdmissionControl, DEFAULT_OPS_LIMITS, resolveLimits } from "../limits.js";
+import { AdmissionControl, DEFAULT_OPS_LIMITS, overloaded, resolveLimits } from "../limits.js";
 import { LingeringRequests } from "./lingering.js";
 import { deleteClaim, listLocks, putClaim } from "./lock-routes.js";
 import { openStream } from "./stream-route.js";
@@ -31,6 +31,8 @@ interface StoreRoutesParts {
   readonly desk: Desk;
   readonly store: ServedStore | null;
   readonly limits: StoreLimits;
+  /** The most requests that may wait for locks at once. Default: as many as there are claims. */
+  readonly maxWaits?: number;
   readonly onError: (error: unknown) => void;
 }
 
@@ -64,7 +66,7 @@ export class StoreRoutes {
     this.service = new StoreService(parts);
     this.admission = new AdmissionControl(limits.maxInFlight, limits.maxBufferedBytes);
     const maxCommandBytes = internalsOf(desk.node.metrics)?.encoded?.maxCommandBytes ?? 0;
-    this.maxBodyBytes = Math.ceil((4 / 3) * maxCommandBytes) + BATCH_BYTES;
+    this.maxBodyBytes = (parts.store === null ? 0 : Math.ceil((4 / 3) * maxCommandBytes)) + BATCH_BYTES;
   }
 
   /** @param path below the store's own. @throws what `problemOf` turns into a response. */
@@ -81,6 +83,12 @@ export class StoreRoutes {
   close(): void {
     this.service.close();
     this.lingering.endAll();
+  }
+
+  /** @throws {HttpProblem} 503 */
+  requireRoomToWait(): void {
+    const { maxWaits = Infinity } = this.parts;
+    if (this.lingering.count >= maxWaits) throw overloaded(`${maxWaits} requests already wait for locks`);
   }
 
   /** Runs `handle` within the limits of all requests, and within the share of its user. */
@@ -161,6 +169,7 @@ export class StoreRoutes {
   }
 
   private wait(exchange: Exchange, call: unknown, caller: Caller, rights: Rights): Promise<Answer> {
+    if (fieldsOf(call)["waitMs"] !== 0) this.requireRoomToWait();
     return this.lingering.during(exchange, (ended) => this.service.answer(call, caller, rights, ended));
   }
 
