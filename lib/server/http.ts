@@ -12,6 +12,7 @@ import { isLoopback } from "../transport/tcp/options.js";
 import { KV_LIMITS } from "./kv-machine.js";
 import { kvRoutes } from "./kv-routes.js";
 import type { KvNode } from "./kv-server.js";
+import { LockService } from "./lock-service.js";
 import type { Quota } from "./quota.js";
 
 /** Without `authorize`, clients on this machine may do everything, and other clients get only health and metrics. */
@@ -67,8 +68,9 @@ export const DEFAULT_HTTP_LIMITS: HttpLimits = Object.freeze({
 const BACKLOG = 4096;
 
 /**
- * The HTTP server of `rxraft serve`. It serves the routes of `opsHandler` and the key-value routes. Create the service
- * before the node starts, so that it records every event. The service neither starts nor stops the node.
+ * The HTTP server of `rxraft serve`. It serves the routes of `opsHandler`, the key-value routes, and locks below
+ * `/store`. Create the service before the node starts, so that it records every event. The service neither starts nor
+ * stops the node.
  *
  * For a clean shutdown, call `drain()`, stop the node, then call `close()`. This order ensures that clients of the
  * event streams receive the node's final events.
@@ -78,6 +80,7 @@ export class HttpService {
   readonly checksums: AdmissionControl;
   readonly quota: Quota | undefined;
   readonly ops: OpsService;
+  readonly #locks: LockService;
   readonly #server: Server;
   #isDraining = false;
   #gathering: Promise<void> | null = null;
@@ -95,7 +98,9 @@ export class HttpService {
     this.checksums = new AdmissionControl(this.limits.maxChecksums, 1);
     this.quota = quota;
     const opsOptions = { authorize: trustLoopback, ...options };
-    this.ops = new OpsService(node, this.limits, opsOptions, kvRoutes(this), quota?.readings);
+    this.#locks = new LockService(node, this.limits, (error) => this.ops.onError(error));
+    const routes = { ...kvRoutes(this), ...this.#locks.routes };
+    this.ops = new OpsService(node, this.limits, opsOptions, routes, quota?.readings);
     this.#server = this.#createServer(tls);
   }
 
@@ -128,12 +133,13 @@ export class HttpService {
 
   /**
    * Stops accepting connections. Resolves when every request in progress has its response, or after `deadlineMs`. Does
-   * not wait for event streams.
+   * not wait for event streams. Requests that wait for a lock are answered at once, so that they go to another node.
    */
   async drain(deadlineMs: number): Promise<void> {
     this.#isDraining = true;
     this.ops.readiness.shutDown();
     for (const outgoing of this.ops.connections.responses) outgoing.shouldKeepAlive = false;
+    this.#locks.close();
     this.ops.eventStreams?.outliveServer();
     if (this.#server.listening) this.#server.close();
     await this.#until(() => this.load.requests === 0, deadlineMs);

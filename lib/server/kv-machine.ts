@@ -1,8 +1,16 @@
 import { createHash } from "node:crypto";
 import { setImmediate as yieldToEventLoop } from "node:timers/promises";
+import { Subject } from "rxjs";
 import { checkCommandFormat } from "../base/formats.js";
 import type { Committed, StateMachine } from "../base/ports.js";
-import { encodeStore, type Stored, StoreDecoder } from "./kv-snapshot.js";
+import type { CoordinatedMachine } from "../coordination/desk.js";
+import {
+  type CoordinationCommand,
+  type CoordinationResult,
+  CoordinationTables,
+  isCoordinationCommand,
+} from "../coordination/tables.js";
+import { decodeSnapshot, encodeSnapshot, encodeStore, type Stored } from "./kv-snapshot.js";
 import { SortedMap } from "./sorted-map.js";
 
 /** A write to the replicated key-value store. */
@@ -42,7 +50,7 @@ export type KvQuery =
   /** Gets the size and the checksum of the store. Nodes that have applied the same commands give equal answers. */
   | { readonly type: "stats" };
 
-/** The answer to a query. `index` is the log index of the last command that the store had applied. */
+/** The answer to a query. `index` is the log index of the last command for a key that the store had applied. */
 export type KvAnswer =
   | { readonly type: "entry"; readonly index: number; readonly entry: (Stored & { readonly key: string }) | null }
   /** To get the next page, pass `next` as the `after` of another `list` query. `next` is null on the last page. */
@@ -92,7 +100,9 @@ const KEY_OVERHEAD_BYTES = 512;
 const DIGEST_SLICE_BYTES = 1024 * 1024;
 
 /**
- * The state machine of the key-value store. Keys are strings, values are bytes.
+ * The state machine of the key-value store. Keys are strings, values are bytes. Beside the keys, it has the tables of
+ * locks and schedules. They leave the index and the checksum of the keys alone, which would otherwise change with every
+ * renewal of a lock.
  *
  * The machine checks every command, because commands may come from an older or hostile peer. A malformed command gets
  * the result `refused` on every node. The machine does not throw, because an exception would stop the node. Queries are
@@ -101,12 +111,18 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
  * The store keeps the value of a `put` without copying it, which is safe because the codec gives each decoded value its
  * own memory. Do not modify the values in commands and answers.
  */
-export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer> {
+export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>, CoordinatedMachine {
+  readonly locksChanged = new Subject<void>();
+  #coordination = new CoordinationTables();
   #entries = new SortedMap<Stored>();
-  /** The log index of the last applied command. */
+  /** The log index of the last command for a key. */
   #index = 0;
   /** The total size of all keys (in UTF-8) and values, in bytes. */
   #bytes = 0;
+
+  get coordination(): CoordinationTables {
+    return this.#coordination;
+  }
 
   /** An estimate of the memory that the store needs, in bytes. */
   get footprint(): number {
@@ -119,12 +135,15 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     return stored === undefined ? 0 : footprintOf(key, stored.value);
   }
 
-  apply(batch: readonly Committed<KvCommand>[]): readonly KvResult[] {
+  apply(batch: readonly Committed<CoordinationCommand>[]): readonly CoordinationResult[];
+  apply(batch: readonly Committed<KvCommand>[]): readonly KvResult[];
+  apply(batch: readonly Committed<KvCommand | CoordinationCommand>[]): readonly (KvResult | CoordinationResult)[] {
     for (const { index, command } of batch) checkCommandFormat(command, index);
-    return batch.map(({ index, command }) => {
-      this.#index = index;
-      return this.#execute(index, command);
-    });
+    const results = batch.map(({ index, command }) =>
+      isCoordinationCommand(command) ? this.#coordination.apply(command, index) : this.#execute(index, command),
+    );
+    if (results.some(({ type }) => type === "locks")) this.locksChanged.next();
+    return results;
   }
 
   query(query: KvQuery): KvAnswer | Promise<KvAnswer> {
@@ -148,7 +167,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   snapshot(): AsyncIterable<Uint8Array> {
     // Capture the state now, because more commands may be applied before the chunks are read.
-    const chunks = encodeStore(this.#index, this.#entries.view());
+    const chunks = encodeSnapshot(this.#index, this.#entries.view(), this.#coordination.view());
     return (async function* () {
       yield* chunks;
     })();
@@ -156,22 +175,24 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   /** @throws {Error} when the chunks are not a valid snapshot; the state does not change then. */
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    const decoder = new StoreDecoder();
-    for await (const chunk of chunks) decoder.push(chunk);
-    const { index, entries } = decoder.end();
+    const { index, entries, tables } = await decodeSnapshot(chunks);
+    this.#coordination = new CoordinationTables(tables);
     this.#entries = entries;
     this.#index = index;
     this.#bytes = 0;
     for (const [key, stored] of entries.entriesFrom("")) this.#bytes += sizeOf(key, stored);
+    this.locksChanged.next();
   }
 
   reset(): void {
+    this.#coordination = new CoordinationTables();
     this.#entries = new SortedMap();
     this.#index = 0;
     this.#bytes = 0;
   }
 
   #execute(index: number, command: KvCommand): KvResult {
+    this.#index = index;
     const problem = commandProblem(command);
     if (problem !== null) return { type: "refused", reason: problem };
     const current = this.#entries.get(command.key);
@@ -208,7 +229,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     const counts = { index: this.#index, keys: this.#entries.size, bytes: this.#bytes };
     const hash = createHash("sha256");
     let hashed = 0;
-    for await (const chunk of this.snapshot()) {
+    for (const chunk of encodeStore(this.#index, this.#entries.view())) {
       hash.update(chunk);
       hashed += chunk.length;
       if (hashed >= DIGEST_SLICE_BYTES) {

@@ -1,4 +1,5 @@
 import type { StateMachine } from "../base/ports.js";
+import { Desk } from "../coordination/desk.js";
 import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import type { SnapshotPolicy } from "../engine/options.js";
@@ -44,7 +45,7 @@ interface KvServerOptions {
   readonly stopTimeoutMs?: number;
   /** The size of the store at which this node refuses puts. Default: a share of the memory. */
   readonly quotaBytes?: number;
-  /** Default: a new `KvMachine`. A wrapper has no quota. */
+  /** Default: a new `KvMachine`. A wrapper has no quota, and has locks only if it is made by `withSessions`. */
   readonly stateMachine?: KvStateMachine;
   /** Called with the node before it starts, so that subscribers get every event. */
   readonly onCreated?: (node: KvNode) => void;
@@ -86,6 +87,7 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
         ...timing(electionTimeoutMs, electionTimeoutMaxMs),
       },
       (created) => {
+        if (stateMachine instanceof KvMachine) new Desk(created, stateMachine); // lives as long as the node
         services.push(new HttpService(created, { ...httpOptions, ...quota }));
         onCreated?.(created);
       },

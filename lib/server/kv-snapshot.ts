@@ -1,19 +1,31 @@
 import { crc32 } from "node:zlib";
+import { ByteReader } from "../base/chunks.js";
 import { OutdatedError } from "../base/errors.js";
+import { decodeSection, encodeSection } from "../coordination/section.js";
+import type { CoordinationView } from "../coordination/tables.js";
 import { keyProblem, KV_LIMITS } from "./kv-machine.js";
 import { SortedMap, type SortedView } from "./sorted-map.js";
 
 /*
- * The format of a snapshot, big-endian:
+ * The format of a snapshot, big-endian. Version 1 has the keys:
  *
  *   header   'RXKV'  version u32  index f64  count f64
  *   record   keyBytes u32  valueBytes u32  revision f64  key (UTF-8)  value      × count, in key order
  *   trailer  crc32 u32 of everything before it
  *
+ * Version 2 is written only while there are locks or schedules, so older builds read every other snapshot:
+ *
+ *   header   'RXKV'  version u32
+ *   tables   see `encodeSection`
+ *   check    crc32 u32 of everything before it
+ *   keys     a whole snapshot of version 1
+ *
  * Integers that may exceed 32 bits are float64, which is exact up to 2^53. Nodes with equal state write equal bytes.
  */
 const MAGIC = 0x52584b56;
-const VERSION = 1;
+const KEYS_VERSION = 1;
+const TABLES_VERSION = 2;
+const PREFIX_BYTES = 8;
 const HEADER_BYTES = 24;
 const RECORD_HEADER_BYTES = 16;
 const TRAILER_BYTES = 4;
@@ -26,10 +38,42 @@ export interface Stored {
   readonly revision: number;
 }
 
-/** Encodes the store in chunks of at most 64 KiB. @param index the log index of the last applied command. */
-export function* encodeStore(index: number, view: SortedView<Stored>): IterableIterator<Uint8Array> {
+/** Encodes the whole state in chunks of at most 64 KiB. @param index the log index of the last command for a key. */
+export function* encodeSnapshot(
+  index: number,
+  view: SortedView<Stored>,
+  tables: CoordinationView,
+): IterableIterator<Uint8Array> {
+  if (tables.claims.length + tables.schedules.length > 0) yield* withChecksum(tablesOf(tables));
+  yield* encodeStore(index, view);
+}
+
+/** @throws {Error} when the chunks are not a valid snapshot. */
+export async function decodeSnapshot(
+  chunks: AsyncIterable<Uint8Array>,
+): Promise<StoreContent & { readonly tables: CoordinationView | undefined }> {
+  const reader = new CheckingReader(chunks);
+  const decoder = new StoreDecoder();
+  try {
+    await reader.need(PREFIX_BYTES);
+    const prefix = reader.bytes(PREFIX_BYTES);
+    const tables = prefixOf(TABLES_VERSION).equals(prefix) ? await decodeTables(reader) : undefined;
+    if (tables === undefined) decoder.push(prefix);
+    for await (const chunk of reader.rest()) decoder.push(chunk);
+    return { ...decoder.end(), tables };
+  } finally {
+    await reader.close();
+  }
+}
+
+/** Encodes the keys as a snapshot of version 1. */
+export function encodeStore(index: number, view: SortedView<Stored>): IterableIterator<Uint8Array> {
+  return withChecksum(recordsOf(index, view));
+}
+
+function* withChecksum(pieces: Iterable<Uint8Array>): IterableIterator<Uint8Array> {
   let checksum = 0;
-  for (const chunk of chunked(recordsOf(index, view))) {
+  for (const chunk of chunked(pieces)) {
     checksum = crc32(chunk, checksum);
     yield chunk;
   }
@@ -38,10 +82,21 @@ export function* encodeStore(index: number, view: SortedView<Stored>): IterableI
   yield trailer;
 }
 
+function* tablesOf(tables: CoordinationView): IterableIterator<Uint8Array> {
+  yield prefixOf(TABLES_VERSION);
+  yield* encodeSection(tables);
+}
+
+function prefixOf(version: number): Buffer {
+  const prefix = Buffer.alloc(PREFIX_BYTES);
+  prefix.writeUInt32BE(MAGIC, 0);
+  prefix.writeUInt32BE(version, 4);
+  return prefix;
+}
+
 function* recordsOf(index: number, view: SortedView<Stored>): IterableIterator<Uint8Array> {
   const header = Buffer.alloc(HEADER_BYTES);
-  header.writeUInt32BE(MAGIC, 0);
-  header.writeUInt32BE(VERSION, 4);
+  header.set(prefixOf(KEYS_VERSION));
   header.writeDoubleBE(index, 8);
   header.writeDoubleBE(view.size, 16);
   yield header;
@@ -73,13 +128,36 @@ function* chunked(pieces: Iterable<Uint8Array>): IterableIterator<Uint8Array> {
   if (bytes > 0) yield Buffer.concat(waiting, bytes);
 }
 
+async function decodeTables(reader: CheckingReader): Promise<CoordinationView> {
+  const tables = await decodeSection(reader);
+  const { checksum } = reader;
+  await reader.need(TRAILER_BYTES);
+  if (reader.u32() !== checksum) throw new Error("the snapshot does not match its checksum");
+  return tables as CoordinationView;
+}
+
+/** Keeps the checksum of the fields that it has read. */
+class CheckingReader extends ByteReader {
+  checksum = 0;
+
+  override u32(): number {
+    return Buffer.from(this.bytes(4)).readUInt32BE();
+  }
+
+  override bytes(length: number): Uint8Array {
+    const bytes = super.bytes(length);
+    this.checksum = crc32(bytes, this.checksum);
+    return bytes;
+  }
+}
+
 interface StoreContent {
-  /** The log index of the last applied command. */
+  /** The log index of the last command for a key. */
   readonly index: number;
   readonly entries: SortedMap<Stored>;
 }
 
-/** Decodes a snapshot from chunks of any size. Keeps no reference to the chunks. */
+/** Decodes a snapshot of version 1 from chunks of any size. Keeps no reference to the chunks. */
 export class StoreDecoder {
   /** The bytes that are not decoded yet: the trailer, or an incomplete header or record. */
   #pending = Buffer.alloc(0);
@@ -119,9 +197,10 @@ export class StoreDecoder {
   #readHeader(bytes: Buffer): void {
     if (bytes.readUInt32BE(0) !== MAGIC) throw new Error("the data is not a snapshot of a key-value store");
     const version = bytes.readUInt32BE(4);
-    if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the snapshot of the key-value store");
-    if (version !== VERSION)
-      throw new Error(`the snapshot has format version ${version}; this build reads version ${VERSION}`);
+    if (version > TABLES_VERSION)
+      throw new OutdatedError(TABLES_VERSION, version, null, "the snapshot of the key-value store");
+    if (version !== KEYS_VERSION)
+      throw new Error(`the keys in the snapshot have format version ${version}, not ${KEYS_VERSION}`);
     this.#index = integer(bytes.readDoubleBE(8), "index");
     this.#remaining = integer(bytes.readDoubleBE(16), "count");
   }

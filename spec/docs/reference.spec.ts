@@ -69,7 +69,9 @@ describe("the tables of requests", () => {
   it("has every resource that the service lists", async () => {
     const { resources } = (await http.json("/")) as { resources: Readonly<Record<string, string>> };
     const paths = requests.map(([, path]) => path);
-    expect(Object.keys(resources).filter((path) => !paths.includes(path))).toEqual([]);
+    const isListed = (path: string): boolean =>
+      paths.some((each = "") => (path.endsWith("<key>") ? each.startsWith(path.replace("<key>", "")) : each === path));
+    expect(Object.keys(resources).filter((path) => !isListed(path))).toEqual([]);
   });
 });
 

@@ -1,3 +1,5 @@
+import { buffer } from "node:stream/consumers";
+import type { LockStep } from "../../lib/coordination/lock-table.js";
 import { FORMAT } from "../../lib/core/versions.js";
 import { msgpackCodec } from "../../lib/index.js";
 import {
@@ -220,6 +222,49 @@ describe("KvMachine keeps the contract of state machines", () => {
     queries,
   }))
     it(name, run);
+});
+
+describe("KvMachine with locks", () => {
+  const claim = { name: "l", id: "the-id-of-a-claim", user: "" };
+  const take = (machine: KvMachine, step: LockStep): unknown =>
+    machine.apply([{ index: 9, term: 1, command: { type: "locks", format: 2, steps: [step] } }]);
+  const snapshotOf = (machine: KvMachine): Promise<Buffer> => buffer(machine.snapshot());
+  const locked = (): KvMachine => {
+    const { machine } = setup(put("a", "one"));
+    take(machine, { type: "claim", ...claim, owner: "ann", ttlMs: 1000 });
+    return machine;
+  };
+
+  it("writes a snapshot of version 2 only while it has locks, and leaves the checksum of the keys alone", async () => {
+    const [plain, machine] = [setup(put("a", "one")).machine, locked()];
+    expect((await snapshotOf(plain)).readUInt32BE(4)).toBe(1);
+    expect((await snapshotOf(machine)).readUInt32BE(4)).toBe(2);
+    expect(await stats(machine)).toEqual(await stats(plain));
+    take(machine, { type: "release", ...claim });
+    expect(await snapshotOf(machine)).toEqual(await snapshotOf(plain));
+  });
+
+  it("restores keys and locks byte by byte, and drops its locks for a snapshot without any", async () => {
+    const [source, machine] = [locked(), new KvMachine()];
+    await machine.restore(chunksOf(...Array.from(await snapshotOf(source), (byte) => Uint8Array.of(byte))));
+    expect(machine.coordination.locks.holderOf("l")).toMatchObject({ owner: "ann", token: 9 });
+    expect(await stats(machine)).toEqual(await stats(source));
+    await machine.restore(new KvMachine().snapshot());
+    expect(machine.coordination.locks.holderOf("l")).toBeUndefined();
+  });
+
+  it("refuses a snapshot in which any byte is changed", async () => {
+    const snapshot = await snapshotOf(locked());
+    for (let at = 0; at < snapshot.length; at += 1) {
+      const damaged = snapshot.map((byte, i) => (i === at ? byte ^ 1 : byte));
+      await expect(new KvMachine().restore(chunksOf(damaged))).rejects.toThrow();
+    }
+  });
+
+  it("refuses a malformed command for locks", () => {
+    const step = { type: "claim", ...claim, owner: "ann", ttlMs: 1 } as const;
+    expect(take(new KvMachine(), step)).toMatchObject([{ type: "refused" }]);
+  });
 });
 
 function setup(...commands: KvCommand[]): { machine: KvMachine; run: (command: KvCommand) => KvResult | undefined } {

@@ -1,0 +1,69 @@
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { findFree } from "../../lib/cli/cluster.js";
+import { connect, type ConnectOptions } from "../../lib/client/connect.js";
+import { requireDesk } from "../../lib/coordination/desk.js";
+import type { HttpServiceOptions } from "../../lib/server/http.js";
+import { type KvServer, openKvServer } from "../../lib/server/kv-server.js";
+import type { Store } from "../../lib/store/interface.js";
+import { defined } from "./defined.js";
+import { temporaryDirectory } from "./file-fixture.js";
+import { eventually } from "./http-fixture.js";
+
+/** Real nodes of the key-value service in this process, and clients of their locks. */
+export class KvCluster {
+  readonly #root = temporaryDirectory();
+  readonly #servers = new Map<string, KvServer>();
+  readonly #ports = new Map<string, { readonly raft: number; readonly http: number }>();
+  readonly #stores: Store<unknown, unknown>[] = [];
+
+  private constructor(private readonly httpOptions: HttpServiceOptions) {}
+
+  /** @param ids one letter for each node. */
+  static async open(ids: string, httpOptions: HttpServiceOptions = {}): Promise<KvCluster> {
+    const cluster = new KvCluster(httpOptions);
+    const ports = await findFree(2 * ids.length);
+    for (const id of ids) cluster.#ports.set(id, { raft: defined(ports.pop()), http: defined(ports.pop()) });
+    await Promise.all([...cluster.#ports.keys()].map((id) => cluster.start(id)));
+    await eventually(() => [...cluster.#servers.values()].every(({ node }) => node.metrics.value.leaderId !== null));
+    return cluster;
+  }
+
+  async start(id: string): Promise<void> {
+    const peers = Object.fromEntries(
+      [...this.#ports].map(([peer, { raft }]) => [
+        peer,
+        { address: `127.0.0.1:${raft}`, metadata: { http: this.url(peer) } },
+      ]),
+    );
+    const http = { host: "127.0.0.1", port: defined(this.#ports.get(id)).http };
+    const options = { id, clusterId: "c", peers, http, dataDir: join(this.#root, id), electionTimeoutMs: 100 };
+    this.#servers.set(id, await openKvServer(options, this.httpOptions));
+  }
+
+  server(id = "a"): KvServer {
+    return defined(this.#servers.get(id));
+  }
+
+  url(id = "a"): string {
+    return `${this.httpOptions.tls ? "https" : "http"}://127.0.0.1:${defined(this.#ports.get(id)).http}`;
+  }
+
+  async connect(options: ConnectOptions = {}, ids = "a"): Promise<Store<unknown, unknown>> {
+    const urls = Array.from(ids, (id) => `${this.url(id)}/store`);
+    const store = await connect(urls, { state: false, ...options });
+    this.#stores.push(store);
+    return store;
+  }
+
+  /** The owners of all claims, as a node has applied them. */
+  owners(id = "a"): string[] {
+    return [...requireDesk(this.server(id).node.metrics).tables.locks.claims()].map(({ owner }) => owner);
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#stores.map((store) => store.stop()));
+    await Promise.all([...this.#servers.values()].map((server) => server.stop()));
+    rmSync(this.#root, { recursive: true, force: true });
+  }
+}
