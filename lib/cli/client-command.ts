@@ -1,4 +1,5 @@
 import { printable } from "../base/printable.js";
+import { TTL_MS } from "../coordination/claim.js";
 import { isEventType } from "../events/text.js";
 import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
@@ -14,6 +15,8 @@ export interface ClientCommand {
   readonly arguments: string;
   readonly summary: string;
   readonly options: readonly (keyof ClientFlags)[];
+  /** A paragraph of the help, before the exit codes. */
+  readonly details?: string;
   /** Example command lines, each with a short explanation. */
   readonly examples: readonly (readonly [call: string, why: string])[];
   /** Resolves with the exit code. @throws {CliError} */
@@ -104,6 +107,9 @@ export interface ClientFlags {
   readonly ifAbsent?: boolean;
   readonly ifRevision?: number;
   readonly yes?: boolean;
+  readonly ttl?: number;
+  readonly waitS?: number;
+  readonly noWait?: boolean;
 }
 
 export const COMMON_OPTIONS = ["json", "endpoint", "ca", "tokenFile", "timeoutS"] as const;
@@ -239,6 +245,17 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
   },
   after: { flags: "--after <key>", description: "list only the keys that sort after this one" },
   yes: { flags: "--yes", description: "don't ask for confirmation (for scripts)" },
+  ttl: {
+    flags: "--ttl <seconds>",
+    description: `if the cluster hears nothing from this process for so long, it passes the lock on (default: ${TTL_MS.default / 1000})`,
+    parse: integer(TTL_MS.min / 1000, TTL_MS.max / 1000),
+  },
+  waitS: {
+    flags: "--wait-s <seconds>",
+    description: "give up if the lock is not free within this time (default: wait until it is)",
+    parse: integer(0, 2_000_000),
+  },
+  noWait: { flags: "--no-wait", description: "give up at once if somebody holds the lock" },
   ifAbsent: { flags: "--if-absent", description: "write the key only if it does not exist" },
   ifRevision: {
     flags: "--if-revision <number>",

@@ -1,11 +1,8 @@
-import { once } from "node:events";
-import type { IncomingMessage } from "node:http";
-import { Readable } from "node:stream";
 import { defer, mergeMap, type Observable, retry, tap, throwError, timeout } from "rxjs";
 import type { RaftEvent } from "../core/events.js";
 import type { EventsMissed } from "../events/buffer.js";
 import { type Batch, NodeClient } from "../watch/node-client.js";
-import { type ClientCredentials, openRequest } from "./http-client.js";
+import { type ClientCredentials, fetchWith } from "./http-client.js";
 
 /** An item of a stream without `?metrics=true`. */
 export type TailItem = RaftEvent | (EventsMissed & Pick<RaftEvent, "nodeId" | "runId">);
@@ -26,25 +23,14 @@ export function tailEvents(url: string, query: string, credentials: ClientCreden
   });
 }
 
-/** Like `NodeClient.events`, but over `node:http`, because Node's `fetch` can't be given a CA. */
+/** Like `NodeClient.events`, but with the command's credentials, and with a limit for silence. */
 export function eventsOf(
   url: string,
   query: string,
   lastEventId: string,
   credentials: ClientCredentials,
 ): Observable<Batch> {
-  const client = new NodeClient(url, {
-    fetch: async (target, { headers, signal }) => {
-      try {
-        const outgoing = openRequest(target, { agent: false, headers, signal }, credentials);
-        outgoing.on("error", () => undefined); // `once` gets an early error, and the body gets a later one
-        const [incoming] = (await once(outgoing.end(), "response")) as [IncomingMessage];
-        return new Response(Readable.toWeb(incoming) as ReadableStream, { status: incoming.statusCode ?? 500 });
-      } catch (cause) {
-        throw new TypeError("fetch failed", { cause });
-      }
-    },
-  });
+  const client = new NodeClient(url, { fetch: fetchWith(credentials) });
   const silence = (): Error => new Error(`no data arrived for ${SILENCE_MS / 1000} s`);
   return client.events(query, lastEventId).pipe(timeout({ each: SILENCE_MS, with: () => throwError(silence) }));
 }

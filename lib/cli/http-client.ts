@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import http, {
   type ClientRequest,
   type IncomingHttpHeaders,
@@ -5,6 +6,7 @@ import http, {
   type RequestOptions,
 } from "node:http";
 import https from "node:https";
+import { Readable } from "node:stream";
 import { TLSSocket } from "node:tls";
 import { mayCarryToken } from "../watch/privacy.js";
 import { messageOf } from "./terminal.js";
@@ -105,6 +107,30 @@ export class HttpClient {
     this.#plainAgent.destroy();
     this.#secureAgent.destroy();
   }
+}
+
+interface FetchCall {
+  readonly method?: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: string;
+  readonly signal: AbortSignal;
+}
+
+/** Returns a stand-in for `fetch`, because that of Node.js can't be given a CA. */
+export function fetchWith(credentials: ClientCredentials): (url: string, call: FetchCall) => Promise<Response> {
+  return async (url, { method, headers, body, signal }) => {
+    try {
+      const outgoing = openRequest(url, { agent: false, method, headers, signal }, credentials);
+      outgoing.on("error", () => undefined); // `once` gets an early error, and the body gets a later one
+      const [incoming] = (await once(outgoing.end(body), "response")) as [IncomingMessage];
+      return new Response(Readable.toWeb(incoming) as ReadableStream, {
+        status: incoming.statusCode ?? 500,
+        headers: { "Content-Type": incoming.headers["content-type"] ?? "" },
+      });
+    } catch (cause) {
+      throw new TypeError("fetch failed", { cause });
+    }
+  };
 }
 
 /**

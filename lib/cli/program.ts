@@ -31,6 +31,7 @@ import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
 import { eventsCommand } from "./events-command.js";
 import { HttpClient } from "./http-client.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
+import { lockCommand, locksCommand } from "./lock-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
 import type { ServeFlags } from "./serve.js";
 import { statusCommand } from "./status-command.js";
@@ -74,6 +75,7 @@ export async function runProgram(
   streams: Streams,
 ): Promise<number> {
   let exitCode: number = EXIT.ok;
+  const hint = args[0] === lockCommand.name ? COMMAND_HINT : HYPHEN_HINT;
   const program = new Command("rxraft")
     .description("A replicated key-value store: run a node or a local cluster, or talk to a running cluster.")
     .version(version)
@@ -81,7 +83,7 @@ export async function runProgram(
     .configureOutput({
       writeOut: streams.out,
       writeErr: streams.err,
-      outputError: (text, write) => write(text.includes("unknown option") ? `${text}${HYPHEN_HINT}` : text),
+      outputError: (text, write) => write(text.includes("unknown option") ? `${text}${hint}` : text),
     })
     .showHelpAfterError("(add --help for help)")
     .addHelpText("after", EXIT_CODES)
@@ -92,6 +94,8 @@ export async function runProgram(
   );
   for (const command of CLIENT_COMMANDS) {
     addClientCommand(program, command, async (operands, flags) => {
+      if (command === lockCommand && !endsWith(args, operands.slice(1)))
+        program.error(`error: it is unclear which arguments belong to the command\n${COMMAND_HINT.trimEnd()}`);
       exitCode = await actions.client(command, operands, flags);
     });
   }
@@ -110,22 +114,28 @@ export async function runProgram(
     if (!(error instanceof CommanderError)) throw error;
     if (error.exitCode !== 0) return EXIT.usage;
     const [name, key = "-"] = program.args;
-    if (name !== putCommand.name || key.startsWith("-")) return EXIT.ok;
+    if ((name !== putCommand.name && name !== lockCommand.name) || key.startsWith("-")) return EXIT.ok;
     // In `put key "$VALUE"`, the value may be -h. A script must not take the help for success.
-    streams.err(`error: nothing was stored, because an argument asks for help\n${HYPHEN_HINT}`);
+    const undone = name === lockCommand.name ? "run" : "stored";
+    streams.err(`error: nothing was ${undone}, because an argument asks for help\n${hint}`);
     return EXIT.usage;
   }
   return exitCode;
 }
 
 const HYPHEN_HINT = "(if a key or value begins with a hyphen, write -- before it, and the options before the --)\n";
+const COMMAND_HINT = "(write -- before the command, and the options of rxraft before the --)\n";
+
+function endsWith(args: readonly string[], last: readonly string[]): boolean {
+  return last.every((each, i) => each === args[args.length - last.length + i]);
+}
 
 /**
  * By default, `commander` prints the version for any argument that begins with -V, wherever it stands. Here it must be
- * the whole argument, and a command that takes keys must have no other.
+ * the whole argument, and a command that takes keys or a command line must have no other.
  */
 function asksForVersion(args: readonly string[]): boolean {
-  const takesKeys = [putCommand, getCommand, delCommand, listCommand].some(({ name }) => name === args[0]);
+  const takesKeys = [putCommand, getCommand, delCommand, listCommand, lockCommand].some(({ name }) => name === args[0]);
   return (!takesKeys || args.length === 2) && (args.includes("-V") || args.includes("--version"));
 }
 
@@ -308,7 +318,7 @@ function addClientCommand(
   for (const option of [...spec.options, ...COMMON_OPTIONS]) command.addOption(optionOf(OPTIONS[option]));
   const width = Math.max(...spec.examples.map(([call]) => call.length));
   const examples = spec.examples.map(([call, why]) => `  ${why === "" ? call : `${call.padEnd(width)}   ${why}`}`);
-  command.addHelpText("after", `${EXIT_CODES}\n\nExamples:\n${examples.join("\n")}`);
+  command.addHelpText("after", `${spec.details ?? ""}${EXIT_CODES}\n\nExamples:\n${examples.join("\n")}`);
   command.action(async () => {
     const args = command.processedArgs.flat().filter((each): each is string => typeof each === "string");
     await run(args, command.opts<ClientFlags>());
@@ -327,6 +337,7 @@ function groupOf(program: Command, name: string | undefined): Command {
 
 function optionOf({ flags, description, parse, choices, env }: OptionSpec): Option {
   const option = new Option(flags, description);
+  option.negate = false; // `--no-wait` is a flag of its own, and gives `wait` no default
   if (parse !== undefined) option.argParser(parsed(parse));
   if (choices !== undefined) option.choices(choices);
   return env === undefined ? option : option.env(env);
@@ -405,6 +416,8 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   getCommand,
   delCommand,
   listCommand,
+  lockCommand,
+  locksCommand,
   initCommand,
   memberListCommand,
   memberAddCommand,

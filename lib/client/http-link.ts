@@ -14,6 +14,13 @@ import { isPage, isPageHidden } from "./page.js";
 /** A bearer token, or a function that returns the current one. The function is called for every request. */
 export type Token = string | (() => string | null | undefined | Promise<string | null | undefined>);
 
+/** What differs between the requests of a link. */
+interface Sent {
+  readonly method?: string;
+  readonly body?: string;
+  readonly signal: AbortSignal;
+}
+
 /** Base64 of the largest view that a member can be set to send. */
 const MAX_FRAME_CHARACTERS = 96 << 20;
 /** A browser has six connections to a server, for all its tabs. So a page keeps few of them waiting for locks. */
@@ -34,11 +41,15 @@ export class HttpLink implements Link {
   private readonly locks = new Batcher(2, (calls, signal) => this.post(calls, signal));
   private waits = 0;
 
-  /** @param name the URL of the handler, without a slash at its end. */
+  /**
+   * @param name the URL of the handler, without a slash at its end.
+   * @param send replaces `fetch`.
+   */
   constructor(
     readonly name: string,
     private readonly caller: Caller,
     private readonly token: Token | undefined,
+    private readonly send: (url: string, init: Sent) => Promise<Response> = (url, init) => fetch(url, init),
   ) {}
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
@@ -97,11 +108,7 @@ export class HttpLink implements Link {
   }
 
   /** Resolves with a successful response of the given type. */
-  private async fetch(
-    path: string,
-    type: string,
-    init: { method?: string; body?: string; signal: AbortSignal },
-  ): Promise<Response> {
+  private async fetch(path: string, type: string, init: Sent): Promise<Response> {
     const token = await this.currentToken();
     // The header makes a browser ask the member before a foreign page may send anything.
     const headers = { "Rxraft-Protocol": String(PROTOCOL), ...(token && { Authorization: `Bearer ${token}` }) };
@@ -109,13 +116,8 @@ export class HttpLink implements Link {
     let response: Response;
     try {
       // The `cache` mode keeps a browser from holding a request back until an equal one has ended.
-      response = await fetch(this.name + path, {
-        ...init,
-        headers,
-        credentials,
-        redirect: "manual",
-        cache: "no-store",
-      } as RequestInit);
+      const request = { ...init, headers, credentials, redirect: "manual", cache: "no-store" } as const;
+      response = await this.send(this.name + path, request);
     } catch (error) {
       throw transportError(error);
     }

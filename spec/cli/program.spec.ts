@@ -114,11 +114,18 @@ describe("the command line", () => {
     [["member", "remove", "a", "b", "--expected", "7"], "member remove", ["a", "b"], { expected: 7 }],
     [["member", "remove", "a", "--force"], "member remove", ["a"], { force: true }],
     [["member", "set-address", "a", "h:9", "--force"], "member set-address", ["a", "h:9"], { force: true }],
+    [["lock", "l", "--no-wait", "--", "node", "--version"], "lock", ["l", "node", "--version"], { noWait: true }],
+    [["lock", "--ttl", "5", "l", "make", "all"], "lock", ["l", "make", "all"], { ttl: 5 }],
     [["transfer", "--to", "b"], "transfer", [], { to: "b" }],
     [["status", "--watch", "--interval", "250"], "status", [], { watch: true, interval: 250 }],
   ])("%j is a command for a running cluster", async (args, name, operands, flags) => {
     const { client, code } = await run(args);
     expect([client, code]).toEqual([{ name, args: operands, flags }, 3]);
+  });
+
+  it.each(["--json", "--help", "-l", "-V", "--"])("lock runs nothing if %s may belong to the command", async (word) => {
+    const { client, code, err } = await run(["lock", "l", "ls", word]);
+    expect([client, code, err]).toEqual([null, 2, expect.stringContaining("write -- before the command")]);
   });
 
   it.each(CLIENT_COMMANDS.map(({ name }) => name))("%s --help has examples and the exit codes", async (name) => {

@@ -19,17 +19,21 @@ export class KvCluster {
 
   private constructor(private readonly httpOptions: HttpServiceOptions) {}
 
-  /** @param ids one letter for each node. */
-  static async open(ids: string, httpOptions: HttpServiceOptions = {}): Promise<KvCluster> {
+  /** @param ids one letter for each node. @param builds other copies of the library, by node. */
+  static async open(
+    ids: string,
+    httpOptions: HttpServiceOptions = {},
+    builds: Readonly<Record<string, typeof openKvServer>> = {},
+  ): Promise<KvCluster> {
     const cluster = new KvCluster(httpOptions);
     const ports = await findFree(2 * ids.length);
     for (const id of ids) cluster.#ports.set(id, { raft: defined(ports.pop()), http: defined(ports.pop()) });
-    await Promise.all([...cluster.#ports.keys()].map((id) => cluster.start(id)));
+    await Promise.all([...cluster.#ports.keys()].map((id) => cluster.start(id, builds[id])));
     await eventually(() => [...cluster.#servers.values()].every(({ node }) => node.metrics.value.leaderId !== null));
     return cluster;
   }
 
-  async start(id: string): Promise<void> {
+  async start(id: string, open = openKvServer): Promise<void> {
     const peers = Object.fromEntries(
       [...this.#ports].map(([peer, { raft }]) => [
         peer,
@@ -38,7 +42,7 @@ export class KvCluster {
     );
     const http = { host: "127.0.0.1", port: defined(this.#ports.get(id)).http };
     const options = { id, clusterId: "c", peers, http, dataDir: join(this.#root, id), electionTimeoutMs: 100 };
-    this.#servers.set(id, await openKvServer(options, this.httpOptions));
+    this.#servers.set(id, await open(options, this.httpOptions));
   }
 
   server(id = "a"): KvServer {
@@ -46,7 +50,7 @@ export class KvCluster {
   }
 
   url(id = "a"): string {
-    return `${this.httpOptions.tls ? "https" : "http"}://127.0.0.1:${defined(this.#ports.get(id)).http}`;
+    return `${this.httpOptions.tls ? "https://localhost" : "http://127.0.0.1"}:${defined(this.#ports.get(id)).http}`;
   }
 
   async connect(options: ConnectOptions = {}, ids = "a"): Promise<Store<unknown, unknown>> {
