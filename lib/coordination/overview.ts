@@ -31,7 +31,50 @@ export interface ScheduleOverview {
   readonly runner: string | null;
 }
 
+/** The clients of one member that look alike, such as the tabs of one user. */
+export interface ClientOverview {
+  readonly owner: string;
+  readonly user: string | null;
+  /** True if they follow the state. The others have called lately. */
+  readonly hasStream: boolean;
+  readonly count: number;
+}
+
+/** The first items of a list that may be long. */
+export interface Excerpt<T> {
+  readonly items: readonly T[];
+  /** The length of the whole list; of clients, the sum of their `count`. */
+  readonly total: number;
+}
+
+/** The application as one member knows it. Its size has a bound. */
+export interface ApplicationOverview {
+  /** Those with the longest queues first. */
+  readonly locks: Excerpt<LockOverview>;
+  readonly schedules: Excerpt<ScheduleOverview>;
+  /** Only those of this member. */
+  readonly clients: Excerpt<ClientOverview>;
+}
+
 const MAX_QUEUE_SHOWN = 20;
+const EXCERPT = { items: 100, queue: 5 } as const;
+
+/** @param match leaves out the items in whose names, owners and users this text does not occur. */
+export function applicationOf(desk: Desk, match: string): ApplicationOverview {
+  const text = match.toLowerCase();
+  const has = (...fields: (string | null)[]): boolean => fields.some((each) => each?.toLowerCase().includes(text));
+  const locks = locksOf(desk)
+    .filter(({ name, holder, queue }) => has(name) || [holder, ...queue].some(({ owner, user }) => has(owner, user)))
+    .sort((a, b) => b.queueLength - a.queueLength);
+  const schedules = schedulesOf(desk).filter(({ name, runner }) => has(name, runner));
+  const clients = clientsOf(desk).filter(({ owner, user }) => has(owner, user));
+  const withShortQueue = (lock: LockOverview): LockOverview => ({ ...lock, queue: lock.queue.slice(0, EXCERPT.queue) });
+  return {
+    locks: { items: locks.slice(0, EXCERPT.items).map(withShortQueue), total: locks.length },
+    schedules: { items: schedules.slice(0, EXCERPT.items), total: schedules.length },
+    clients: { items: groupsOf(clients).slice(0, EXCERPT.items), total: clients.length },
+  };
+}
 
 export function locksOf({ tables }: Desk): LockOverview[] {
   const locks: (LockOverview & { queue: ClaimOverview[]; queueLength: number })[] = [];
@@ -56,6 +99,15 @@ export function schedulesOf({ tables, plans }: Desk): ScheduleOverview[] {
 /** The clients that this member serves. */
 export function clientsOf({ clientLists }: Desk): ConnectedClient[] {
   return [...clientLists].flatMap((list) => [...list()]);
+}
+
+function groupsOf(clients: readonly ConnectedClient[]): ClientOverview[] {
+  const groups = new Map<string, ClientOverview>();
+  for (const { owner, user, hasStream } of clients) {
+    const key = JSON.stringify([owner, user, hasStream]);
+    groups.set(key, { owner, user: user === "" ? null : user, hasStream, count: (groups.get(key)?.count ?? 0) + 1 });
+  }
+  return [...groups].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, group]) => group);
 }
 
 function shown({ owner, user, ttlMs }: Claim): ClaimOverview {

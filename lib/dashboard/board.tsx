@@ -1,4 +1,4 @@
-import type { ComponentType, RefObject, VNode } from "preact";
+import type { ComponentChildren, ComponentType, RefObject, VNode } from "preact";
 import { useImperativeHandle, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { EXPOSURE_ADVICE } from "../events/text.js";
 import type { NodeId, RaftMetrics } from "../index.js";
@@ -32,6 +32,8 @@ interface BoardProps {
    * visible time span as a file.
    */
   readonly saver: RefObject<() => Promise<Blob>>;
+  /** Stands below the nodes. */
+  readonly children: ComponentChildren;
 }
 
 const ZOOMS = [
@@ -43,7 +45,7 @@ const ZOOMS = [
 ] as const;
 
 /** Shows the cluster as it was at the point in time that the visitor has chosen. */
-export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNode {
+export function Board({ shown, isFile, Stage, perform, saver, children }: BoardProps): VNode {
   const { history, endMs } = shown;
   // While the visitor views the past, the end of the visible span (`toMs`) is frozen. If the span kept advancing, the
   // slider's track would move under the pointer.
@@ -178,6 +180,7 @@ export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNo
       </section>
       {Stage && summary}
       <Members cluster={cluster} metrics={metrics} perform={perform} isLive={isLive} />
+      {children}
       <div class="details">
         <Charts history={history} span={span} timeMs={timeMs} />
         <Timeline history={history} span={span} cursor={cursor} filter={filter} onFilter={setFilter} onSeek={seek} />

@@ -2,6 +2,7 @@ import { defer, firstValueFrom, Observable, share, Subject, takeUntil, tap } fro
 import type { NodeId, StreamItem } from "../index.js";
 import { followCluster, type Report, type View } from "../watch/follow-cluster.js";
 import { type Discovery, NodeClient, Refusal } from "../watch/node-client.js";
+import { type Application, askForApplication } from "./application.js";
 import { isOwnMachine, isSameServer } from "./origins.js";
 import type { Action, Source, Update } from "./source.js";
 
@@ -68,6 +69,15 @@ export class LiveSource implements Source {
 
   now(): number {
     return Date.now();
+  }
+
+  application(match: string): Observable<Application | null> {
+    const { members, links } = this.#view;
+    const clients = Object.keys(members).map((node) => {
+      const link = links.get(node);
+      return [node, link !== undefined && isAnswer(link.state) ? this.#client(link.url) : null] as const;
+    });
+    return askForApplication(new Map(clients), match);
   }
 
   async perform(action: Action): Promise<string> {

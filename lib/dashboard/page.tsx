@@ -2,6 +2,7 @@ import { type ComponentChildren, type ComponentType, render, type VNode } from "
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { filter, fromEvent, interval, merge } from "rxjs";
 import { Dialog, type Perform, SignIn } from "./actions.js";
+import { ApplicationSection } from "./application-section.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { Board, type StageProps } from "./board.js";
 import { History } from "./history.js";
@@ -10,6 +11,7 @@ import type { Source, Update } from "./source.js";
 import { GLOSSARY, messageOf, withNames } from "./words.js";
 import "./page.css";
 import "./board.css";
+import "./application.css";
 
 export type { StageProps };
 
@@ -156,7 +158,9 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
             Stage={file ? undefined : Stage}
             perform={file === null && live.role === "admin" ? perform : undefined}
             saver={saver}
-          />
+          >
+            {file === null && <ApplicationSection source={source} />}
+          </Board>
         </Guard>
       )}
       <div class="notices" role="status">

@@ -1,5 +1,6 @@
 import type { Observable } from "rxjs";
 import type { NodeId, StreamItem } from "../index.js";
+import type { Application } from "./application.js";
 
 /** A cluster that the page shows: real nodes over HTTP, or the nodes of the playground. */
 export interface Source {
@@ -11,6 +12,11 @@ export interface Source {
    * a follower could seem to have committed more than its leader. Default 0.
    */
   readonly delayMs?: number;
+  /**
+   * Asks the members once for the locks, schedules and clients in which `match` occurs. Emits null if no member that has
+   * locks answers. Never fails.
+   */
+  application?(match: string): Observable<Application | null>;
   /** Resolves with a status message for the visitor. If the action is refused, rejects with an error that says why. */
   perform(action: Action): Promise<string>;
 }

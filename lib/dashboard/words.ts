@@ -86,4 +86,7 @@ export const GLOSSARY = {
   Disk: "The duration of the node's latest write to its disk.",
   Network: "How long the latest heartbeat took from the leader to the node and back.",
   Snapshot: "A saved copy of the state. It lets a node delete old entries.",
+  Token: "A number that grows with each holder of a lock, so that other systems can refuse an earlier holder.",
+  Slot: "One planned run of a schedule, such as today at 03:00.",
+  Client: "A process or a page that uses the cluster without being a member.",
 };

@@ -1,8 +1,11 @@
 import { RaftError, TimeoutError } from "../base/errors.js";
+import { deskOf } from "../coordination/desk.js";
+import { applicationOf } from "../coordination/overview.js";
 import { isJoint, isMember } from "../core/configuration.js";
 import { NO_QUERY } from "../engine/calls/reads.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit } from "../events/text.js";
+import { paramsOf } from "./exchange.js";
 import type { OpsNode, Routes } from "./handler.js";
 
 /**
@@ -13,6 +16,16 @@ export const STATUS_ROUTES: Routes = {
   "/metrics.json": {
     help: "GET: the node's metrics: role, term, leader, log, members and counters",
     GET: (exchange, { node }) => exchange.json(node.metrics.value),
+  },
+  "/application.json": {
+    help: "GET: the first locks, schedules and clients that this node knows; ?match= selects them by name, owner or user",
+    GET: (exchange, { node }) => {
+      const match = paramsOf(exchange.query, ["match"]).get("match") ?? "";
+      const desk = deskOf(node.metrics);
+      const application = desk === undefined ? null : applicationOf(desk, match);
+      exchange.set("Cache-Control", "no-store");
+      exchange.json({ node: node.id, index: node.metrics.value.applied.index, application });
+    },
   },
   "/metrics": {
     help: "GET: the metrics for Prometheus",

@@ -73,6 +73,10 @@ export class NodeClient {
     );
   }
 
+  get(path: string): Observable<unknown> {
+    return this.#json(path, {}, SILENCE_MS);
+  }
+
   post(path: string, body: object): Observable<unknown> {
     const call = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
     return this.#json(path, call, COMMAND_TIMEOUT_MS);

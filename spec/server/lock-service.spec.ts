@@ -1,5 +1,6 @@
 import { firstValueFrom, ReplaySubject } from "rxjs";
 import { connect, onSchedule } from "../../lib/client/index.js";
+import type { ApplicationOverview } from "../../lib/coordination/overview.js";
 import { type AccessRecord, bearerTokens } from "../../lib/ops/index.js";
 import { eventually, HttpFixture, refusal } from "../support/http-fixture.js";
 import { KvCluster } from "../support/kv-cluster.js";
@@ -90,6 +91,23 @@ describe("the locks of the key-value service", () => {
     ]);
   });
 
+  it("appear in /application.json: a hundred of them, the contended ones first, or those that match", async () => {
+    cluster = await KvCluster.open("a");
+    const store = await cluster.connect({ name: "bob" });
+    await Promise.all(Array.from({ length: 120 }, (_, i) => store.lock(`${i}`)));
+    for (let i = 0; i < 8; i += 1) await ask("PUT", `ann${i}`);
+    const overview = async (query: string): Promise<ApplicationOverview> => {
+      const response = await fetch(`${cluster.url()}/application.json${query}`);
+      return ((await response.json()) as { application: ApplicationOverview }).application;
+    };
+    const { locks, clients } = await overview("");
+    expect([locks.total, locks.items.length, locks.items[0]?.queue.length]).toEqual([121, 100, 5]);
+    expect(locks.items[0]).toMatchObject({ name: "a/b", holder: { owner: "ann0" }, queueLength: 7 });
+    expect(JSON.stringify(locks)).not.toContain("ann0---"); // the id of a claim
+    expect(clients).toEqual({ items: [{ owner: "bob", user: null, hasStream: false, count: 1 }], total: 1 });
+    expect(await overview("?match=99")).toMatchObject({ locks: { items: [{ name: "99" }] }, clients: { total: 0 } });
+  });
+
   it("tell a client what to type if it leaves out the path or `state: false`", async () => {
     cluster = await KvCluster.open("a");
     const url = cluster.url();
@@ -102,6 +120,7 @@ it("a node whose state machine has no locks says so", async () => {
   const http = await HttpFixture.open();
   try {
     expect(refusal(await http.send("GET", "/store/locks"))).toMatchObject({ status: 409, code: "no_locks" });
+    expect(await http.json("/application.json")).toMatchObject({ application: null });
     await expect(connect(http.url("/store"), { state: false })).rejects.toThrow("this node has no locks, because");
   } finally {
     await http.close();
