@@ -12,6 +12,7 @@ import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
 import type { Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
+import { SnapshotWork } from "./snapshot-work.js";
 import { type TestClientOptions, TestClients } from "./test-clients.js";
 import { TestClock } from "./test-clock.js";
 
@@ -125,7 +126,7 @@ export async function openTestStores<S, A, R = never>(
   return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
 }
 
-type Member = Pick<RaftNode<never, never>, "metrics" | "stop">;
+type Member = Pick<RaftNode<never, never>, "events" | "metrics" | "stop">;
 
 /** A wait fails after this many election timeouts. */
 const MAX_TIMEOUTS = 30;
@@ -134,7 +135,10 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   readonly clock = new TestClock();
   readonly network = new MemoryNetwork({ clock: this.clock });
   readonly #disks: ReadonlyMap<NodeId, MemoryDisk>;
-  readonly #runs = new Map<NodeId, { readonly member: M; readonly transport: MemoryTransport }>();
+  readonly #runs = new Map<
+    NodeId,
+    { readonly member: M; readonly transport: MemoryTransport; readonly work: SnapshotWork }
+  >();
   readonly #clients: TestClients;
   #closing: Promise<void> | null = null;
 
@@ -228,7 +232,9 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     if (run === undefined) return;
     this.#runs.delete(id);
     this.network.detach(id);
-    await this.#skipWhile(run.member.stop());
+    // What follows the node's last turn, such as closing a database, needs real time.
+    const hasEnded = (): boolean => run.member.metrics.value.runningState !== "running";
+    await Promise.all([run.member.stop(), this.#skipUntil(hasEnded)]);
   }
 
   async restart(id: NodeId): Promise<M> {
@@ -238,7 +244,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     const storage = new MemoryStorage(this.#disks.get(id));
     const transport = this.network.transport();
     const member = await this.openMember({ id, peers, storage, transport, clock: this.clock });
-    this.#runs.set(id, { member, transport });
+    this.#runs.set(id, { member, transport, work: new SnapshotWork(member) });
     return member;
   }
 
@@ -265,10 +271,10 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     for (;;) {
       await this.clock.nextRound();
       if (isDone() || this.clock.now() >= deadline) return;
-      // Don't skip ahead while entries are being applied. An asynchronous state machine needs real time to finish. If
-      // the clock jumped ahead meanwhile, the calls that wait for these entries would time out.
+      // Don't skip ahead while entries are being applied, or a snapshot is saved or restored. An asynchronous state
+      // machine needs real time to finish. If the clock jumped ahead meanwhile, the calls that wait would time out.
       const isApplying = this.#running().some(({ applied, committed }) => applied.index < committed.index);
-      if (!isApplying) this.clock.skip(deadline);
+      if (!isApplying && ![...this.#runs.values()].some(({ work }) => work.isUnderWay)) this.clock.skip(deadline);
     }
   }
 

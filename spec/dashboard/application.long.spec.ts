@@ -3,7 +3,7 @@ import { bundlePage, describeInBrowser } from "../support/browser.js";
 import { KvCluster } from "../support/kv-cluster.js";
 
 jest.mock("../../lib/dashboard/html.js", () => ({
-  get DASHBOARD_HTML() {
+  get dashboardHtml() {
     return bundlePage("rxraft", ["lib/dashboard/main.ts"]);
   },
 }));
