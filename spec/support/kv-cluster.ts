@@ -41,8 +41,10 @@ export class KvCluster {
       ]),
     );
     const http = { host: "127.0.0.1", port: defined(this.#ports.get(id)).http };
-    const options = { id, clusterId: "c", peers, http, dataDir: join(this.#root, id), electionTimeoutMs: 100 };
-    this.#servers.set(id, await open(options, this.httpOptions));
+    const options = { id, clusterId: "c", peers, http, dataDir: join(this.#root, id) };
+    // A sole voter can be quick, but a busy machine must not depose the leader of several.
+    const electionTimeoutMs = this.#ports.size === 1 ? 100 : 500;
+    this.#servers.set(id, await open({ ...options, electionTimeoutMs }, this.httpOptions));
   }
 
   server(id = "a"): KvServer {
