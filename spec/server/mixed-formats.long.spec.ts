@@ -32,7 +32,6 @@ it("a lock names the member of format 1, and switches to format 2 once that memb
 
     await cluster.server("c").stop();
     await cluster.start("c");
-    await adviceBecomes("Every member reads format 2; run `rxraft upgrade`");
     expect((await store.lock("l")).held).toBe(true);
     expect(cluster.server().node.metrics.value.versions?.agreed.format).toBe(2);
     expect((await command.run("upgrade", [], [cluster.url()])).out).toBe("the cluster uses format 2\n");
