@@ -1,5 +1,6 @@
 /** SQLite as a state machine. The log holds the names and arguments of transactions, and no SQL. */
 import { randomUUID } from "node:crypto";
+import { isPromise } from "node:util/types";
 import type { Statement } from "better-sqlite3";
 import { Subject } from "rxjs";
 import { type Committed, type DiskMachine, msgpackCodec } from "rxraft";
@@ -41,15 +42,19 @@ export type Query<A = unknown> = (sql: Sql) => A;
 
 export const resultCodec = msgpackCodec<Result>();
 
+/** An insert into a table with row ids would change `last_insert_rowid()`. */
 const OWN_TABLES = `
   CREATE TABLE raft (mark TEXT, version INTEGER, syncs INTEGER);
-  CREATE TABLE raft_results (log_index INTEGER PRIMARY KEY, result BLOB);
+  CREATE TABLE raft_results (log_index INTEGER PRIMARY KEY, result BLOB) WITHOUT ROWID;
   INSERT INTO raft VALUES (NULL, 0, 0)`;
 
 /** SQLite's errors that depend only on the data, and so are the same on every node. */
 const REFUSALS = /^SQLITE_(ERROR|CONSTRAINT|MISMATCH|RANGE|TOOBIG)/;
 /** Commands share one transaction of SQLite. These would let one command undo the others. */
 const UNDOES_OTHERS = /\b(or|conflict|raise\s*\()\s*rollback\b|\binitially\s+deferred\b|\bdefer_foreign_keys\b/i;
+/** A statement that would end that transaction. In a trigger, END ends only the trigger. */
+const ENDS_BATCH = /(?<=(^|;)\s*)(commit|rollback|savepoint|release|end(?<!\btrigger\b.*))\b/is;
+const COMMENTS_AND_TEXTS = /--[^\n]*|\/\*.*?\*\/|'[^']*'/gs;
 
 export class SqliteMachine implements DiskMachine<Command, Result, Query, unknown> {
   /** Emits after each batch of commands, and after each restore. */
@@ -100,8 +105,9 @@ export class SqliteMachine implements DiskMachine<Command, Result, Query, unknow
       return resultCodec.decode(result);
     };
     const results = db.transaction(() => {
+      const outcomes = batch.map(applyOne);
       this.#sql`UPDATE raft SET mark = ${mark}`;
-      return batch.map(applyOne);
+      return outcomes;
     })();
     this.changes.next();
     return results;
@@ -159,7 +165,10 @@ export class SqliteMachine implements DiskMachine<Command, Result, Query, unknow
     const transaction = this.schema.transactions[name];
     // To refuse the command would be wrong, because other nodes may know the transaction.
     if (transaction === undefined) this.#failure = new Error(`this node has no transaction "${name}"; upgrade it`);
-    return transaction?.({ sql: this.#sql, now, seed }, ...(args as never[]));
+    const value = transaction?.({ sql: this.#sql, now, seed }, ...(args as never[]));
+    if (!isPromise(value)) return value;
+    value.catch(() => undefined); // an unhandled rejection would end the process of every node
+    throw new Error("the transaction has returned a Promise; it must not be async");
   }
 
   readonly #sql: Sql = <Row>(text: TemplateStringsArray, ...values: unknown[]): Row[] => {
@@ -190,7 +199,8 @@ export class SqliteMachine implements DiskMachine<Command, Result, Query, unknow
 }
 
 function checked(sql: string): string {
-  const [found] = UNDOES_OTHERS.exec(sql) ?? [];
+  const words = sql.replace(COMMENTS_AND_TEXTS, " ");
+  const [found] = UNDOES_OTHERS.exec(words) ?? ENDS_BATCH.exec(words) ?? [];
   if (found !== undefined) throw new Error(`"${found}" could undo other callers' transactions; do without it`);
   return sql;
 }

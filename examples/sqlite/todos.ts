@@ -63,7 +63,7 @@ const { hostname, port } = new URL(peers[id].metadata.http);
 console.log(`the list is at ${await app.listen({ host: hostname, port: Number(port) })}/todos`);
 
 await db.migrate(1);
-process.once("SIGTERM", () => void app.close().then(() => db.stop()));
+for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => void app.close().then(() => db.stop()));
 db.live(newest).subscribe({
   next: (todos) =>
     console.log(todos.map(({ title, done_at }) => `[${done_at ? "x" : " "}] ${title}`).join("  ") || "nothing to do"),

@@ -99,11 +99,23 @@ describeWithSqlite("the machine of the SQLite example", () => {
       ["an array for a value", (sql) => sql`UPDATE notes SET at = ${[1]}`, /can only bind/],
       ["a result that is not plain data", (sql) => new Set(sql`DELETE FROM notes RETURNING id`), /Set/],
       ["a promise", async (sql) => sql`DELETE FROM notes`, /Promise/],
+      ["a promise that writes later", (sql) => Promise.resolve().then(() => sql`DELETE FROM notes`), /Promise/],
+      ["a commit", (sql) => [sql`DELETE FROM notes`, sql`/* now */ COMMIT`], /^"COMMIT" could undo/],
+      ["an end", (sql) => [sql`DELETE FROM notes`, sql`end`], /^"end" could undo/],
+      ["a rollback of its own", (sql) => sql`ROLLBACK`, /^"ROLLBACK" could undo/],
     ])("refuses a transaction with %s", (_name, transaction, refusal) => {
       apply(command(null, [], 3));
       const before = machine.query(notes);
       expect(apply(call(transaction))).toEqual([{ refusal: expect.stringMatching(refusal) }]);
       expect(machine.query(notes)).toEqual(before);
+    });
+
+    it("takes a trigger, and the words of transactions in a text", () => {
+      const create: Query = (sql) => [
+        sql`CREATE TRIGGER touch AFTER DELETE ON notes BEGIN UPDATE notes SET at = 0; END`,
+        sql`SELECT '; commit' AS text`,
+      ];
+      expect(apply(call(create))).toEqual([{ value: [[], [{ text: "; commit" }]] }]);
     });
 
     it("undoes a migration that fails", () => {
