@@ -27,11 +27,16 @@ export function patchBetween(before: unknown, after: unknown): Patch {
 
 function compare(before: unknown, after: unknown, path: Path, changes: Change[]): void {
   if (Object.is(before, after)) return;
-  // A value that contains itself ends here, and its encoding fails.
-  const kind = kindOf(before) === kindOf(after) && path.length < MAX_DEPTH ? kindOf(after) : null;
+  const kind = commonKind(before, after, path.length);
   if (kind === "array") compareArrays(before as unknown[], after as unknown[], path, changes);
   else if (kind === "object") compareObjects(before as Container, after as Container, path, changes);
   else if (!isSameLeaf(kind, before, after)) changes.push(["set", path, after]);
+}
+
+/** Null if the kinds differ. A value that contains itself ends here too, and its encoding fails. */
+function commonKind(before: unknown, after: unknown, depth: number): ReturnType<typeof kindOf> {
+  const kind = kindOf(after);
+  return kind === kindOf(before) && depth < MAX_DEPTH ? kind : null;
 }
 
 function isSameLeaf(kind: ReturnType<typeof kindOf>, before: unknown, after: unknown): boolean {
@@ -59,11 +64,25 @@ function isSameList(a: readonly string[], b: readonly string[]): boolean {
   return a.length === b.length && a.every((key, i) => key === b[i]);
 }
 
+/** True if the patch between two values would be empty. Making that patch would double the work at each level. */
+function isEqual(before: unknown, after: unknown, depth: number): boolean {
+  if (Object.is(before, after)) return true;
+  const kind = commonKind(before, after, depth);
+  if (kind === "array") {
+    const [a, b] = [before as unknown[], after as unknown[]];
+    return a.length === b.length && a.every((item, i) => isEqual(item, b[i], depth + 1));
+  }
+  if (kind !== "object") return isSameLeaf(kind, before, after);
+  const [a, b] = [before as Container, after as Container];
+  const keys = Object.keys(a);
+  return isSameList(keys, Object.keys(b)) && keys.every((key) => isEqual(a[key], b[key], depth + 1));
+}
+
 /** Walks both arrays. An item that only one of them has is removed or inserted, or changed if both sides have one. */
 function compareArrays(before: readonly unknown[], after: readonly unknown[], path: Path, changes: Change[]): void {
   let [from, to, oldEnd, newEnd] = [0, 0, before.length, after.length];
   // A view may copy its items. Then only their contents show where one was inserted or removed.
-  const isSame = oldEnd === newEnd ? Object.is : (a: unknown, b: unknown) => patchBetween(a, b).length === 0;
+  const isSame = oldEnd === newEnd ? Object.is : (a: unknown, b: unknown) => isEqual(a, b, path.length + 1);
   while (from < oldEnd && to < newEnd && isSame(before[from], after[to])) [from, to] = [from + 1, to + 1];
   while (from < oldEnd && to < newEnd && isSame(before[oldEnd - 1], after[newEnd - 1]))
     [oldEnd, newEnd] = [oldEnd - 1, newEnd - 1];

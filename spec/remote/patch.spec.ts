@@ -74,3 +74,15 @@ test("a patch can't reach a prototype", () => {
   patched({}, [["set", ["constructor", "prototype", "polluted"], 1]]);
   expect("polluted" in {}).toBe(false);
 });
+
+test("the work for a patch does not multiply with each level of nested arrays", () => {
+  let visits = 0;
+  const nested = (depth: number, ...more: number[]): unknown =>
+    depth === 0
+      ? new Proxy({ more }, { ownKeys: () => (++visits > 0 ? ["more"] : []) })
+      : [nested(depth - 1, ...more), ...more];
+  const [before, after] = [nested(14), nested(14, 1)];
+  patchBetween(before, after);
+  expect(visits).toBeLessThan(100);
+  expectRoundTrip(before, after);
+});
