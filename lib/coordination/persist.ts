@@ -45,7 +45,8 @@ export async function persist<T>(
   let limitMs = attemptMs;
   for (let failures = 0; ; failures += 1) {
     signal?.throwIfAborted();
-    const leftMs = deadline - clock.now();
+    const startedAt = clock.now();
+    const leftMs = deadline - startedAt;
     if (leftMs <= 0) throw new TimeoutError(operation, timeoutMs, { diagnosis: diagnosisOf(cause), cause });
     try {
       return await call({ timeoutMs: Math.ceil(Math.min(limitMs, leftMs)), signal });
@@ -54,7 +55,7 @@ export async function persist<T>(
       if (!isTemporary(error)) throw error;
       // An attempt that the deadline has cut short says little.
       if (cause === undefined || clock.now() < deadline) cause = error;
-      if (deadline - clock.now() <= leftMs - limitMs || error instanceof TimeoutError)
+      if (clock.now() - startedAt >= limitMs || error instanceof TimeoutError)
         limitMs = Math.min(2 * limitMs, 8 * attemptMs);
     }
     const pauseMs = Math.min(attemptMs / 4, FIRST_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2);
