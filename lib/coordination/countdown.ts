@@ -40,6 +40,8 @@ export class Countdown<T extends Lapsing> {
     private readonly rule: CountdownRule<T>,
     private readonly metrics: () => RaftMetrics,
     private readonly clock: Clock,
+    /** Gets an exception of the application's own code, such as its codec. */
+    private readonly onError: (error: unknown) => void,
   ) {}
 
   /** Call it when an item may have been added. */
@@ -85,7 +87,7 @@ export class Countdown<T extends Lapsing> {
       await this.rule.expire(due);
     } catch (error) {
       // The items stay due, so this leader or the next one tries again. The node's events tell what is wrong.
-      if (!(error instanceof RaftError)) throw error;
+      if (!(error instanceof RaftError)) this.onError(error);
     } finally {
       this.isExpiring = false;
     }

@@ -1,6 +1,6 @@
 import { type Observable, Subscription } from "rxjs";
 import { type Applied, type CallOptions, listen } from "../base/call.js";
-import { ConfigError, OverloadedError, StoppedError } from "../base/errors.js";
+import { ConfigError, EncodingError, messageOf, OverloadedError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
 import { type Clock, systemClock } from "../base/ports.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
@@ -99,7 +99,11 @@ export class Desk {
 
   /** Ends the items of `rule` after their TTL. @param changes emits when an item may have been added. */
   countDown<T extends Lapsing>(changes: Observable<unknown>, rule: CountdownRule<T>): void {
-    const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock);
+    const report = internalsOf(this.node.metrics)?.failures.ofListener();
+    const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock, (cause) => {
+      const message = `nothing can expire, because commandCodec or prepare refuses a command of withSessions (${messageOf(cause)}); pass unknown commands on, or use sessionCodec`;
+      report?.(new EncodingError(message, { cause }));
+    });
     this.lifetime.add(changes.subscribe(() => countdown.wake()));
     this.lifetime.add(() => countdown.stop());
   }
@@ -109,16 +113,13 @@ export class Desk {
     return {
       claim: ({ name, id, ttlMs, token, isTry }, attempt) => {
         const kind = token !== undefined ? { token } : isTry === true ? { isTry } : {};
-        const isNew = this.tables.locks.find({ name, id }) === undefined;
-        return this.take(
-          { type: "claim", name, id, user, owner, ttlMs, ...kind },
-          isNew && token === undefined,
-          attempt,
-        );
+        const isRenewal = token !== undefined || this.tables.locks.find({ name, id }) !== undefined;
+        return this.take({ type: "claim", name, id, user, owner, ttlMs, ...kind }, !isRenewal, attempt);
       },
       wait: (request, attempt) => this.wait(request, user, attempt),
-      release: async ({ name, id }, attempt) =>
-        void (await this.take({ type: "release", name, id, user }, true, attempt)),
+      release: async ({ name, id }, attempt) => {
+        await this.take({ type: "release", name, id, user }, true, attempt);
+      },
       schedule: (request, attempt) => this.schedule(request, attempt),
     };
   }
