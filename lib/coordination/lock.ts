@@ -139,7 +139,10 @@ export class HeldLock implements Lock {
   /** Goes on after every error, until the deadline aborts the signal. */
   #renew(): Promise<void> {
     const { coordinator, proof, ttlMs, clock } = this.#parts;
-    const isTemporary = (error: unknown): boolean => ((this.#lastError = error), true);
+    const isTemporary = (error: unknown): boolean => {
+      this.#lastError = error;
+      return true;
+    };
     return persist(
       async (attempt) => {
         if (!this.held) return;

@@ -1,32 +1,22 @@
 import { Interruption, listen, timeoutOf } from "../base/call.js";
 import { anything, checked, whole } from "../base/check.js";
-import { ConfigError, type ConfigProblem, OverloadedError, TimeoutError } from "../base/errors.js";
+import { ConfigError, type ConfigProblem, OverloadedError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import type { ListenerFailures } from "../events/failures.js";
-import { type ClaimRequest, type LockProof, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
-import type { Coordinator } from "./coordinator.js";
+import { type ClaimRequest, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
+import type { Attempt, Coordinator } from "./coordinator.js";
 import { isName, MAX_NAME } from "./fields.js";
-import {
-  attemptMsOf,
-  HeldLock,
-  type Lock,
-  type LockOptions,
-  type Moment,
-  momentOf,
-  msSince,
-  RENEWAL_SHARE,
-} from "./lock.js";
-import { newSecret, pause, persist, type Surroundings } from "./persist.js";
+import { attemptMsOf, HeldLock, type Lock, type LockOptions } from "./lock.js";
+import { isPassing, newSecret, pause, persist, type Surroundings } from "./persist.js";
 import type { ScheduleProgress } from "./schedule-table.js";
 import type { ScheduleRequest } from "./tables.js";
+import { awaitTurn } from "./turn.js";
 
 export const TTL_OPTION = whole({ min: TTL_MS.min, max: TTL_MS.max }, TTL_MS.default);
 const OPTIONS = { ttlMs: TTL_OPTION, signal: anything(undefined), timeoutMs: anything(undefined) };
 
 const QUEUE_MS = 3_600_000;
-/** Proxies end a request that is silent for 30 or 60 s. */
-export const MAX_WAIT_MS = 20_000;
 /** The longest time that `stop` waits for jobs to end, and for the cluster to confirm the releases. */
 const STOP_MS = 2_000;
 const SCHEDULE_ATTEMPT_MS = 2_000;
@@ -47,7 +37,10 @@ export interface LockCall {
 interface OpenClaim {
   /** Ends the wait or the lock, because the store stops. */
   stop(reason: Error): void;
-  /** Resolves once the claim is withdrawn, or its lock is lost. */
+  /** Closes a claim that needs no release. Does nothing while the claim is being withdrawn. */
+  readonly forget: () => void;
+  /** Tells the cluster that the claim has ended, and then closes it. Never rejects. */
+  readonly withdraw: () => Promise<void>;
   readonly closed: Promise<void>;
 }
 
@@ -86,24 +79,28 @@ export class Locker {
     const request = { name, id: newSecret(this.surroundings.random), ttlMs, isTry };
     const wait = new Interruption();
     let lock: HeldLock | null = null;
-    const { close, withdraw } = this.track(request, (reason) => {
+    const claim = this.track(request, (reason) => {
       wait.abort(reason);
       lock?.abort("its store has stopped", reason);
       if (!isJob) void lock?.release();
     });
     const stopListening = listen(call.signal, () => wait.abort(call.signal?.reason));
     try {
-      const grant = await this.queueUp(request, call, wait);
+      const parts = { ...this.surroundings, coordinator: this.coordinator };
+      const grant = await awaitTurn(request, { ...parts, ...call, signal: wait });
       wait.throwIfAborted();
-      if (grant === null) return (close(), null);
-      const proof: LockProof = { name, id: request.id, token: grant.token };
-      lock = new HeldLock({ ...this.surroundings, coordinator: this.coordinator, proof, ttlMs, withdraw }, grant.sent);
-      // Nobody need release a lock that is lost.
-      if (!isJob) lock.signal.addEventListener("abort", () => void Promise.resolve().then(() => close(true)));
+      if (grant === null) {
+        claim.forget();
+        return null;
+      }
+      const proof = { name, id: request.id, token: grant.token };
+      lock = new HeldLock({ ...parts, proof, ttlMs, withdraw: claim.withdraw }, grant.sent);
+      // Nobody need release a lock that is lost. `release` aborts the signal too, and then withdraws the claim.
+      if (!isJob) lock.signal.addEventListener("abort", () => void Promise.resolve().then(claim.forget));
       return lock;
     } catch (error) {
-      if (error instanceof OverloadedError) close();
-      else void withdraw();
+      if (error instanceof OverloadedError) claim.forget();
+      else void claim.withdraw();
       throw error;
     } finally {
       stopListening();
@@ -117,13 +114,12 @@ export class Locker {
   ): Promise<ScheduleProgress> {
     const deadline = this.surroundings.clock.now() + timeoutMs;
     const limits: Limits = { operation: "schedule", deadline, timeoutMs, signal };
-    const isGone = (): boolean => this.abandoned.aborted;
-    return persist(
-      (attempt) => (isGone() ? Promise.resolve(null) : this.coordinator.schedule(request, attempt)),
-      limits,
-      this.surroundings,
-      { attemptMs: SCHEDULE_ATTEMPT_MS },
-    ).then((progress) => progress ?? Promise.reject(this.abandoned.reason as Error));
+    const attemptOnce = (attempt: Attempt): Promise<ScheduleProgress> => {
+      this.abandoned.throwIfAborted();
+      return this.coordinator.schedule(request, attempt);
+    };
+    const isTemporary = (error: unknown): boolean => !this.abandoned.aborted && isPassing(error);
+    return persist(attemptOnce, limits, this.surroundings, { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary });
   }
 
   /**
@@ -146,100 +142,37 @@ export class Locker {
     return { ttlMs, signal: options.signal, timeoutMs, answerMs: options.timeoutMs ?? this.requestTimeoutMs };
   }
 
-  /** Renews the claim until it holds the lock. A claim that has lapsed meanwhile goes to the end of the queue. */
-  private async queueUp(
-    request: ClaimRequest,
-    { answerMs, timeoutMs }: LockCall,
-    signal: CallSignal,
-  ): Promise<{ readonly token: number; readonly sent: Moment } | null> {
-    const { coordinator, surroundings } = this;
-    const { clock } = surroundings;
-    const deadline = clock.now() + timeoutMs;
-    const patience = { attemptMs: attemptMsOf(request.ttlMs) };
-    let limits: Limits = { operation: "lock", deadline: clock.now() + answerMs, timeoutMs: answerMs, signal };
-    for (;;) {
-      let sent = momentOf(clock);
-      const state = await persist(
-        (attempt) => ((sent = momentOf(clock)), coordinator.claim(request, attempt)),
-        limits,
-        surroundings,
-        patience,
-      );
-      limits = { ...limits, deadline, timeoutMs };
-      if (state.type === "full") throw tooManyClaims(state.limit);
-      if (state.type === "absent" && request.isTry === true) return null;
-      const renewAt = Math.min(deadline, sent.at + RENEWAL_SHARE * request.ttlMs);
-      const token =
-        state.type === "queued"
-          ? await this.waitForTurn(request, state.index, renewAt, signal)
-          : state.type === "held"
-            ? state.token
-            : null;
-      // A grant that comes late leaves too little time for its renewal. The next request confirms it anew.
-      if (token !== null && msSince(sent, clock) < request.ttlMs / 2) return { token, sent };
-      if (state.type === "queued" && clock.now() >= deadline)
-        throw new TimeoutError("lock", timeoutMs, {
-          diagnosis: `${state.holder} holds ${JSON.stringify(request.name)}`,
-        });
-    }
-  }
-
-  /** Resolves with the token, or with null when the claim should be renewed. */
-  private async waitForTurn(
-    { name, id, ttlMs }: ClaimRequest,
-    index: number,
-    until: number,
-    signal: CallSignal,
-  ): Promise<number | null> {
-    const { clock } = this.surroundings;
-    const attemptMs = attemptMsOf(ttlMs);
-    while (!signal.aborted && clock.now() < until) {
-      const waitMs = Math.ceil(Math.min(MAX_WAIT_MS, until - clock.now()));
-      try {
-        const token = await this.coordinator.wait(
-          { name, id, index, waitMs },
-          { timeoutMs: waitMs + attemptMs, signal },
-        );
-        if (token !== null) return token;
-      } catch {
-        // The renewal that follows reports an error that lasts.
-        await pause(Math.min(attemptMs / 4, until - clock.now()), clock, signal);
-        break;
-      }
-    }
-    return null;
-  }
-
-  /** Notes a claim until it is closed, so that `stop` can end it. */
-  private track(
-    { name, id, ttlMs }: ClaimRequest,
-    stop: OpenClaim["stop"],
-  ): { close(unlessWithdrawing?: boolean): void; withdraw(): Promise<void> } {
+  /** Notes a claim until it is forgotten or withdrawn, so that `stop` can end it. */
+  private track(request: ClaimRequest, stop: OpenClaim["stop"]): OpenClaim {
     let isWithdrawing = false;
-    let resolve = (): void => undefined;
-    const claim = { stop, closed: new Promise<void>((done) => (resolve = done)) };
+    let close = (): void => undefined;
+    const claim: OpenClaim = {
+      stop,
+      closed: new Promise((resolve) => {
+        close = () => {
+          this.open.delete(claim);
+          resolve();
+        };
+      }),
+      forget() {
+        if (!isWithdrawing) close();
+      },
+      withdraw: async () => {
+        isWithdrawing = true;
+        await this.release(request).catch(() => undefined); // the claim then lapses after its TTL
+        close();
+      },
+    };
     this.open.add(claim);
-    const close = (unlessWithdrawing = false): void => {
-      if (unlessWithdrawing && isWithdrawing) return;
-      this.open.delete(claim);
-      resolve();
-    };
-    const withdraw = async (): Promise<void> => {
-      isWithdrawing = true;
-      const timeoutMs = Math.min(ttlMs, this.requestTimeoutMs);
-      const deadline = this.surroundings.clock.now() + timeoutMs;
-      const limits: Limits = { operation: "release", deadline, timeoutMs, signal: this.abandoned };
-      const patience = { attemptMs: attemptMsOf(ttlMs) };
-      const releasing = persist(
-        (attempt) => this.coordinator.release({ name, id }, attempt),
-        limits,
-        this.surroundings,
-        patience,
-      );
-      await releasing.catch(() => undefined); // the claim then lapses after its TTL
-      close();
-    };
-    return { close, withdraw };
+    return claim;
+  }
+
+  private release({ name, id, ttlMs }: ClaimRequest): Promise<void> {
+    const timeoutMs = Math.min(ttlMs, this.requestTimeoutMs);
+    const deadline = this.surroundings.clock.now() + timeoutMs;
+    const limits: Limits = { operation: "release", deadline, timeoutMs, signal: this.abandoned };
+    const attemptOnce = (attempt: Attempt): Promise<void> => this.coordinator.release({ name, id }, attempt);
+    return persist(attemptOnce, limits, this.surroundings, { attemptMs: attemptMsOf(ttlMs) });
   }
 }
 

@@ -1,0 +1,81 @@
+import { TimeoutError } from "../base/errors.js";
+import type { Limits } from "../base/limits.js";
+import type { CallSignal } from "../base/ports.js";
+import { type ClaimRequest, type ClaimState, tooManyClaims } from "./claim.js";
+import type { Attempt, Coordinator } from "./coordinator.js";
+import { attemptMsOf, type Moment, momentOf, msSince, RENEWAL_SHARE } from "./lock.js";
+import { pause, persist, type Surroundings } from "./persist.js";
+
+/** Proxies end a request that is silent for 30 or 60 s. */
+export const MAX_WAIT_MS = 20_000;
+
+interface TurnParts extends Surroundings {
+  readonly coordinator: Coordinator;
+  readonly signal: CallSignal;
+  /** The time limit until the cluster has queued the claim. */
+  readonly answerMs: number;
+  readonly timeoutMs: number;
+}
+
+/**
+ * Makes a claim, and renews it until it holds the lock. A claim that has lapsed meanwhile goes to the end of the queue.
+ * @returns the token, and when the last confirmed request was sent; null if a try has found the lock taken.
+ */
+export async function awaitTurn(
+  request: ClaimRequest,
+  parts: TurnParts,
+): Promise<{ readonly token: number; readonly sent: Moment } | null> {
+  const { clock, signal, answerMs, timeoutMs } = parts;
+  const deadline = clock.now() + timeoutMs;
+  let limits: Limits = { operation: "lock", deadline: clock.now() + answerMs, timeoutMs: answerMs, signal };
+  for (;;) {
+    const { state, sent } = await confirm(request, limits, parts);
+    limits = { ...limits, deadline, timeoutMs };
+    if (state.type === "full") throw tooManyClaims(state.limit);
+    if (state.type === "absent") {
+      if (request.isTry === true) return null;
+      continue;
+    }
+    const renewAt = Math.min(deadline, sent.at + RENEWAL_SHARE * request.ttlMs);
+    const token = state.type === "held" ? state.token : await listenForGrant(request, state.index, renewAt, parts);
+    // A grant that comes late leaves too little time for its renewal. The next request confirms it anew.
+    if (token !== null && msSince(sent, clock) < request.ttlMs / 2) return { token, sent };
+    if (state.type === "queued" && clock.now() >= deadline)
+      throw new TimeoutError("lock", timeoutMs, { diagnosis: `${state.holder} holds ${JSON.stringify(request.name)}` });
+  }
+}
+
+/** Repeats the request until the cluster has applied it. */
+function confirm(
+  request: ClaimRequest,
+  limits: Limits,
+  parts: TurnParts,
+): Promise<{ readonly state: ClaimState; readonly sent: Moment }> {
+  const attemptOnce = async (attempt: Attempt): ReturnType<typeof confirm> => {
+    const sent = momentOf(parts.clock);
+    return { state: await parts.coordinator.claim(request, attempt), sent };
+  };
+  return persist(attemptOnce, limits, parts, { attemptMs: attemptMsOf(request.ttlMs) });
+}
+
+/** Resolves with the token, or with null when the claim should be renewed. */
+async function listenForGrant(
+  { name, id, ttlMs }: ClaimRequest,
+  index: number,
+  until: number,
+  { coordinator, clock, signal }: TurnParts,
+): Promise<number | null> {
+  const attemptMs = attemptMsOf(ttlMs);
+  while (!signal.aborted && clock.now() < until) {
+    const waitMs = Math.ceil(Math.min(MAX_WAIT_MS, until - clock.now()));
+    try {
+      const token = await coordinator.wait({ name, id, index, waitMs }, { timeoutMs: waitMs + attemptMs, signal });
+      if (token !== null) return token;
+    } catch {
+      // The renewal that follows reports an error that lasts.
+      await pause(Math.min(attemptMs / 4, until - clock.now()), clock, signal);
+      break;
+    }
+  }
+  return null;
+}
