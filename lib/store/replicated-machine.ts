@@ -63,6 +63,8 @@ export interface LocalOutcomes {
   readonly format: number;
   /** True if every state is deeply frozen plain data. */
   readonly isFrozen: boolean;
+  /** A key drops a large result, and then says that its action has taken effect. So a refusal must never be large. */
+  readonly shortenedForKey: (outcome: Reduced) => Reduced;
 }
 
 /** From this format on, the state may contain a `Buffer`. An older action that returns one stays refused. */
@@ -70,6 +72,9 @@ const BUFFER_FORMAT = 1;
 
 /** One frozen object for all actions, so that the session table encodes it only once. */
 const ACCEPTED: Reduced = Object.freeze({ ok: true });
+
+/** The characters of a refusal that are kept with its key. They are replicated state, so a change needs a new format. */
+const KEPT_MESSAGE = 1_000;
 
 /** A batch begins by dropping the oldest exceptions beyond this number. A retry may still ask for the others. */
 const KEPT_EXCEPTIONS = 1_000;
@@ -103,6 +108,8 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
     exceptions,
     format: codec === undefined ? BUFFER_FORMAT : 0,
     isFrozen: codec === undefined,
+    shortenedForKey: (outcome) =>
+      outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) },
     apply(batch: readonly Committed<A>[]): Reduced[] {
       dropOldest(exceptions, KEPT_EXCEPTIONS);
       let { state, index } = current.value;

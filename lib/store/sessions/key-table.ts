@@ -54,12 +54,15 @@ export class KeyTable {
     return null;
   }
 
-  /** Call it when a session's record has got its bytes. */
-  noteResult(record: CachedResult): void {
-    const result = this.awaited.size === 0 ? undefined : this.awaited.get(record);
-    if (result === undefined) return;
+  /** True if the command that has this record of its session has made a key, which still lacks its result. */
+  awaits(record: CachedResult): boolean {
+    return this.awaited.size > 0 && this.awaited.has(record);
+  }
+
+  noteResult(record: CachedResult, bytes: Uint8Array | null): void {
+    const result = this.awaited.get(record);
     this.awaited.delete(record);
-    if ((record.bytes?.length ?? 0) <= MAX_RESULT_BYTES) result.bytes = record.bytes;
+    if (result !== undefined && (bytes?.length ?? 0) <= MAX_RESULT_BYTES) result.bytes = bytes;
   }
 
   /** The current minute, for a `Countdown`. Its number serves as the `index`. */

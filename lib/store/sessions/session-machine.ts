@@ -372,11 +372,17 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
       position += 1;
       if (record) {
         record.bytes = this.resultEncoder.encode(value);
-        this.table.keys.noteResult(record);
+        if (this.table.keys.awaits(record)) this.table.keys.noteResult(record, this.bytesForKey(value));
       }
       return { type: "applied", index, term, value };
     });
     return logged as SessionResult<R>[]; // only rxraft's own commands have other results
+  }
+
+  /** Only a store has keys. Its machine may shorten a result, so that it can be kept. */
+  private bytesForKey(result: R): Uint8Array | null {
+    const { shortenedForKey } = this.machine as { readonly shortenedForKey?: (result: R) => R };
+    return this.resultEncoder.encode(shortenedForKey?.(result) ?? result);
   }
 
   /**
