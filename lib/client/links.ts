@@ -1,6 +1,14 @@
 import { BehaviorSubject } from "rxjs";
 import { Interruption, listen } from "../base/call.js";
-import { messageOf, OutdatedError, TimeoutError, TransportError } from "../base/errors.js";
+import {
+  AccessError,
+  ConfigError,
+  messageOf,
+  OutdatedError,
+  StorageFullError,
+  TimeoutError,
+  TransportError,
+} from "../base/errors.js";
 import type { Attempt, Coordinator } from "../coordination/coordinator.js";
 import { diagnosisOf, type Surroundings } from "../coordination/persist.js";
 import type { Answer, Call, Calls, Link } from "../remote/protocol.js";
@@ -81,7 +89,9 @@ export class Links {
     return {
       claim: (request, attempt) => this.call("claim", request, attempt),
       wait: (request, attempt) => this.call("wait", request, attempt),
-      release: async (claim, attempt) => void (await this.call("release", claim, attempt)),
+      release: async (claim, attempt) => {
+        await this.call("release", claim, attempt);
+      },
       schedule: (request, attempt) => this.call("schedule", request, attempt),
     };
   }
@@ -123,15 +133,16 @@ export class Links {
       );
       const stopListening = listen(signal, () => end(signal?.reason));
       if (signal?.aborted === true) return end(signal.reason);
-      link.call(call, ended).then((answer) => (release(), resolve(answer)), end);
+      link.call(call, ended).then((answer) => {
+        release();
+        resolve(answer);
+      }, end);
     });
   }
 }
 
-/** True for a refusal that another member may not give. */
+/** True for a refusal that another member may not give. What a known client may do is the same everywhere. */
 function mayDiffer(error: unknown): boolean {
-  return (
-    error instanceof OutdatedError ||
-    ["RAFT_ACCESS", "RAFT_CONFIG", "RAFT_STORAGE_FULL"].includes((error as { code?: string }).code ?? "")
-  );
+  if (error instanceof AccessError) return error.reason === "unauthorized";
+  return [OutdatedError, ConfigError, StorageFullError].some((kind) => error instanceof kind);
 }

@@ -10,7 +10,7 @@ import {
 } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
-import { msgpackCodec } from "../codec/index.js";
+import { defaultCommandCodec } from "../codec/index.js";
 import type { Attempt } from "../coordination/coordinator.js";
 import { type Moment, momentOf, msSince } from "../coordination/lock.js";
 import { newSecret, persist, type Surroundings } from "../coordination/persist.js";
@@ -48,7 +48,7 @@ const CLOSE_MS = 500;
  * keep-alives, because most clients are idle. Instead, it is replaced once half its timeout has passed without use.
  */
 export class RemoteSession {
-  private readonly codec = msgpackCodec<unknown>();
+  private readonly codec = defaultCommandCodec<unknown>();
   private current: Session | null = null;
   private isOpening = false;
   /** The calls that wait for a session to open. */

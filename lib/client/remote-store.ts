@@ -87,10 +87,10 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
 
   async open(limits: Limits): Promise<void> {
     const { links, remoteState, settings } = this;
-    if (!settings.hasState)
-      return void (await persist((attempt) => links.call("hello", {}, attempt), limits, settings, {
-        attemptMs: 2_000,
-      }));
+    if (!settings.hasState) {
+      await persist((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
+      return;
+    }
     remoteState.follow(settings.isShown ?? of(true));
     const first = firstValueFrom(remoteState.shown.pipe(filter((shown) => shown !== null)));
     await within(first, limits, settings.clock, () => links.diagnose());
