@@ -2,7 +2,7 @@ import { skip, Subscription } from "rxjs";
 import { OverloadedError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import { msgpackCodec } from "../codec/index.js";
-import { Tally } from "../coordination/tally.js";
+import { type Capacity, Tally } from "../coordination/tally.js";
 import type { LogIndex } from "../core/entry.js";
 import type { Served } from "../store/store.js";
 import { type Caller, type Frame, HEARTBEAT_MS } from "./protocol.js";
@@ -38,7 +38,7 @@ export interface Stream {
   view: NonNullable<Rights["view"]>;
   /** Null until the stream has begun. */
   sent: (SentView & { readonly index: LogIndex }) | null;
-  /** The index in the last frame. The client is not told of actions that leave its view alone, except for its own. */
+  /** The index in the last frame. Actions of others that leave the view alone wait for the next sign of life. */
   toldIndex: LogIndex;
   /** True if the stream must send the current index, even if the view is the same. */
   isOwed: boolean;
@@ -93,8 +93,7 @@ export class Streams {
     const earlier = this.open.get(keyOf(caller, user));
     if (earlier !== undefined) this.end(earlier, unavailable("the client has opened another stream"));
     const exceeded = this.tally.exceeded(user);
-    const limit = exceeded === "all" ? "maxStreams" : "maxStreamsPerUser";
-    if (exceeded !== null) throw new OverloadedError(limit, limits[limit]);
+    if (exceeded !== null) throw tooManyStreams(exceeded, limits);
     const stream = { caller, user, view, sink, sent: null, toldIndex: -1, isOwed: false, writtenAt: clock.now() };
     this.tally.add(user);
     this.open.set(keyOf(caller, user), stream);
@@ -119,7 +118,7 @@ export class Streams {
   /** Tells a client at once of the state that includes its action. */
   flush(caller: Caller, user: string): void {
     const stream = this.open.get(keyOf(caller, user));
-    if (stream?.sent == null || stream.toldIndex === this.parts.shown.value.index) return;
+    if (!stream?.sent || stream.toldIndex === this.parts.shown.value.index) return;
     stream.isOwed = true;
     this.send(stream);
   }
@@ -143,11 +142,11 @@ export class Streams {
   private activate(): void {
     const { clock, shown, views } = this.parts;
     const activity = shown.pipe(skip(1)).subscribe(() => this.scheduleRound());
-    let cancelTick = clock.schedule(TICK_MS, function tick(this: void) {
+    const tick = (): void => {
       cancelTick = clock.schedule(TICK_MS, tick);
-      onTick();
-    });
-    const onTick = (): void => this.tick();
+      this.tick();
+    };
+    let cancelTick = clock.schedule(TICK_MS, tick);
     activity.add(() => {
       cancelTick();
       this.cancelRound?.();
@@ -165,9 +164,19 @@ export class Streams {
       const silentMs = now - stream.writtenAt;
       if (this.blocked.has(stream)) {
         if (silentMs >= STALL_MS) this.end(stream, null);
-      } else if (stream.sent !== null && silentMs > HEARTBEAT_MS - TICK_MS) this.write(stream, this.heartbeat);
+      } else if (stream.sent !== null && silentMs > HEARTBEAT_MS - TICK_MS) this.confirm(stream);
     }
     this.parts.views.forget();
+  }
+
+  /**
+   * Sends a sign of life. If actions have left the view as it was, the client gets their index: it may have fetched a
+   * view from between them, and would show that one for ever.
+   */
+  private confirm(stream: Stream): void {
+    if (stream.toldIndex === this.parts.shown.value.index) return this.write(stream, this.heartbeat);
+    stream.isOwed = true;
+    this.send(stream);
   }
 
   /** A timer even for the first change, so that no view runs while the node applies entries. */
@@ -228,6 +237,11 @@ export class Streams {
   private isOpen(stream: Stream): boolean {
     return this.open.get(keyOf(stream.caller, stream.user)) === stream;
   }
+}
+
+export function tooManyStreams(exceeded: keyof Capacity, limits: StreamLimits): OverloadedError {
+  const limit = exceeded === "all" ? "maxStreams" : "maxStreamsPerUser";
+  return new OverloadedError(limit, limits[limit]);
 }
 
 /** The id has no space, so the key is unique. */
