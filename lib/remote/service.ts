@@ -1,21 +1,18 @@
-import { AccessError, EncodingError, messageOf, OutdatedError, OverloadedError, StoppedError } from "../base/errors.js";
-import { type CallSignal, isPromise } from "../base/ports.js";
-import { encodeCommand, msgpackCodec } from "../codec/index.js";
+import { AccessError, EncodingError, OverloadedError, StoppedError, TransportError } from "../base/errors.js";
+import type { CallSignal } from "../base/ports.js";
 import type { Attempt, Coordinator } from "../coordination/coordinator.js";
 import type { ConnectedClient, Desk } from "../coordination/desk.js";
-import { COORDINATION_FORMAT } from "../coordination/fields.js";
 import { lockOfSchedule } from "../coordination/schedule-table.js";
 import { Tally } from "../coordination/tally.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
-import type { Reduced } from "../store/replicated-machine.js";
-import type { LoggedResult, SessionCommand } from "../store/sessions/session-command.js";
-import { hashed } from "../store/sessions/terms.js";
 import type { ReplicatedStore } from "../store/store.js";
+import { Actions } from "./actions.js";
 import { isCall } from "./calls.js";
-import type { Answer, Call, Caller, Calls, DispatchRequest } from "./protocol.js";
+import type { Answer, Call, Caller, Calls } from "./protocol.js";
+import { RecentCallers } from "./recent-callers.js";
 import type { Rights } from "./rights.js";
-import { type FrameSink, keyOf, type StreamLimits, Streams } from "./streams.js";
+import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { Views } from "./views.js";
 import { misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
 
@@ -50,12 +47,17 @@ export interface OpenStream {
   end(error?: unknown): void;
 }
 
+/** What only a store has. */
+interface StateParts {
+  readonly store: ServedStore;
+  readonly actions: Actions;
+  readonly views: Views;
+  readonly streams: Streams;
+}
+
 const MAX_CALLS = { all: 50_000, ofUser: 1_024 };
 const MAX_CALL_MS = 30_000;
 const FIRST_READ_MS = 4_000;
-/** A client without a stream counts as connected for this long after a call. */
-const SEEN_MS = 30_000;
-const MAX_SEEN = 10_000;
 
 /**
  * Serves the clients of one member. It knows nothing of HTTP, so that simulations run it too. Clients are not trusted:
@@ -63,12 +65,12 @@ const MAX_SEEN = 10_000;
  */
 export class StoreService {
   readonly desk: Desk;
-  private readonly codec = msgpackCodec<unknown>();
   private readonly calls = new Tally(MAX_CALLS);
-  private readonly state: { readonly store: ServedStore; readonly views: Views; readonly streams: Streams } | null;
-  /** The clients that have called lately, the most recent last. */
-  private readonly seen = new Map<string, ConnectedClient & { readonly at: number }>();
-  private readonly listClients = (): Iterable<ConnectedClient> => this.clients();
+  /** Like a new stream, a read is answered with a whole view. So it has the same limits. */
+  private readonly reads: Tally;
+  private readonly state: StateParts | null;
+  private readonly callers: RecentCallers;
+  private readonly listClients = (): Iterable<ConnectedClient> => this.callers.list(this.state?.streams.all ?? []);
   /** The first and the latest time at which the member was seen without a leader, without a break. */
   private leaderless = { from: 0, to: -Infinity };
   private isClosed = false;
@@ -76,15 +78,9 @@ export class StoreService {
   constructor(private readonly parts: ServiceParts) {
     const { desk, store, limits } = parts;
     this.desk = desk;
-    const views = store && new Views(store.served, limits.maxViewBytes);
-    const common = {
-      clock: desk.clock,
-      limits,
-      problem: () => this.problem(),
-      failureOf: (e: unknown) => this.viewFailure(e),
-    };
-    this.state = store &&
-      views && { store, views, streams: new Streams({ ...common, views, shown: store.served.shown }) };
+    this.reads = new Tally({ all: limits.maxStreams, ofUser: limits.maxStreamsPerUser });
+    this.state = store && this.partsOf(store);
+    this.callers = new RecentCallers(desk.clock);
     desk.clientLists.add(this.listClients);
     desk.lifetime.add(() => this.close());
   }
@@ -99,7 +95,7 @@ export class StoreService {
     try {
       if (!isCall(call)) throw new EncodingError("the member does not understand the call; upgrade its rxraft");
       if (this.isClosed) throw new StoppedError("stopping");
-      this.noteSeen(caller, user);
+      this.callers.note(caller, user);
       return { value: await this.execute(call, caller, rights, gone) };
     } catch (error) {
       return { error: this.failure(error) };
@@ -144,6 +140,20 @@ export class StoreService {
     return known ?? unavailable("the member has failed to answer; its log has the reason");
   }
 
+  private partsOf(store: ServedStore): StateParts {
+    const { desk, limits, onError } = this.parts;
+    const views = new Views(store.served, limits.maxViewBytes);
+    const streams = new Streams({
+      clock: desk.clock,
+      shown: store.served.shown,
+      views,
+      limits,
+      problem: () => this.problem(),
+      failureOf: (error) => this.viewFailure(error),
+    });
+    return { store, actions: new Actions(desk, store.served, onError), views, streams };
+  }
+
   private async execute(call: Call, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Calls[keyof Calls][1]> {
     const attempt = { timeoutMs: Math.min(call.timeoutMs, MAX_CALL_MS), signal: undefined };
     switch (call.type) {
@@ -152,6 +162,7 @@ export class StoreService {
       case "claim":
         return this.coordinatorFor(call.name, caller, rights).claim(call, attempt);
       case "wait":
+        this.requireLeader();
         return this.coordinatorFor(call.name, caller, rights).wait(call, { ...attempt, signal: gone });
       case "release":
         // The right to a lock may have been taken away since. The id of the claim is proof enough.
@@ -160,77 +171,27 @@ export class StoreService {
       case "schedule":
         return this.coordinatorFor(lockOfSchedule(call.step.name), caller, rights).schedule(call, attempt);
       case "open":
-        this.requireWriter(rights);
-        return this.propose({ type: "openSession", terms: { secret: call.secret, user: rights.user } }, attempt);
+        return this.requireState().actions.open(call, rights, this.desk.limitsOf("openSession", attempt));
       case "close":
-        this.requireWriter(rights);
-        await this.propose({ type: "closeSession", session: call.session, terms: { secret: call.secret } }, attempt);
-        return null;
-      case "dispatch":
-        return this.dispatch(call, caller, rights, attempt);
+        return this.requireState().actions.close(call, rights, this.desk.limitsOf("close", attempt));
+      case "dispatch": {
+        const { actions, streams } = this.requireState();
+        const result = await actions.dispatch(call, rights, this.desk.limitsOf("dispatch", attempt));
+        if (result.type === "applied" || result.type === "forgotten") streams.flush(caller, rights.user);
+        return result;
+      }
       case "read":
         return this.read(call.known, rights, attempt);
     }
   }
 
-  private async dispatch(
-    call: DispatchRequest,
-    caller: Caller,
-    rights: Rights,
-    attempt: Attempt,
-  ): Promise<Calls["dispatch"][1]> {
-    const { store, streams } = this.requireState();
-    const { version, actionCodec, hasResult } = store.served;
-    const allow = this.requireWriter(rights);
-    if (call.version > version) throw tooOld(version, call.version);
-    const action = this.decodeAction(call.action);
-    // No `await` for a plain answer, so that actions reach the log in the order of their calls.
-    const verdict = this.ask(allow, action);
-    if ((isPromise(verdict) ? await verdict : verdict) !== true)
-      throw new AccessError("forbidden", "this client may not dispatch this action");
-    const { session, secret, sequence, ackedThrough, key } = call;
-    // Members hash what their own codec writes, so that a key means the same to them.
-    const bytes = key === undefined ? call.action : encodeCommand(actionCodec, action, Infinity);
-    const terms = { secret, ...(key !== undefined && { user: rights.user }), ...hashed(call, bytes) };
-    const result = await this.propose(
-      { type: "command", session, sequence, ackedThrough, command: action, terms },
-      attempt,
-    );
-    if (result.type === "applied" || result.type === "forgotten") streams.flush(caller, rights.user);
-    return { ...result, hasResult };
-  }
-
-  private decodeAction(bytes: Uint8Array): unknown {
-    try {
-      return this.codec.decode(bytes);
-    } catch (error) {
-      throw new EncodingError(`the action is not plain data: ${messageOf(error)}`);
-    }
-  }
-
-  private ask(allow: NonNullable<Rights["allow"]>, action: unknown): unknown {
-    const refuse = (error: unknown): false => (this.parts.onError(error), false);
-    try {
-      const verdict = allow(action);
-      return isPromise(verdict) ? verdict.catch(refuse) : verdict;
-    } catch (error) {
-      return refuse(error);
-    }
-  }
-
-  private async propose<R = Reduced>(
-    command: Partial<SessionCommand<unknown>>,
-    attempt: Attempt,
-  ): Promise<LoggedResult<R>> {
-    const { desk } = this;
-    const stamped = { ...command, wallTime: desk.clock.wallTime(), format: COORDINATION_FORMAT };
-    return (await desk.propose<LoggedResult<R>>(stamped, desk.limitsOf("dispatch", attempt))).value;
-  }
-
   private async read(known: number | undefined, rights: Rights, { timeoutMs }: Attempt): Promise<Uint8Array | null> {
     const { store, views } = this.requireState();
     const view = viewOf(rights);
-    await store.read({ timeoutMs });
+    const exceeded = this.reads.exceeded(rights.user);
+    if (exceeded !== null) throw tooManyStreams(exceeded, this.parts.limits);
+    this.reads.add(rights.user);
+    await store.read({ timeoutMs }).finally(() => this.reads.remove(rights.user));
     if (store.served.shown.value.index === known) return null;
     try {
       return views.update(view).frame;
@@ -256,56 +217,31 @@ export class StoreService {
     const { metrics } = this.desk.node;
     const { leaderId, isOutdated } = metrics.value;
     if (isOutdated) return "the member needs a newer version of the application";
-    if (leaderId !== null) return ((this.leaderless.to = -Infinity), null);
+    if (leaderId !== null) {
+      this.leaderless.to = -Infinity;
+      return null;
+    }
     const now = this.desk.clock.now();
     this.leaderless = { from: now - this.leaderless.to < 1_000 ? this.leaderless.from : now, to: now };
     const limitMs = 3 * (internalsOf(metrics)?.restart().electionTimeoutMaxMs ?? 1_000);
     return now - this.leaderless.from >= limitMs ? diagnoseMetrics(metrics.value) : null;
   }
 
-  private requireState(): NonNullable<StoreService["state"]> {
+  /** A member that is cut off would never hear that a claim has got its lock. */
+  private requireLeader(): void {
+    const { value: metrics } = this.desk.node.metrics;
+    if (metrics.leaderId === null || metrics.isOutdated) throw new TransportError(diagnoseMetrics(metrics));
+  }
+
+  private requireState(): StateParts {
     if (this.state !== null) return this.state;
     throw misconfigured(
       "the key-value service has locks and schedules, but no state and no actions; connect with `state: false`",
     );
-  }
-
-  private requireWriter({ allow }: Rights): NonNullable<Rights["allow"]> {
-    this.requireState();
-    if (allow !== null) return allow;
-    throw new AccessError(
-      "forbidden",
-      "this client may not dispatch; it needs the role write, or a grant with `allow`",
-    );
-  }
-
-  private noteSeen(caller: Caller, user: string): void {
-    const [key, at] = [keyOf(caller, user), this.desk.clock.now()];
-    if (at - (this.seen.get(key)?.at ?? -Infinity) < 1_000) return;
-    this.seen.delete(key);
-    this.seen.set(key, { user, owner: caller.owner, hasStream: false, at });
-    for (const [oldest, client] of this.seen) {
-      if (this.seen.size <= MAX_SEEN && at - client.at < SEEN_MS) break;
-      this.seen.delete(oldest);
-    }
-  }
-
-  private clients(): Iterable<ConnectedClient> {
-    const clients = new Map<string, ConnectedClient>();
-    for (const [key, { at, ...client }] of this.seen)
-      if (this.desk.clock.now() - at < SEEN_MS) clients.set(key, client);
-    for (const { caller, user } of this.state?.streams.all ?? [])
-      clients.set(keyOf(caller, user), { user, owner: caller.owner, hasStream: true });
-    return clients.values();
   }
 }
 
 function viewOf({ view }: Rights): NonNullable<Rights["view"]> {
   if (view !== null) return view;
   throw new AccessError("forbidden", "this client's grant has no `view`; give it one, or connect with `state: false`");
-}
-
-function tooOld(version: number, needed: number): OutdatedError {
-  const message = `the client has version ${needed} of the application, but the member has only version ${version}; upgrade the members first`;
-  return Object.assign(new OutdatedError(version, needed, null), { message });
 }

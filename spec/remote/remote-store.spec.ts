@@ -243,7 +243,7 @@ describe("a remote state", () => {
     const cluster = await StoreCluster.started({ limits: { maxViewBytes: 1_000 } });
     const { store } = await cluster.connect();
     let failure: unknown;
-    store.state.subscribe({ error: (error) => (failure = error) });
+    store.state.subscribe({ error: (error: unknown) => (failure = error) });
     for (let i = 0; i < 10; i += 1) await cluster.run(store.dispatch("x".repeat(100)));
     await cluster.until(() => failure !== undefined);
     expect(String(failure)).toMatch(/^EncodingError: the view has more than 1000 bytes/);

@@ -43,7 +43,7 @@ test("2. if the holder's packets vanish, its signal aborts before anybody else g
 
   expect(await cluster.until(() => lock.signal.aborted)).toBe(0.8 * TTL_MS);
   expect(lock.signal.reason).toBeInstanceOf(LockLostError);
-  expect(lock.signal.reason.message).toMatch(/no renewal was confirmed for 8000 ms \(a: .*; b: no answer within/);
+  expect(String(lock.signal.reason)).toMatch(/no renewal was confirmed for 8000 ms \(a: .*; b: no answer within/);
   const marginMs = await cluster.until(() => waiting.state === "resolved");
   expect(marginMs).toBeGreaterThanOrEqual(0.2 * TTL_MS);
   expect(marginMs).toBeLessThanOrEqual(0.2 * TTL_MS + 300);

@@ -7,7 +7,7 @@ import type { ReplicatedStore } from "../../store/store.js";
 import { Access, type AccessRole, isHostPattern, unauthorized } from "../access.js";
 import { Connections } from "../connections.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "../exchange.js";
-import { type OpsNode, warn } from "../handler.js";
+import { warn } from "../handler.js";
 import { resolveStoreLimits, type StoreLimits, StoreRoutes } from "./routes.js";
 
 type Verdict<S, A> = AccessRole | Grant<S, A> | null | undefined | false | "" | 0;
@@ -73,7 +73,7 @@ export function storeHandler<S, A, Request extends OpsRequest = OpsRequest>(
     onError,
   });
   const connections = new Connections(limits.maxUnreadBytes);
-  const hosts = new Access(store.node as OpsNode, undefined, allowedHosts);
+  const hosts = new Access(store.node, undefined, allowedHosts);
 
   const rightsFor = async (exchange: Exchange): Promise<Rights> => {
     const verdict = await options.authorize(exchange.request as Request);

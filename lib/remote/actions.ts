@@ -1,0 +1,117 @@
+import { AccessError, EncodingError, messageOf, OutdatedError, RaftError } from "../base/errors.js";
+import { type Limits, within } from "../base/limits.js";
+import { isPromise } from "../base/ports.js";
+import { encodeCommand, msgpackCodec } from "../codec/index.js";
+import type { Desk } from "../coordination/desk.js";
+import { COORDINATION_FORMAT } from "../coordination/fields.js";
+import type { Reduced } from "../store/replicated-machine.js";
+import type { LoggedResult, SessionCommand } from "../store/sessions/session-command.js";
+import { hashed } from "../store/sessions/terms.js";
+import type { Served } from "../store/store.js";
+import type { Calls, DispatchRequest } from "./protocol.js";
+import type { Rights } from "./rights.js";
+
+type Allow = NonNullable<Rights["allow"]>;
+type Verdict = boolean | Promise<boolean>;
+
+/** Turns the calls of remote sessions into commands. A client never supplies a command, only its action. */
+export class Actions {
+  private readonly codec = msgpackCodec<unknown>();
+  /** By the secret of a session: the verdict on its latest action, until that is known. */
+  private readonly awaited = new Map<string, Promise<boolean>>();
+
+  /** @param onError gets the exceptions of the application's code. */
+  constructor(
+    private readonly desk: Desk,
+    private readonly served: Served<unknown, unknown>,
+    private readonly onError: (error: unknown) => void,
+  ) {}
+
+  open({ secret }: Calls["open"][0], rights: Rights, limits: Limits): Promise<LoggedResult<Reduced>> {
+    allowOf(rights);
+    return this.propose({ type: "openSession", terms: { secret, user: rights.user } }, limits);
+  }
+
+  async close({ session, secret }: Calls["close"][0], rights: Rights, limits: Limits): Promise<null> {
+    allowOf(rights);
+    await this.propose({ type: "closeSession", session, terms: { secret } }, limits);
+    return null;
+  }
+
+  async dispatch(call: DispatchRequest, rights: Rights, limits: Limits): Promise<Calls["dispatch"][1]> {
+    const { version, hasResult } = this.served;
+    const allow = allowOf(rights);
+    if (call.version > version) throw tooOld(version, call.version);
+    const action = this.decode(call.action);
+    const verdict = this.inOrder(call.secret, this.ask(allow, action, limits));
+    if (!(isPromise(verdict) ? await verdict : verdict))
+      throw new AccessError("forbidden", "this client may not dispatch this action");
+    try {
+      return { ...(await this.propose(this.commandOf(call, action, rights.user), limits)), hasResult };
+    } catch (error) {
+      if (error instanceof RaftError) throw error;
+      // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
+      this.onError(error);
+      throw new EncodingError("the member can't encode the action, or tell its version; its log has the reason");
+    }
+  }
+
+  private decode(bytes: Uint8Array): unknown {
+    try {
+      return this.codec.decode(bytes);
+    } catch (error) {
+      throw new EncodingError(`the action is not plain data: ${messageOf(error)}`);
+    }
+  }
+
+  /** Only `true` allows an action. The verdict rejects if `allow` has not answered within the limits. */
+  private ask(allow: Allow, action: unknown, limits: Limits): Verdict {
+    const refuse = (error: unknown): false => {
+      this.onError(error);
+      return false;
+    };
+    try {
+      const answer = allow(action);
+      if (!isPromise(answer)) return answer === true;
+      const verdict = answer.then((late) => late === true, refuse);
+      return within(verdict, limits, this.desk.clock, () => "`allow` has not answered");
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /** Holds a verdict back until the session's earlier ones are known, so that its actions reach the log in order. */
+  private inOrder(secret: string, verdict: Verdict): Verdict {
+    const earlier = this.awaited.get(secret);
+    if (earlier === undefined && !isPromise(verdict)) return verdict;
+    const own = Promise.allSettled([earlier, verdict]).then(() => verdict);
+    const forget = (): boolean => this.awaited.get(secret) === own && this.awaited.delete(secret);
+    this.awaited.set(secret, own);
+    own.then(forget, forget);
+    return own;
+  }
+
+  private commandOf(call: DispatchRequest, action: unknown, user: string): Partial<SessionCommand<unknown>> {
+    const { session, secret, sequence, ackedThrough, key } = call;
+    // Members hash what their own codec writes, so that a key means the same to them.
+    const bytes = key === undefined ? call.action : encodeCommand(this.served.actionCodec, action, Infinity);
+    const terms = { secret, ...(key !== undefined && { user }), ...hashed(call, bytes) };
+    return { type: "command", session, sequence, ackedThrough, command: action, terms };
+  }
+
+  private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {
+    const stamped = { ...command, wallTime: this.desk.clock.wallTime(), format: COORDINATION_FORMAT };
+    return (await this.desk.propose<LoggedResult<Reduced>>(stamped, limits)).value;
+  }
+}
+
+/** @throws {AccessError} if the client may dispatch nothing. */
+function allowOf({ allow }: Rights): Allow {
+  if (allow !== null) return allow;
+  throw new AccessError("forbidden", "this client may not dispatch; it needs the role write, or a grant with `allow`");
+}
+
+function tooOld(version: number, needed: number): OutdatedError {
+  const message = `the client has version ${needed} of the application, but the member has only version ${version}; upgrade the members first`;
+  return Object.assign(new OutdatedError(version, needed, null), { message });
+}

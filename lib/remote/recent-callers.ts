@@ -1,0 +1,39 @@
+import type { Clock } from "../base/ports.js";
+import type { ConnectedClient } from "../coordination/desk.js";
+import type { Caller } from "./protocol.js";
+import { keyOf, type Stream } from "./streams.js";
+
+/** A client without a stream counts as connected for this long after a call. */
+const KEPT_MS = 30_000;
+/** A busy client is noted only this often. */
+const NOTE_MS = 1_000;
+const MAX_CALLERS = 10_000;
+
+/** The clients that have called a member lately, for the dashboard. */
+export class RecentCallers {
+  /** The most recent last. */
+  private readonly callers = new Map<string, { readonly user: string; readonly owner: string; readonly at: number }>();
+
+  constructor(private readonly clock: Clock) {}
+
+  note(caller: Caller, user: string): void {
+    const [key, now] = [keyOf(caller, user), this.clock.now()];
+    if (now - (this.callers.get(key)?.at ?? -Infinity) < NOTE_MS) return;
+    this.callers.delete(key);
+    this.callers.set(key, { user, owner: caller.owner, at: now });
+    for (const [oldest, { at }] of this.callers) {
+      if (this.callers.size <= MAX_CALLERS && now - at < KEPT_MS) break;
+      this.callers.delete(oldest);
+    }
+  }
+
+  /** Lists them together with the clients of `streams`, each once. */
+  list(streams: Iterable<Stream>): Iterable<ConnectedClient> {
+    const clients = new Map<string, ConnectedClient>();
+    for (const [key, { user, owner, at }] of this.callers)
+      if (this.clock.now() - at < KEPT_MS) clients.set(key, { user, owner, hasStream: false });
+    for (const { caller, user } of streams)
+      clients.set(keyOf(caller, user), { user, owner: caller.owner, hasStream: true });
+    return clients.values();
+  }
+}
