@@ -4,6 +4,7 @@ import {
   combineLatest,
   defer,
   distinctUntilChanged,
+  EMPTY,
   filter,
   finalize,
   from,
@@ -18,7 +19,6 @@ import {
   startWith,
   type Subscription,
   switchMap,
-  takeUntil,
   tap,
   throwError,
 } from "rxjs";
@@ -42,7 +42,7 @@ export interface Shown {
 
 /** A link that is silent for this long has failed. */
 const SILENCE_MS = 5_000;
-/** If a stream has brought no byte after this long, a proxy may be holding it back. */
+/** If a stream brings no byte for this long before its first view is whole, a proxy may be holding it back. */
 const BUFFERED_MS = 2_000;
 const POLL_MS = 1_000;
 /** How long a `dispatch` waits for its stream, which may come from another member, before it fetches the view. */
@@ -160,9 +160,12 @@ export class RemoteState {
       scan((streamed: Shown | null, frame) => this.afterFrame(streamed, frame), null),
       share(),
     );
-    const polls = this.after(BUFFERED_MS).pipe(
+    const polling = this.after(BUFFERED_MS).pipe(
       switchMap(() => this.poll(link).pipe(repeat({ delay: () => this.after(POLL_MS) }))),
-      takeUntil(stream),
+    );
+    const polls = stream.pipe(
+      startWith(null),
+      switchMap((shown) => (shown === null ? polling : EMPTY)),
     );
     const silence = this.after(SILENCE_MS).pipe(
       switchMap(() => throwError(() => new TransportError(`no sign of life for ${SILENCE_MS} ms`))),
