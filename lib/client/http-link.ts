@@ -14,6 +14,7 @@ import { isPage, isPageHidden } from "./page.js";
 /** A bearer token, or a function that returns the current one. The function is called for every request. */
 export type Token = string | (() => string | null | undefined | Promise<string | null | undefined>);
 
+const TOKEN_MS = 5_000;
 /** Base64 of the largest view that a member can be set to send. */
 const MAX_FRAME_CHARACTERS = 96 << 20;
 /** A browser has six connections to a server, for all its tabs. So a page keeps few of them waiting for locks. */
@@ -126,13 +127,22 @@ export class HttpLink implements Link {
   private async currentToken(): Promise<string | null | undefined> {
     let token: unknown;
     try {
-      token = typeof this.token === "function" ? await this.token() : this.token;
+      token = typeof this.token === "function" ? await inTime(this.token()) : this.token;
     } catch (cause) {
       throw new UnsentError(`the function \`token\` has failed: ${messageOf(cause)}`, { cause });
     }
     if (token === null || token === undefined || isToken(token)) return token;
     throw misconfigured("the function `token` has returned no token; return its text, without `Bearer` and spaces");
   }
+}
+
+/** Batches wait for each other, so a token that never comes would hold up all later calls. */
+function inTime(token: unknown): unknown {
+  if (typeof token !== "object") return token;
+  return new Promise((resolve, reject) => {
+    const cancel = systemClock.schedule(TOKEN_MS, () => reject(new Error(`no answer within ${TOKEN_MS} ms`)));
+    Promise.resolve(token).finally(cancel).then(resolve, reject);
+  });
 }
 
 /** True for text that fits into a header. */

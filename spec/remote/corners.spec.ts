@@ -1,6 +1,11 @@
+import { concat, NEVER } from "rxjs";
+import { Interruption } from "../../lib/base/call.js";
+import { HttpLink } from "../../lib/client/http-link.js";
+import { openRemoteStore } from "../../lib/client/remote-store.js";
 import { msgpackCodec } from "../../lib/codec/index.js";
 import * as rx from "../../lib/index.js";
 import { rightsOf } from "../../lib/remote/rights.js";
+import { outcomeOf } from "../support/memory-cluster.js";
 import { StoreCluster, type Words } from "../support/store-cluster.js";
 
 const CALLER = { id: "i".repeat(16), owner: "x" };
@@ -95,6 +100,27 @@ test("a user has no more reads at once than streams, because each answer is a wh
   const answers = await cluster.run(Promise.all(["ann", "ann", "ann", "bob"].map(read)));
   expect(answers.map((answer) => "value" in answer)).toEqual([true, true, false, true]);
   expect(await cluster.run(read("ann"))).toHaveProperty("value");
+});
+
+test("a state arrives through a proxy that passes on only the first part of a stream", async () => {
+  const cluster = await StoreCluster.started();
+  await cluster.run(cluster.member("a").store.dispatch("one"));
+  const call = (request: unknown) => cluster.member("a").service.answer(request, CALLER, rightsOf("read"));
+  const link = { name: "proxy", call, frames: concat(Promise.resolve(null), NEVER) };
+  const settings = { clock: cluster.clock, random: () => 0, hasState: true, version: 0, requestTimeoutMs: 10_000 };
+  expect((await cluster.run(openRemoteStore([link], settings))).state.value).toEqual(["one"]);
+});
+
+test("a function `token` that hangs fails its request, for which later ones would wait for ever", async () => {
+  jest.useFakeTimers();
+  try {
+    const link = new HttpLink("http://127.0.0.1:1", CALLER, () => new Promise(() => undefined));
+    const call = outcomeOf(link.call({ type: "release", name: "x", id: CALLER.id, timeoutMs: 1 }, new Interruption()));
+    await jest.advanceTimersByTimeAsync(5_100);
+    expect(String(call.error)).toMatch(/the function `token` has failed: no answer within 5000 ms/);
+  } finally {
+    jest.useRealTimers();
+  }
 });
 
 async function connected(options: Parameters<typeof StoreCluster.started>[0]) {
