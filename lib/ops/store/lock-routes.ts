@@ -40,10 +40,10 @@ export async function putClaim(
   const { clock } = routes.service.desk;
   const startedAt = clock.now();
   let renewedAt = startedAt;
-  const claim = (attempt: Attempt): Promise<ClaimState> => (
-    (renewedAt = clock.now()),
-    coordinator.claim(request, attempt)
-  );
+  const claim = (attempt: Attempt): Promise<ClaimState> => {
+    renewedAt = clock.now();
+    return coordinator.claim(request, attempt);
+  };
   // The member renews the claim for as long as the request waits.
   const waitForTurn = async (ended: CallSignal): Promise<ClaimState> => {
     for (;;) {

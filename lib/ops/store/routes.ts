@@ -105,7 +105,12 @@ export class StoreRoutes {
     share.requests += 1;
     try {
       return await share.admission.admit(bytes, (growOwn) =>
-        this.admission.admit(bytes, (growAll) => handle((needed) => (growOwn(needed), growAll(needed)))),
+        this.admission.admit(bytes, (growAll) =>
+          handle((needed) => {
+            growOwn(needed);
+            growAll(needed);
+          }),
+        ),
       );
     } finally {
       if (--share.requests === 0) this.users.delete(user);

@@ -38,7 +38,10 @@ export function openStream(
     if (isAsking) return stream.end(new TransportError(`authorize has not answered within ${AUTHORIZE_MS} ms`));
     isAsking = true;
     rightsOf().then(
-      (next) => ((isAsking = false), stream.changeRights(next)),
+      (next) => {
+        isAsking = false;
+        stream.changeRights(next);
+      },
       (error: unknown) =>
         stream.end(
           error instanceof HttpProblem
