@@ -8,6 +8,8 @@ import { pause, persist, type Surroundings } from "./persist.js";
 
 /** Proxies end a request that is silent for 30 or 60 s. */
 export const MAX_WAIT_MS = 20_000;
+/** A caller gives up after this many late grants. Its requests renew the claim, so it would keep the lock from all. */
+const MAX_LATE_GRANTS = 3;
 
 interface TurnParts extends Surroundings {
   readonly coordinator: Coordinator;
@@ -26,9 +28,10 @@ export async function awaitTurn(
   parts: TurnParts,
 ): Promise<{ readonly token: number; readonly sent: Moment } | null> {
   const { clock, signal, answerMs, timeoutMs } = parts;
-  const deadline = clock.now() + timeoutMs;
+  const startedAt = clock.now();
+  const deadline = startedAt + timeoutMs;
   let limits: Limits = { operation: "lock", deadline: clock.now() + answerMs, timeoutMs: answerMs, signal };
-  for (;;) {
+  for (let lateGrants = 0; ;) {
     const { state, sent } = await confirm(request, limits, parts);
     limits = { ...limits, deadline, timeoutMs };
     if (state.type === "full") throw tooManyClaims(state.limit);
@@ -40,6 +43,11 @@ export async function awaitTurn(
     const token = state.type === "held" ? state.token : await listenForGrant(request, state.index, renewAt, parts);
     // A grant that comes late leaves too little time for its renewal. The next request confirms it anew.
     if (token !== null && msSince(sent, clock) < request.ttlMs / 2) return { token, sent };
+    lateGrants = token === null ? 0 : lateGrants + 1;
+    if (lateGrants >= MAX_LATE_GRANTS)
+      throw new TimeoutError("lock", clock.now() - startedAt, {
+        diagnosis: `the cluster takes more than half the TTL of ${request.ttlMs} ms to answer; raise ttlMs`,
+      });
     if (state.type === "queued" && clock.now() >= deadline)
       throw new TimeoutError("lock", timeoutMs, { diagnosis: `${state.holder} holds ${JSON.stringify(request.name)}` });
   }
