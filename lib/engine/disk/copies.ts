@@ -1,3 +1,4 @@
+import { watchForCheckpoint } from "../../base/checkpoint.js";
 import { StoppedError, StorageError } from "../../base/errors.js";
 import type { ExportedSnapshot } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -56,9 +57,7 @@ export class Copies {
       readSnapshot: async (offset) => {
         const startedAt = node.clock.now();
         try {
-          const snapshot = await this.open("policy", 0, offset);
-          lent.index = snapshot.meta.last.index;
-          return snapshot;
+          return await this.open("policy", 0, offset, lent);
         } catch (error) {
           // The core begins the next transfer as soon as this one has failed.
           await keeper.waits.pause(Math.max(this.pauseMs, BACKOFF_FACTOR * (node.clock.now() - startedAt)));
@@ -97,7 +96,13 @@ export class Copies {
     await Promise.race([saved, keeper.waits.pause(LAST_CHECKPOINT_MS)]).catch(() => undefined);
   }
 
-  private async open(trigger: "policy" | "manual", needed: LogIndex, offset: number): Promise<ExportedSnapshot> {
+  /** @param lent gets the copy's last entry before storage opens it, so that no checkpoint begins meanwhile. */
+  private async open(
+    trigger: "policy" | "manual",
+    needed: LogIndex,
+    offset: number,
+    lent?: { index: LogIndex },
+  ): Promise<ExportedSnapshot> {
     const { checkpoints, keeper } = this;
     const isReady = (): boolean =>
       checkpoints.isCopyStored && !keeper.isSnapshotDamaged && (checkpoints.stored?.last.index ?? 0) >= needed;
@@ -105,10 +110,13 @@ export class Copies {
       if (checkpoints.isStopping) throw new StoppedError("stopping");
       await (keeper.isTaking ? keeper.whenIdle() : keeper.take(trigger, "copy"));
     }
+    if (lent !== undefined) lent.index = checkpoints.stored?.last.index ?? Infinity;
     checkpoints.openings += 1;
     const snapshot = await this.node.storage.readSnapshot(offset).finally(() => (checkpoints.openings -= 1));
     if (snapshot === null) throw new StorageError("readSnapshot", "storage saved a snapshot and now has none");
-    return snapshot;
+    return offset > 0
+      ? snapshot
+      : { meta: snapshot.meta, chunks: watchForCheckpoint(snapshot.chunks, refuseCheckpoint) };
   }
 
   private release(): void {
@@ -126,4 +134,12 @@ export class Copies {
     while (this.isSpare) await keeper.take("policy").catch(() => keeper.waits.pause(this.pauseMs));
     this.isReplacing = false;
   }
+}
+
+/** A checkpoint would pass for the whole state: a backup would be worthless, and a peer would lose its log for it. */
+function refuseCheckpoint(): never {
+  throw new StorageError(
+    "readSnapshot",
+    "storage has returned a checkpoint, although it has saved a copy of the database since; saveSnapshot must replace a snapshot that has the same last entry",
+  );
 }
