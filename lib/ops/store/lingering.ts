@@ -10,13 +10,14 @@ const CHECK_MS = 250;
  * `server.close()` would wait for them. No event tells of that, because `close` comes after the last connection.
  */
 export class LingeringRequests {
-  /** For each request: its server, if that was listening. A server may also get its connections from another process. */
-  private readonly open = new Map<() => void, Server | null>();
+  private readonly open = new Map<() => void, Exchange>();
+  /** The servers that were seen listening. One that gets its connections from another process never listens. */
+  private readonly servers = new WeakSet<Server>();
   private timer: NodeJS.Timeout | undefined;
 
   /** Calls `end` when the client leaves or the server closes, unless the returned function is called before. */
-  add({ incoming, outgoing, gone }: Exchange, end: () => void): () => void {
-    const { server = null } = incoming.socket as Socket & { readonly server?: Server | null };
+  add(exchange: Exchange, end: () => void): () => void {
+    const { outgoing, gone } = exchange;
     const finish = (): void => {
       remove();
       outgoing.shouldKeepAlive = false;
@@ -30,7 +31,7 @@ export class LingeringRequests {
       this.timer = undefined;
     };
     const stopListening = listen(gone, finish);
-    this.open.set(finish, server?.listening === true ? server : null);
+    this.open.set(finish, exchange);
     this.timer ??= setInterval(() => this.endThoseOfClosedServers(), CHECK_MS).unref();
     return remove;
   }
@@ -44,7 +45,16 @@ export class LingeringRequests {
       return await work(ended);
     } finally {
       remove();
+      this.dismissIfClosed(exchange);
     }
+  }
+
+  /**
+   * If the server has closed, makes this response the last of its connection. `server.close()` ends only the connections
+   * that are idle at that moment, so a busy client would keep it waiting for ever.
+   */
+  dismissIfClosed(exchange: Exchange): void {
+    if (this.hasClosedServer(exchange)) exchange.outgoing.shouldKeepAlive = false;
   }
 
   endAll(): void {
@@ -52,6 +62,12 @@ export class LingeringRequests {
   }
 
   private endThoseOfClosedServers(): void {
-    for (const [finish, server] of this.open) if (server?.listening === false) finish();
+    for (const [finish, exchange] of this.open) if (this.hasClosedServer(exchange)) finish();
+  }
+
+  private hasClosedServer({ incoming }: Exchange): boolean {
+    const { server = null } = incoming.socket as Socket & { readonly server?: Server | null };
+    if (server?.listening === true) this.servers.add(server);
+    return server?.listening === false && this.servers.has(server);
   }
 }

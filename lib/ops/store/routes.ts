@@ -69,6 +69,7 @@ export class StoreRoutes {
 
   /** @param path below the store's own. @throws what `problemOf` turns into a response. */
   async answer(exchange: Exchange, path: string, rightsOf: RightsOf): Promise<void> {
+    this.lingering.dismissIfClosed(exchange);
     const route = this.routeOf(exchange, path, rightsOf);
     const rights = await rightsOf();
     // The application may have responded while `authorize` ran, for example after a timeout of its own.
@@ -157,6 +158,7 @@ export class StoreRoutes {
       return Promise.all(calls.map((call) => service.answer(call, caller, rights, exchange.gone)));
     });
     const bytes = this.codec.encode(typeof answers === "function" ? [await answers()] : answers);
+    this.lingering.dismissIfClosed(exchange);
     if (!exchange.gone.aborted) exchange.bytes(bytes);
   }
 
