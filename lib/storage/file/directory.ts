@@ -186,7 +186,8 @@ async function listen(path: string, directory: string): Promise<Server> {
           : `can't be locked (${error.message}); it must be on a local file system that allows sockets`;
       reject(new StorageError("open", `${directory} ${problem}`, { cause: error }));
     });
-    server.listen(path, resolve);
+    // Without `exclusive`, the primary of `node:cluster` would open the socket, and pm2 would take the worker for ready.
+    server.listen({ path, exclusive: true }, resolve);
   });
   server.unref(); // the lock alone does not keep the process running
   return server;
