@@ -1,3 +1,4 @@
+import { CommandTooLargeError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import { type Answer, type Call, MAX_BATCH } from "../remote/protocol.js";
 
@@ -65,17 +66,24 @@ export class Batcher {
     let left = batch.length;
     for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort());
     this.requests += 1;
+    await this.deliver(batch, request.signal);
+    this.requests -= 1;
+    if (this.waiting.size > 0) this.flushSoon();
+  }
+
+  /** A proxy or a body parser may refuse a batch for its size, although it would take each of the calls. */
+  private async deliver(batch: readonly WaitingCall[], signal: AbortSignal): Promise<void> {
     try {
       const answers = await this.send(
         batch.map(({ call }) => call),
-        request.signal,
+        signal,
       );
       answers.forEach((answer, i) => batch[i]?.resolve(answer));
     } catch (error) {
-      for (const waiting of batch) waiting.reject(error);
-    } finally {
-      this.requests -= 1;
-      if (this.waiting.size > 0) this.flushSoon();
+      if (error instanceof CommandTooLargeError && batch.length > 1) {
+        await this.deliver(batch.slice(0, batch.length >> 1), signal);
+        await this.deliver(batch.slice(batch.length >> 1), signal);
+      } else for (const waiting of batch) waiting.reject(error);
     }
   }
 }
