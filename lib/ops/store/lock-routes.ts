@@ -28,6 +28,8 @@ export async function putClaim(
   routes: StoreRoutes,
   rights: Rights,
 ): Promise<void> {
+  if (Number(exchange.header("content-length")) > 0)
+    throw badParameter("this resource takes no body; put the parameters into the query, such as ?claim=…&ttlMs=10000");
   const params = paramsOf(exchange.query, ["claim", "ttlMs", "waitMs", "token", "queue", "owner"]);
   const token = params.has("token") ? { token: numberParam(params, "token", 0, 1, Number.MAX_SAFE_INTEGER) } : {};
   const ttlMs = numberParam(params, "ttlMs", TTL_MS.default, TTL_MS.min, TTL_MS.max);

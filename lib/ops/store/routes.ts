@@ -132,7 +132,7 @@ export class StoreRoutes {
     if (path === "/stream") return { GET: (rights) => openStream(exchange, this, rights, rightsOf) };
     if (path === "/locks") return { GET: (rights) => listLocks(exchange, this, rights) };
     if (path === "/") return { GET: () => exchange.json({ resources: HELP }) };
-    const name = /^\/locks\/(.+)$/s.exec(path)?.[1];
+    const name = /^\/locks\/(.*)$/s.exec(path)?.[1];
     if (name !== undefined)
       return {
         PUT: (rights) => putClaim(exchange, name, this, rights),
