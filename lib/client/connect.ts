@@ -87,7 +87,7 @@ function basesOf(urls: unknown, problems: ConfigProblem[]): string[] {
       url !== null &&
       /^https?:$/.test(url.protocol) &&
       url.search + url.hash + url.username + url.password === "" &&
-      !/,\s*https?:/.test(url.href)
+      !/,\s*https?:/.test(String(value))
     )
       return (url.origin + url.pathname).replace(/\/+$/, "");
     const allowed = "a URL such as http://host:8101/store, without a query or a password, or an array of such URLs";
