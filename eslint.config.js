@@ -147,7 +147,7 @@ export default defineConfig(
   },
 
   {
-    files: ["{lib,spec}/{dashboard,playground}/**/*.{ts,tsx}", "spec/support/browser.ts"],
+    files: ["{lib,spec}/{dashboard,playground}/**/*.{ts,tsx}", "spec/browser/**", "spec/support/browser.ts"],
     languageOptions: { parserOptions: { projectService: false, project: "tsconfig.browser.json" } },
   },
 

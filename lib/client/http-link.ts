@@ -9,7 +9,7 @@ import { type Answer, type Call, type Caller, type Link, PROTOCOL } from "../rem
 import { misconfigured } from "../remote/wire-errors.js";
 import { Batcher } from "./batcher.js";
 import { UnsentError } from "./links.js";
-import { isPage, isPageHidden } from "./page.js";
+import { foreignPageAdvice, isPage, isPageHidden } from "./page.js";
 
 /** A bearer token, or a function that returns the current one. The function is called for every request. */
 export type Token = string | (() => string | null | undefined | Promise<string | null | undefined>);
@@ -117,7 +117,7 @@ export class HttpLink implements Link {
         cache: "no-store",
       } as RequestInit);
     } catch (error) {
-      throw transportError(error);
+      throw transportError(error, foreignPageAdvice(this.name));
     }
     if (response.ok && response.headers.get("content-type")?.startsWith(type) === true) return response;
     throw await errorOf(response, this.name, init.body?.length ?? 0);
@@ -140,12 +140,12 @@ export function isToken(value: unknown): value is string {
   return typeof value === "string" && /^[\x21-\x7e]+$/.test(value);
 }
 
-function transportError(error: unknown): RaftError {
+function transportError(error: unknown, advice = ""): RaftError {
   if (error instanceof RaftError) return error;
   // Node.js says only "fetch failed", and has the reason in `cause`.
   const cause = (error as Error | undefined)?.cause ?? error;
   const { code = "" } = Object(cause) as { readonly code?: string };
-  return new (UNSENT.includes(code) ? UnsentError : TransportError)(messageOf(cause) || code, { cause });
+  return new (UNSENT.includes(code) ? UnsentError : TransportError)((messageOf(cause) || code) + advice, { cause });
 }
 
 /** The response may come from a proxy or from another program, so its body may have any form. */

@@ -32,6 +32,12 @@ export function pageUrl(): string | undefined {
   return globals.location?.href;
 }
 
+/** A browser doesn't tell a page whether a foreign server is down, or has refused the page. */
+export function foreignPageAdvice(url: string): string {
+  const { origin } = new URL(pageUrl() ?? url);
+  return origin === new URL(url).origin ? "" : ` (if the member runs, add ${origin} to its allowedOrigins)`;
+}
+
 /** In a container, `HOSTNAME` is the name of the pod. */
 export function processName(): string {
   const { pid, env } = globals.process ?? {};
