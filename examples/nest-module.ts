@@ -6,7 +6,8 @@
  *   curl -X POST http://127.0.0.1:8501/visits
  *   curl http://127.0.0.1:8501/raft/metrics
  *
- * With RXRAFT_TOKEN set, you can sign in to the dashboard at http://127.0.0.1:8501/raft.
+ * With RXRAFT_TOKEN set, you can sign in to the dashboard at http://127.0.0.1:8501/raft. Other processes can then
+ * share the store and its locks with `connect("http://127.0.0.1:8501/store", { token })`.
  *
  * Prints:
  *   counting visits at http://…
@@ -26,7 +27,7 @@ import {
 } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { type Job, onSchedule, openReplicated, ReplicatedStore } from "rxraft";
-import { bearerTokens, opsHandler } from "rxraft/ops";
+import { bearerTokens, opsHandler, storeHandler } from "rxraft/ops";
 
 type VisitStore = ReplicatedStore<number, "visit" | "reset">;
 
@@ -69,6 +70,7 @@ class VisitsModule implements NestModule, OnApplicationBootstrap, OnApplicationS
   configure(consumer: MiddlewareConsumer): void {
     const authorize = bearerTokens({ admin: process.env.RXRAFT_TOKEN });
     consumer.apply(opsHandler(this.store, { authorize })).forRoutes("raft");
+    consumer.apply(storeHandler(this.store, { authorize })).forRoutes("store");
   }
 
   onApplicationBootstrap(): void {

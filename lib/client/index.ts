@@ -24,6 +24,7 @@ export {
   TransportError,
 } from "../base/errors.js";
 export type { Lock, LockOptions } from "../coordination/lock.js";
+export type { LiveValue } from "../events/metrics.js";
 export type { Connection, Dispatched, DispatchOptions, Store } from "../store/interface.js";
 export { cronCoordinator } from "../store/jobs/cron-coordinator.js";
 export type { Job } from "../store/jobs/job-runner.js";

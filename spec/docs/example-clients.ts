@@ -1,7 +1,9 @@
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { setTimeout } from "node:timers/promises";
+import { connect } from "../../lib/client/index.js";
 import { defined } from "../support/defined.js";
+import { EXAMPLE_TOKEN } from "./user-project.js";
 
 /** For services in `examples/`, a client that uses the service. The client gets the output of each process. */
 export const EXAMPLE_CLIENTS: Readonly<Record<string, (outputs: readonly string[]) => Promise<void>>> = {
@@ -37,6 +39,9 @@ async function countVisit([output = ""]: readonly string[]): Promise<void> {
   const url = await urlWhenReady(output);
   expect(await (await fetch(`${url}/visits`, { method: "POST" })).text()).toBe("1");
   expect(await (await fetch(`${url}/raft/metrics`)).text()).toContain("# TYPE");
+  await using store = await connect(`${url}/store`, { token: EXAMPLE_TOKEN });
+  await store.dispatch("visit");
+  expect(store.state.value).toBe(2);
 }
 
 /** Polls the readiness check of a process, as a load balancer does. */

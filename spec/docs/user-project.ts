@@ -11,6 +11,9 @@ import { ROOT, type Program } from "./markdown.js";
 const tsc = join(ROOT, "node_modules/typescript-7/bin/tsc");
 const run = promisify(execFile);
 
+/** The RXRAFT_TOKEN of the programs that serve their store. */
+export const EXAMPLE_TOKEN = "example-0123456789abcdef";
+
 /** A temporary project that imports the built `rxraft` package as a user's project does. */
 export interface UserProject {
   /** The compiler's errors in the programs, each with its document and line. */
@@ -34,19 +37,12 @@ export interface UserProject {
  * dependencies.
  */
 export async function openUserProject(programs: readonly Program[]): Promise<UserProject> {
-  const cache = join(ROOT, "node_modules/.cache");
-  mkdirSync(cache, { recursive: true });
-  const project = mkdtempSync(join(cache, "docs-"));
-  const installed = join(project, "node_modules/rxraft");
-  mkdirSync(installed, { recursive: true });
-  writeFileSync(join(installed, "package.json"), readFileSync(join(ROOT, "package.json")));
-  await run(process.execPath, ["scripts/build.mjs", join(installed, "dist")], { cwd: ROOT });
-  const rxraft = join(installed, "dist/cli/main.js");
+  const project = await emptyProject();
+  const rxraft = join(project, "node_modules/rxraft/dist/cli/main.js");
 
   mkdirSync(join(project, "src"));
   for (const program of programs)
     writeFileSync(join(project, "src", `${fileNameOf(program)}.ts`), await new Addresses().translate(program.source));
-  writeFileSync(join(project, "package.json"), JSON.stringify({ type: "module" }));
   writeFileSync(join(project, "tsconfig.json"), JSON.stringify(userConfiguration()));
   const compilerErrors = await run(process.execPath, [tsc, "-p", project, "--pretty", "false"]).then(
     () => [],
@@ -66,8 +62,21 @@ export async function openUserProject(programs: readonly Program[]): Promise<Use
   };
 }
 
+/** Returns a new directory in which the built library is installed. */
+export async function emptyProject(): Promise<string> {
+  const cache = join(ROOT, "node_modules/.cache");
+  mkdirSync(cache, { recursive: true });
+  const project = mkdtempSync(join(cache, "docs-"));
+  const installed = join(project, "node_modules/rxraft");
+  mkdirSync(installed, { recursive: true });
+  writeFileSync(join(installed, "package.json"), readFileSync(join(ROOT, "package.json")));
+  await run(process.execPath, ["scripts/build.mjs", join(installed, "dist")], { cwd: ROOT });
+  writeFileSync(join(project, "package.json"), JSON.stringify({ type: "module" }));
+  return project;
+}
+
 /** Programs start sooner with RxJS in one file. It includes `rxjs/testing`, which works only with its own copy of RxJS. */
-async function installBundledRxjs(project: string): Promise<void> {
+export async function installBundledRxjs(project: string): Promise<void> {
   const installed = join(project, "node_modules/rxjs");
   const contents = 'export * from "./index.js"; export * from "./testing/index.js";';
   const stdin = { contents, resolveDir: join(ROOT, "node_modules/rxjs/dist/esm") };
@@ -88,11 +97,12 @@ async function execute(
 ): Promise<readonly string[]> {
   const nodes = source.includes("env.NODE_ID") ? ["a", "b", "c"] : ["a"];
   const secret = randomBytes(32).toString("hex");
+  const token = source.includes("storeHandler") ? `RXRAFT_TOKEN=${EXAMPLE_TOKEN} ` : "";
   const processes = nodes.map(
     (id) =>
       new Child("sh", [
         "-c",
-        `cd "${emptyDirectory()}" && NODE_ID=${id} RXRAFT_SECRET=${secret} NO_COLOR=1 exec "${process.execPath}" "${script}"`,
+        `cd "${emptyDirectory()}" && NODE_ID=${id} RXRAFT_SECRET=${secret} ${token}NO_COLOR=1 exec "${process.execPath}" "${script}"`,
       ]),
   );
   if (source.includes("SIGTERM")) {

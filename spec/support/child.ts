@@ -1,4 +1,4 @@
-import { spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
+import { spawn, type ChildProcessWithoutNullStreams, type SpawnOptionsWithoutStdio } from "node:child_process";
 import { createInterface } from "node:readline";
 
 /** How a child process ended. */
@@ -16,8 +16,8 @@ export class Child {
   readonly lines: string[] = [];
   #waiting: { count: number; resolve: () => void }[] = [];
 
-  constructor(command: string, args: readonly string[]) {
-    this.process = spawn(command, args);
+  constructor(command: string, args: readonly string[], options: SpawnOptionsWithoutStdio = {}) {
+    this.process = spawn(command, args, options);
     let stderr = "";
     this.process.stderr.on("data", (data: Buffer) => (stderr += data.toString()));
     createInterface(this.process.stdout).on("line", (line) => {

@@ -1,0 +1,83 @@
+/** The page of server.ts. It has no reducer: the members send it the user's list, and then the changes. */
+import { type SubmitEvent, useCallback, useState, useSyncExternalStore } from "react";
+import { createRoot } from "react-dom/client";
+import { connect, type LiveValue, type Store } from "rxraft/client";
+import { type Action, MAX_TEXT, origins, type Todo } from "./todos.js";
+
+const user = new URLSearchParams(location.search).get("user") ?? "ada";
+const urls = Object.values(origins).map((origin) => `${origin}/todos`); // behind a load balancer, just "/todos"
+const root = createRoot(document.querySelector("main") as HTMLElement);
+
+connect<readonly Todo[], Action>(urls, { token: user }).then((store) => root.render(<Todos store={store} />), fail);
+
+function Todos({ store }: { readonly store: Store<readonly Todo[], Action> }) {
+  const todos = useLive(store.state);
+  const connection = useLive(store.connection);
+  const [draft, setDraft] = useState(() => draftOf(""));
+  const [problem, setProblem] = useState("");
+  const showProblem = (error: unknown) => setProblem(String(error));
+
+  // A draft keeps its key until it is edited. So it is added once, however often the user submits it.
+  function add(event: SubmitEvent) {
+    event.preventDefault();
+    setProblem("");
+    store
+      .dispatch({ type: "add", user, text: draft.text }, { key: draft.key })
+      .then(() => setDraft((current) => (current === draft ? draftOf("") : current)), showProblem);
+  }
+
+  function mark(id: number, isDone: boolean) {
+    setProblem("");
+    store.dispatch({ type: "mark", user, id, isDone }).catch(showProblem);
+  }
+
+  return (
+    <>
+      <header>
+        <h1>To-dos of {user}</h1>
+        <p role="status" className={connection}>
+          {connection === "live" ? "Live" : "Reconnecting…"}
+        </p>
+      </header>
+      <form onSubmit={add}>
+        <input
+          aria-label="New to-do"
+          placeholder="What needs doing?"
+          required
+          maxLength={MAX_TEXT}
+          value={draft.text}
+          onChange={({ target }) => setDraft(draftOf(target.value))}
+        />
+        <button>Add</button>
+      </form>
+      {problem && <p role="alert">{problem}</p>}
+      {todos.map(({ id, text, isDone }) => (
+        <label key={id}>
+          <input type="checkbox" checked={isDone} onChange={() => mark(id, !isDone)} />
+          <span>{text}</span>
+        </label>
+      ))}
+    </>
+  );
+}
+
+/** The current value of `store.state` or `store.connection`. */
+function useLive<T>(live: LiveValue<T>): T {
+  const subscribe = useCallback(
+    (onChange: () => void) => {
+      const subscription = live.subscribe({ next: onChange, error: fail });
+      return () => subscription.unsubscribe();
+    },
+    [live],
+  );
+  return useSyncExternalStore(subscribe, live.getValue);
+}
+
+function draftOf(text: string) {
+  return { text, key: crypto.randomUUID() };
+}
+
+/** No member could be reached at the start, or the members refuse the user. */
+function fail(error: unknown) {
+  root.render(<p role="alert">{String(error)}</p>);
+}
