@@ -178,6 +178,7 @@ export default defineConfig(
   // Programs print.
   { files: ["lib/cli/**", "lib/server/**", "spec/**"], rules: { "no-console": "off" } },
   { files: ["examples/**"], rules: { "no-console": "off" } },
+  { files: ["examples/**/*.cjs"], languageOptions: { globals: { __dirname: "readonly" } } },
   // Nest declares its options as a class, and tests pass doubles.
   { files: ["examples/**", "spec/**"], rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" } },
   {

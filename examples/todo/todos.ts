@@ -28,7 +28,7 @@ export function reducer(lists: Lists, action: Action): Lists {
 
 /** A user may be called "constructor". */
 export function listOf(lists: Lists, user: string): readonly Todo[] {
-  return (Object.hasOwn(lists, user) && lists[user]) || [];
+  return Object.hasOwn(lists, user) ? (lists[user] ?? []) : [];
 }
 
 /** An action comes from the network, so it may be anything. */
