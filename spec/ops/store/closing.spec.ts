@@ -19,17 +19,19 @@ describe("server.close()", () => {
       servers.map(({ url }) => url),
       { state: false },
     );
-    let isClosed = false;
-    const requests = servers.map(({ server }) => once(server, "request").then(() => server));
-    const closing = Promise.race(requests).then(async (server) => {
-      server.keepAliveTimeout = 3_600_000;
-      await once(server.close(), "close");
-      isClosed = true;
+    await store.dispatch("first");
+    const arrivals = servers.map(async ({ server }) => {
+      const [, response] = (await once(server, "request")) as [unknown, ServerResponse];
+      return { server, response };
     });
-    let count = 0;
-    while (!isClosed && count < 1_000) expect(await store.dispatch("x")).toMatchObject({ value: ++count });
-    expect(isClosed).toBe(true);
-    await closing;
+    const inProgress = store.dispatch("second");
+    const { server, response } = await Promise.race(arrivals);
+    const closed = once(server.close(), "close");
+
+    expect(await inProgress).toMatchObject({ value: 2 });
+    expect(response.shouldKeepAlive).toBe(false);
+    expect(await store.dispatch("third")).toMatchObject({ value: 3 });
+    await closed;
   });
 
   it("ends a stream that begins afterwards, on a connection that was in use", async () => {
