@@ -179,6 +179,11 @@ export default defineConfig(
   { files: ["lib/cli/**", "lib/server/**", "spec/**"], rules: { "no-console": "off" } },
   { files: ["examples/**"], rules: { "no-console": "off" } },
   { files: ["examples/**/*.cjs"], languageOptions: { globals: { __dirname: "readonly" } } },
+  // A statement such as sql`DELETE …` has an effect.
+  {
+    files: ["examples/sqlite/**"],
+    rules: { "@typescript-eslint/no-unused-expressions": ["error", { allowTaggedTemplates: true }] },
+  },
   // Nest declares its options as a class, and tests pass doubles.
   { files: ["examples/**", "spec/**"], rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" } },
   {
