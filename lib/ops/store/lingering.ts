@@ -15,6 +15,10 @@ export class LingeringRequests {
   private readonly servers = new WeakSet<Server>();
   private timer: NodeJS.Timeout | undefined;
 
+  get count(): number {
+    return this.open.size;
+  }
+
   /** Calls `end` when the client leaves or the server closes, unless the returned function is called before. */
   add(exchange: Exchange, end: () => void): () => void {
     const { outgoing, gone } = exchange;
