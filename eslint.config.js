@@ -147,7 +147,7 @@ export default defineConfig(
   },
 
   {
-    files: ["{lib,spec}/{dashboard,playground}/**/*.{ts,tsx}", "spec/support/browser.ts"],
+    files: ["{lib,spec}/{dashboard,playground}/**/*.{ts,tsx}", "spec/browser/**", "spec/support/browser.ts"],
     languageOptions: { parserOptions: { projectService: false, project: "tsconfig.browser.json" } },
   },
 
@@ -178,6 +178,7 @@ export default defineConfig(
   // Programs print.
   { files: ["lib/cli/**", "lib/server/**", "spec/**"], rules: { "no-console": "off" } },
   { files: ["examples/**"], rules: { "no-console": "off" } },
+  { files: ["examples/**/*.cjs"], languageOptions: { globals: { __dirname: "readonly" } } },
   // A statement such as sql`DELETE …` has an effect.
   {
     files: ["examples/sqlite/**"],

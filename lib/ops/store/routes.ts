@@ -78,6 +78,7 @@ export class StoreRoutes {
 
   /** @param path below the store's own. @throws what `problemOf` turns into a response. */
   async answer(exchange: Exchange, path: string, rightsOf: RightsOf): Promise<void> {
+    this.lingering.dismissIfClosed(exchange);
     const route = this.routeOf(exchange, path, rightsOf);
     const rights = await rightsOf();
     // The application may have responded while `authorize` ran, for example after a timeout of its own.
@@ -144,7 +145,7 @@ export class StoreRoutes {
     if (path === "/stream") return { GET: (rights) => openStream(exchange, this, rights, rightsOf) };
     if (path === "/locks") return { GET: (rights) => listLocks(exchange, this, rights) };
     if (path === "/") return { GET: () => exchange.json({ resources: HELP }) };
-    const name = /^\/locks\/(.+)$/s.exec(path)?.[1];
+    const name = /^\/locks\/(.*)$/s.exec(path)?.[1];
     if (name !== undefined)
       return {
         PUT: (rights) => putClaim(exchange, name, this, rights),
@@ -178,6 +179,7 @@ export class StoreRoutes {
       return Promise.all(calls.map((call) => service.answer(call, caller, rights, exchange.gone)));
     });
     const bytes = this.codec.encode(typeof answers === "function" ? [await answers()] : answers);
+    this.lingering.dismissIfClosed(exchange);
     if (!exchange.gone.aborted) exchange.bytes(bytes);
   }
 
