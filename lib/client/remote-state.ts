@@ -23,7 +23,7 @@ import {
   throwError,
 } from "rxjs";
 import { Interruption } from "../base/call.js";
-import { EncodingError, messageOf, RaftError, TransportError } from "../base/errors.js";
+import { ConfigError, EncodingError, messageOf, RaftError, TransportError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import { frozenDecoder } from "../codec/index.js";
 import { isPassing, pause, persist, type Surroundings } from "../coordination/persist.js";
@@ -131,8 +131,11 @@ export class RemoteState {
     let [failures, refusals] = [0, 0];
     const next = (link: Link, error: unknown): Observable<Connection> => {
       links.noteFailure(link, error);
+      // A URL that has worked is not wrong. A load balancer may answer 404 during a deployment.
+      const isRefusal =
+        error instanceof ConfigError ? this.current === null : error instanceof RaftError && !isPassing(error);
       // One refusal may come from a token that has just expired, or from a member with other settings.
-      if (error instanceof RaftError && !isPassing(error) && ++refusals > links.count) return throwError(() => error);
+      if (isRefusal && ++refusals > links.count) return throwError(() => error);
       // Each member gets a quick try before the pauses grow.
       const pauseMs = Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** Math.floor(failures++ / links.count));
       return this.after(pauseMs * (0.5 + surroundings.random() / 2)).pipe(

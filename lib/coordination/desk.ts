@@ -1,6 +1,13 @@
 import { type Observable, Subscription } from "rxjs";
 import { type Applied, type CallOptions, listen } from "../base/call.js";
-import { ConfigError, EncodingError, messageOf, OverloadedError, StoppedError } from "../base/errors.js";
+import {
+  ConfigError,
+  EncodingError,
+  messageOf,
+  OverloadedError,
+  ProposalRejectedError,
+  StoppedError,
+} from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
 import { type Clock, systemClock } from "../base/ports.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
@@ -144,6 +151,9 @@ export class Desk {
 
   private async take(step: LockStep, isUrgent: boolean, attempt: Attempt): Promise<ClaimState> {
     const limits = this.limitsOf(step.type === "release" ? "release" : "lock", attempt);
+    // A caller whose claim has failed for lack of the format releases it. That must not raise the format afterwards.
+    if (step.type === "release" && (this.node.metrics.value.versions?.agreed.format ?? 0) < COORDINATION_FORMAT)
+      throw new ProposalRejectedError("this member knows of no locks yet");
     const agreeing = this.whenReady(limits);
     if (agreeing !== null) await agreeing;
     if (this.lifetime.closed) throw new StoppedError(this.node.metrics.value.runningState);

@@ -267,6 +267,18 @@ describe("a remote state", () => {
     await expect((await StoreCluster.started()).connect({ grant })).rejects.toThrow(message);
   });
 
+  test("outlasts a load balancer that answers 404 for a while", async () => {
+    const cluster = await StoreCluster.started();
+    const { store, network } = await cluster.connect({ members: ["a"] });
+    network.streamError = new rx.ConfigError([]);
+    network.breakStreams();
+    await cluster.clock.advance(3_000);
+    network.streamError = undefined;
+    await cluster.run(cluster.member("a").store.dispatch("news"));
+    await cluster.until(() => store.connection.value === "live");
+    expect(store.state.value).toEqual(["news"]);
+  });
+
   test("is refused beyond the streams of one user", async () => {
     const cluster = await StoreCluster.started({ limits: { maxStreamsPerUser: 1 } });
     await cluster.connect({ grant: grantOf("ann"), members: ["a"] });
@@ -331,6 +343,20 @@ test("time without a leader does not count against the session of a member", asy
   cluster.network.heal();
   await cluster.run(Promise.all(calls));
   expect(defined(stores[0]).metrics.value.counters).toMatchObject({ sessionsOpened: 3, sessionsExpired: 0 });
+});
+
+test("a session through a wrapper of the node does not make the node propose commands past that wrapper", async () => {
+  const cluster = await StoreCluster.started();
+  const { store, clock } = await cluster.leader();
+  const { metrics, serverMetrics } = store.node;
+  const commands: object[] = [];
+  const propose: typeof store.node.propose = (command, options) => {
+    commands.push(command);
+    return store.node.propose(command, options);
+  };
+  const session = await cluster.run(rx.openSession({ metrics, serverMetrics, propose }, { clock }));
+  await cluster.run(session.propose("word"));
+  expect(commands.map((command) => "format" in command)).toEqual([false, false]);
 });
 
 test("the test cluster runs remote stores, and can cut one off", async () => {

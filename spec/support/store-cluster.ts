@@ -41,6 +41,8 @@ export interface ClientNetwork {
   readonly calls: { readonly call: Call; readonly member: string }[];
   /** Breaks the open streams. */
   breakStreams(): void;
+  /** If set, each new stream fails with this error. */
+  streamError?: Error | undefined;
 }
 
 interface ClientOptions extends Partial<Pick<RemoteSettings, "hasState" | "version" | "isShown">> {
@@ -154,6 +156,7 @@ export class StoreCluster {
           return fate === "deliver" ? defined(answer) : new Promise<Answer>(() => undefined);
         },
         frames: new Observable((subscriber) => {
+          if (network.streamError) return subscriber.error(network.streamError);
           const fail = (): void => subscriber.error(new TransportError("the connection was reset"));
           breaks.add(fail);
           subscriber.add(() => breaks.delete(fail));

@@ -65,7 +65,7 @@ export async function putClaim(
   };
   const state = await routes.lingering.during(exchange, waitForTurn);
   if (state.type !== "held") throw refusalOf(state, request);
-  const validMs = Math.floor(renewedAt - startedAt + TRUSTED_SHARE * ttlMs);
+  const validMs = Math.floor(TRUSTED_SHARE * (renewedAt - startedAt + ttlMs));
   exchange.json({ name: request.name, token: state.token, validMs });
 }
 
