@@ -17,7 +17,7 @@ import { type Clock, type Codec, systemClock } from "../base/ports.js";
 import { requireDesk } from "../coordination/desk.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
 import { Locker } from "../coordination/locker.js";
-import { secureRandom } from "../coordination/persist.js";
+import { secureRandom, type Surroundings } from "../coordination/persist.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
@@ -44,6 +44,11 @@ interface ReplicatedStoreParts<S, A> {
   readonly actionCodec: Codec<A>;
   /** The node's clock. */
   readonly clock?: Clock | undefined;
+  /**
+   * The source of the ids of claims. A simulation supplies its own.
+   * @internal
+   */
+  readonly random?: () => number;
   readonly requestTimeoutMs?: number | undefined;
   readonly maxPendingBytes: number;
   readonly maxPendingProposals?: number | undefined;
@@ -104,7 +109,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
   /** @internal */
   readonly served: Served<S, A>;
 
-  private readonly surroundings: { readonly clock: Clock; readonly requestTimeoutMs: number };
+  private readonly surroundings: Surroundings & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
   private readonly readState: ReplicatedNode<S, A>["read"];
   private readonly session: StoreSession<A, Reduced, Dispatched<R>>;
@@ -116,6 +121,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     machine,
     actionCodec,
     clock = systemClock,
+    random = secureRandom,
     requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs,
     maxPendingBytes,
     maxPendingProposals = DEFAULT_LIMITS.maxPendingProposals,
@@ -147,7 +153,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     const version = machine.versioning?.version ?? 0;
     const hasResult = (reduced.resultCodec ?? null) !== null;
     this.served = { shown, isMutable: reduced.isFrozen !== true, hasResult, actionCodec, version };
-    this.surroundings = { clock, requestTimeoutMs };
+    this.surroundings = { clock, random, requestTimeoutMs };
     this.connection = connectionOf(node.metrics);
     const states = new Observable<S>((subscriber) => {
       // Subscribe to `shown` first, so that a subscriber gets the last state even after the node has ended.
@@ -205,12 +211,12 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
    */
   get locker(): Locker {
     if (this.madeLocker !== null) return this.madeLocker;
-    const { clock, requestTimeoutMs } = this.surroundings;
+    const { clock, random, requestTimeoutMs } = this.surroundings;
     const desk = requireDesk(this.metrics);
     const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
     const locker = new Locker(
       coordinator,
-      { clock, random: secureRandom },
+      { clock, random },
       requestTimeoutMs,
       internalsOf(this.metrics)?.failures,
     );
@@ -261,8 +267,16 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     const hasLeader = (): boolean =>
       this.metrics.value.leaderId !== null && this.metrics.value.runningState === "running";
     if (this.madeLocker !== null) await this.madeLocker.stop(new StoppedError("stopping"), hasLeader());
-    if (hasLeader()) await this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined); // or else it expires
+    if (hasLeader()) await this.closeSession();
     await this.node.stop();
+  }
+
+  /**
+   * Never rejects: a session that can't be closed expires.
+   * @internal
+   */
+  closeSession(): Promise<void> {
+    return this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined);
   }
 
   /** Calls `stop()` at the end of the block of an `await using`. */

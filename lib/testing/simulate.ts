@@ -124,6 +124,7 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
     cluster.rollouts.end();
     if (off.length > 0) await commitWithout(cluster, off);
     await converge(cluster);
+    await cluster.stores?.settle();
     await becomeQuiet(cluster);
     if (cluster.servers.length > cluster.members.length) await comeToRest(cluster);
     await expectRunningJob(cluster);

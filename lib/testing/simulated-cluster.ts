@@ -18,6 +18,7 @@ import { Operators } from "./simulation/operators.js";
 import { Decisions, Dice, type Range, type SimulationPlan } from "./simulation/plan.js";
 import { Rollouts } from "./simulation/rollouts.js";
 import { SimulatedServer } from "./simulation/server.js";
+import { Stores } from "./simulation/stores/stores.js";
 import { count, type CountFamily, emptyCounts, Transcript } from "./simulation/transcript.js";
 import { WORKLOADS } from "./simulation/workloads.js";
 import { settled, VirtualClock } from "./virtual-clock.js";
@@ -56,6 +57,11 @@ export class SimulatedCluster {
   readonly rollouts: Rollouts;
   readonly faults: Faults;
   readonly jobs: Jobs;
+  /**
+   * Null unless the workload is `store`.
+   * @internal
+   */
+  readonly stores: Stores | null;
   /** The leader of the latest term that has had an established leader. */
   newestLeader: { readonly id: NodeId; readonly term: Term } = { id: "", term: 0 };
   /** Each disk sync takes a random time from this range, unless a fault slows the disk down. */
@@ -110,6 +116,7 @@ export class SimulatedCluster {
     this.rollouts = new Rollouts(this);
     this.faults = new Faults(this);
     this.jobs = new Jobs(this);
+    this.stores = machine === WORKLOADS.store ? new Stores(this) : null;
   }
 
   /**

@@ -1,4 +1,5 @@
 import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
+import { STORE_MUTANTS } from "./store-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
 export interface Circumstances {
@@ -558,4 +559,5 @@ export const MUTANTS: readonly Mutant[] = [
     circumstances: JOINT_CONFIGURATIONS,
     expectedFailure: /voters keep their incarnations/,
   },
+  ...STORE_MUTANTS,
 ];

@@ -58,6 +58,7 @@ export class Clients {
 
   /** Starts calls at random times, until `end`. */
   begin(): void {
+    if (this.cluster.stores !== null) return this.cluster.stores.begin();
     for (const client of this.#roaming)
       if (this.cluster.decisions.next("call", "roaming client") !== null) client.begin();
     this.#callLater();
@@ -66,10 +67,12 @@ export class Clients {
   end(): void {
     this.#isActive = false;
     for (const client of this.#roaming) client.end();
+    this.cluster.stores?.end();
   }
 
   /** Closes the shared session of each node, because an open session keeps sending keep-alive commands. */
   closeSessions(): void {
+    this.cluster.stores?.closeSessions();
     for (const run of this.cluster.servers.flatMap(({ callable }) => callable ?? [])) {
       const session = this.#sessions.get(run);
       if (session !== undefined && session !== "opening") this.#closeSession(session, run, 500);

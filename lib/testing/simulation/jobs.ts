@@ -48,14 +48,21 @@ export class Jobs {
     for (const [run, jobs] of this.#schedules) run.inApplication(() => jobs.forEach((job) => void job.stop()));
   }
 
+  /** Call this when a process starts a scheduled job. Returns a description of the attempt. */
+  noteAttempt(process: string, name: string, slot: Date, attempt: number): string {
+    const { cluster } = this;
+    const key = `attempt ${attempt} at the slot ${slot.toISOString()} of the ${name} schedule`;
+    cluster.note(`${process} starts ${key}`);
+    cluster.guard(() => must(!this.#attempts.has(key), "an attempt starts once", () => `${process} repeats ${key}`));
+    this.#attempts.add(key);
+    return key;
+  }
+
   #schedule(run: ServerRun, name: string): Job {
     const { cluster } = this;
     const job = ({ slot, attempt, term }: SlotContext): void => {
-      const key = `attempt ${attempt} at the slot ${slot.toISOString()} of the ${name} schedule`;
-      cluster.note(`${run.id} starts ${key}`);
+      const key = this.noteAttempt(run.id, name, slot, attempt);
       cluster.count("calls", "scheduled job");
-      cluster.guard(() => must(!this.#attempts.has(key), "an attempt starts once", () => `${run.id} repeats ${key}`));
-      this.#attempts.add(key);
       this.#checkStart(run, term, key);
       if (!cluster.faults.isOver && this.#dice.chance(0.15)) run.block(this.#dice.between([10, 1500]));
     };

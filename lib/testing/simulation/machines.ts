@@ -65,6 +65,11 @@ export interface TaggedCommand {
   readonly command: unknown;
 }
 
+/** True for a command that needs the version of the server that proposes it. During a rollout, it may wait for ever. */
+export function needsOwnVersion(id: number): boolean {
+  return id % 4 === 0;
+}
+
 type SessionEntry = Committed<SessionCommand<TaggedCommand>>;
 
 /** Builds a node's `stateMachine` and `commandCodec` options. Called each time a server starts. */
@@ -88,9 +93,11 @@ export function machineOptions(
  * - splits snapshots into small chunks, and
  * - reports every batch, result and restore to the invariant checks.
  */
-class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
+export class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
   readonly notices: Observable<MachineNotice>;
   readonly versioning: Versioning<SessionCommand<TaggedCommand>>;
+  /** The machine under test, and the same with sessions. */
+  readonly layers: Readonly<Record<"inner" | "sessions", Pick<StateMachine<never, never>, "snapshot">>>;
   readonly #inner: UntaggingMachine;
   readonly #sessions: StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown>;
 
@@ -109,13 +116,14 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
     const sessions = withSessions(this.#inner, {
       resultCodec,
       version,
-      versionOf: ({ id }) => (id % 4 === 0 ? version : 0),
+      versionOf: ({ id }) => (needsOwnVersion(id) ? version : 0),
       sessionTimeoutMs: sessionTimeoutMs * factor,
       maxSessions: maxSessions * factor,
       maxResultsPerSession: maxResultsPerSession * factor,
     });
     this.#sessions = sessions;
     this.notices = sessions.notices;
+    this.layers = { inner: machine, sessions };
     this.versioning = { version, neededFor: (command) => sessions.versioning?.neededFor(command) ?? 0 };
   }
 
@@ -141,7 +149,10 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#sessions.restore(chunks);
-    if (this.process.isAlive) this.server.observeRestore();
+    if (!this.process.isAlive) return;
+    const { cluster, id, disk } = this.server;
+    this.server.observeRestore();
+    cluster.stores?.observeTables(id, disk.image.snapshot?.meta.last.index ?? 0, this);
   }
 
   reset(): void | Promise<void> {
@@ -165,7 +176,12 @@ class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unk
     const { cluster, id } = this.server;
     const { applied } = cluster.history;
     cluster.guard(() => {
-      batch.forEach((entry, i) => applied.observe(id, entry, results[i], this.#inner.applied.get(entry.index) ?? null));
+      batch.forEach((entry, i) => {
+        const command = this.#inner.applied.get(entry.index) ?? null;
+        applied.observe(id, entry, results[i], command);
+        cluster.stores?.observeEntry(entry, results[i], command);
+      });
+      cluster.stores?.observeTables(id, batch.at(-1)?.index ?? 0, this);
     });
     return results;
   }

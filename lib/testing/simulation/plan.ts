@@ -8,6 +8,9 @@ import { changesMembers, OPERATION_NAMES, type OperationName } from "./operators
 
 export type Range = readonly [number, number];
 
+/** Locks need clocks whose rates differ by less than 10 %. */
+export const FAIR_CLOCK_RATES: Range = [0.9525, 1.0475];
+
 /** The options of a node that a plan may set. */
 export type SimulatedNodeOptions = Omit<
   Partial<NodeOptions<never, never>>,
@@ -88,8 +91,11 @@ export interface SimulationPlan {
   readonly spareServers: number;
   /** True if each server has a random election priority. */
   readonly hasPriorities: boolean;
-  /** Which built-in state machine to run, unless `SimulationOptions.machine` is set. */
-  readonly workload: "journal" | "key-value";
+  /**
+   * Which built-in state machine to run, unless `SimulationOptions.machine` is set. With `store`, members and remote
+   * stores dispatch, take locks and run jobs, in place of the clients that the other fields describe.
+   */
+  readonly workload: "journal" | "key-value" | "store";
   readonly sessions: SessionLimits;
   /** The share of commands that clients propose in a session. A command without a session is never retried. */
   readonly sessionShare: number;
@@ -137,6 +143,8 @@ export function planOf(seed: number): SimulationPlan {
   const areLeasesSafe = margin > 0 && dice.chance(0.6);
   const hasRollouts = new Dice(seed, "has rollouts").chance(0.15);
   const drift = 0.9 * (margin / (2 - margin));
+  // Only with fair clocks can the invariants check that locks exclude each other.
+  const hasStores = new Dice(seed, "has stores").chance(areLeasesSafe && 1 + drift <= FAIR_CLOCK_RATES[1] ? 0.5 : 0.1);
   return {
     link: {
       lossRate: isLossy ? dice.between([0, 0.1]) : 0,
@@ -161,6 +169,7 @@ export function planOf(seed: number): SimulationPlan {
     readShare: dice.between([0.1, 0.6]),
     ...operationsOf(seed, hasRollouts),
     ...workloadOf(seed),
+    ...(hasStores && { workload: "store" }),
     ...electionsOf(seed),
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
     hasRollouts,
@@ -267,11 +276,15 @@ export type DecisionFamily = "fault" | "operation" | "call";
 export interface Decision {
   readonly family: DecisionFamily;
   readonly number: number;
-  /** The name of the fault or the operation; in the `call` family, the name is "calls" or "roaming client". */
+  /**
+   * The name of the fault or the operation, or "client fault" for any fault of a remote store. In the `call` family, the
+   * name is "calls", "roaming client" or "store calls".
+   */
   readonly name: string;
 }
 
 const LETTERS: Readonly<Record<DecisionFamily, string>> = Object.freeze({ fault: "f", operation: "o", call: "c" });
+const OTHER_DECISIONS = ["calls", "roaming client", "store calls", "client fault"];
 const FAMILIES = Object.keys(LETTERS) as DecisionFamily[];
 
 /**
@@ -341,9 +354,9 @@ function expanded(token: string): string[] {
       (_, i) => letter + String(Number(first) + i),
     );
   }
-  const kinds: readonly string[] = [...FAULT_NAMES, ...OPERATION_NAMES, "calls", "roaming client"];
+  const kinds: readonly string[] = [...FAULT_NAMES, ...OPERATION_NAMES, ...OTHER_DECISIONS];
   if (!isNumbered(token) && !kinds.includes(token)) {
-    const allowed = "a fault, an operation, calls, roaming client, or numbers such as f3, o7-12 or c5";
+    const allowed = `a fault, an operation, ${OTHER_DECISIONS.join(", ")}, or numbers such as f3, o7-12 or c5`;
     throw outOfRange([{ option: "skip", value: token, allowed }]);
   }
   return [token];

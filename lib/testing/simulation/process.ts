@@ -150,6 +150,11 @@ export class Process implements Clock {
     this.#base += ms;
   }
 
+  /** Sets the wall clock forward or back, as an administrator does. */
+  jumpWallTime(ms: number): void {
+    this.#wallOffsetMs += ms;
+  }
+
   /**
    * Wraps a promise from outside the process, such as the result of a disk write. While the process is paused, the
    * returned promise stays pending. Once the process is dead, it never settles.

@@ -12,7 +12,7 @@ import type { MemoryTransport } from "../../transport/memory.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { foundByHand } from "./founding.js";
-import { machineOptions } from "./machines.js";
+import { machineOptions, type ObservedMachine } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
 import { Process, ProcessStorage, ProcessTransport, wait } from "./process.js";
 import { ServerRun } from "./run.js";
@@ -165,7 +165,9 @@ export class SimulatedServer {
     run.node.start().then(
       () => {
         if (this.isDamaged) cluster.fail(new Error(`${runId} starts although its disk is corrupt`));
-        if (run.state === "starting") run.state = "running";
+        if (run.state !== "starting") return;
+        run.state = "running";
+        cluster.stores?.open(run, options.stateMachine as ObservedMachine);
       },
       () => undefined, // `node.events` fails with the same error, which `#observe` handles
     );
@@ -342,7 +344,7 @@ export class SimulatedServer {
 
   #stop(run: ServerRun): void {
     const { cluster, id } = this;
-    run.node.stop().then(
+    (cluster.stores?.stop(run) ?? run.node.stop()).then(
       () => {
         if (!run.process.isAlive || run.state === "failed") return;
         cluster.note(`${run.id} has stopped`);

@@ -7,6 +7,7 @@ import {
 } from "../linearizability-models.js";
 import type { AnyMachine, SimulatedMachine } from "./machines.js";
 import type { Dice } from "./plan.js";
+import { LISTS } from "./stores/lists.js";
 
 /** A command for the `journal` state machine below. */
 interface JournalCommand {
@@ -97,6 +98,7 @@ const keyValue: SimulatedMachine<Write, KeyValueResult, Get, KeyValueResult> = {
 export const WORKLOADS = {
   journal: journal as unknown as AnyMachine,
   "key-value": keyValue as unknown as AnyMachine,
+  store: LISTS as unknown as AnyMachine,
 } as const;
 
 class Journal implements StateMachine<JournalCommand, JournalState, null, JournalState> {

@@ -1,0 +1,140 @@
+import { Observable, type Subscriber } from "rxjs";
+import { Interruption, listen } from "../../../base/call.js";
+import { TransportError } from "../../../base/errors.js";
+import type { CallSignal } from "../../../base/ports.js";
+import { UnsentError } from "../../../client/links.js";
+import { msgpackCodec } from "../../../codec/index.js";
+import { Queue } from "../../../core/queue.js";
+import type { Answer, Call, Caller, Link } from "../../../remote/protocol.js";
+import type { Rights } from "../../../remote/rights.js";
+import type { OpenStream, StoreService } from "../../../remote/service.js";
+import { fromWire } from "../../../remote/wire-errors.js";
+import type { VirtualClock } from "../../virtual-clock.js";
+import type { Dice, Range } from "../plan.js";
+import type { Process } from "../process.js";
+import type { ServerRun } from "../run.js";
+
+/** The state of one client's network. Faults replace it for a while. */
+export interface Weather {
+  /** The share of calls and answers that vanish. A stream that loses a frame stays silent. */
+  readonly lossRate: number;
+  /** The share of calls that arrive twice, as when a proxy repeats them. */
+  readonly duplicateRate: number;
+  /** The share of calls and frames whose connection breaks. A call may still arrive. */
+  readonly resetRate: number;
+  readonly callDelayMs: Range;
+  readonly answerDelayMs: Range;
+  /** How long a member waits until the client has read a frame. */
+  readonly readMs: Range;
+}
+
+export interface ServingMember {
+  readonly run: ServerRun;
+  readonly service: StoreService;
+}
+
+export interface LinkParts {
+  readonly clock: VirtualClock;
+  readonly dice: Dice;
+  /** The client's process. */
+  readonly process: Process;
+  readonly caller: Caller;
+  readonly rights: Rights;
+  /** True if a proxy holds back all frames. */
+  readonly isBuffered: boolean;
+  readonly weather: () => Weather;
+  /** The member that the link's address leads to now; null if nothing listens there. */
+  readonly member: () => ServingMember | null;
+}
+
+/** A client's way to a member, in virtual time. It encodes everything, so that the two share no objects. */
+export class SimulatedLink implements Link {
+  readonly frames = new Observable<Uint8Array | null>((subscriber) => this.#stream(subscriber));
+  readonly #codec = msgpackCodec<unknown>();
+
+  constructor(
+    readonly name: string,
+    private readonly parts: LinkParts,
+  ) {}
+
+  call(call: Call, signal: CallSignal): Promise<Answer> {
+    const { dice, process, caller, rights, weather, member } = this.parts;
+    const bytes = this.#codec.encode(call);
+    const copies = dice.chance(weather().duplicateRate) ? 2 : 1;
+    return new Promise((resolve, reject) => {
+      const answer = (settle: () => void): void => this.#carry("answerDelayMs", () => process.run(settle));
+      const arrive = ({ run, service }: ServingMember): void => {
+        const gone = new Interruption();
+        listen(signal, () => this.#carry("callDelayMs", () => run.inApplication(() => gone.abort(null))));
+        void service.answer(this.#codec.decode(bytes), caller, rights, gone).then((value) => {
+          const encoded = this.#codec.encode(value);
+          answer(() => resolve(this.#codec.decode(encoded) as Answer));
+        });
+      };
+      if (dice.chance(weather().resetRate)) answer(() => reject(reset()));
+      for (let copy = 0; copy < copies; copy += 1)
+        this.#carry("callDelayMs", () => {
+          const found = member();
+          if (found !== null) found.run.inApplication(() => arrive(found));
+          else answer(() => reject(copies === 1 ? new UnsentError("the connection is refused") : reset()));
+        });
+    });
+  }
+
+  #stream(subscriber: Subscriber<Uint8Array | null>): void {
+    const { clock, dice, caller, rights, weather, member, isBuffered } = this.parts;
+    const send = this.#inOrder(subscriber);
+    const open = ({ run, service }: ServingMember): void => {
+      let stream: OpenStream;
+      try {
+        stream = service.openStream(caller, rights, {
+          write(frame, onWritten) {
+            if (!isBuffered) send(() => subscriber.next(frame.slice()));
+            clock.schedule(dice.between(weather().readMs), () => run.inApplication(onWritten));
+          },
+          end: () => send(() => subscriber.error(new TransportError("the stream has ended"))),
+        });
+      } catch (error) {
+        const failure = service.failure(error);
+        return send(() => subscriber.error(fromWire(failure)));
+      }
+      subscriber.add(() => this.#carry("callDelayMs", () => run.inApplication(() => stream.end())));
+      // The kernel closes the connections of a process that has died, unless the power has failed.
+      const watch = (): void => {
+        if (!run.process.isAlive) send(() => subscriber.error(reset()));
+        else if (!subscriber.closed && this.parts.process.isAlive) clock.schedule(100, watch);
+      };
+      if (dice.chance(0.7)) watch();
+    };
+    this.#carry("callDelayMs", () => {
+      const found = member();
+      if (found === null) send(() => subscriber.error(new UnsentError("the connection is refused")));
+      else found.run.inApplication(() => open(found));
+    });
+  }
+
+  /** Returns a function that sends to the client. A stream keeps its order, and has no gaps. */
+  #inOrder(subscriber: Subscriber<unknown>): (arrive: () => void) => void {
+    const { clock, dice, process, weather } = this.parts;
+    const arrivals = new Queue<() => void>();
+    let isSilent = false;
+    return (arrive) => {
+      const { lossRate, resetRate, answerDelayMs } = weather();
+      // TCP repairs most losses.
+      isSilent ||= dice.chance(lossRate ** 2);
+      if (isSilent) return;
+      arrivals.push(dice.chance(resetRate) ? () => subscriber.error(reset()) : arrive);
+      clock.schedule(dice.between(answerDelayMs), () => process.run(() => arrivals.shift()?.()));
+    };
+  }
+
+  #carry(delay: "callDelayMs" | "answerDelayMs", arrive: () => void): void {
+    const { clock, dice } = this.parts;
+    const weather = this.parts.weather();
+    if (!dice.chance(weather.lossRate)) clock.schedule(dice.between(weather[delay]), arrive);
+  }
+}
+
+function reset(): TransportError {
+  return new TransportError("the connection is reset");
+}

@@ -1,0 +1,184 @@
+import { BehaviorSubject } from "rxjs";
+import { TimeoutError } from "../../../base/errors.js";
+import { openRemoteStore } from "../../../client/remote-store.js";
+import { newSecret } from "../../../coordination/persist.js";
+import { rightsOf } from "../../../remote/rights.js";
+import type { SimulatedCluster } from "../../simulated-cluster.js";
+import type { TaggedCommand } from "../machines.js";
+import { Dice, FAIR_CLOCK_RATES, type Range } from "../plan.js";
+import { Process } from "../process.js";
+import { Application } from "./application.js";
+import { type ServingMember, SimulatedLink, type Weather } from "./link.js";
+import { type Counted, type Counts, type ListAction, type Lists, type User, USERS, viewOf } from "./lists.js";
+import type { Stores } from "./stores.js";
+
+const CALM: Weather = {
+  lossRate: 0,
+  duplicateRate: 0,
+  resetRate: 0,
+  callDelayMs: [0.5, 2],
+  answerDelayMs: [0.5, 2],
+  readMs: [0, 1],
+};
+
+/** A machine that runs one process with a remote store after another. */
+export class RemoteClient {
+  /** Null until the current process has connected. */
+  application: Application | null = null;
+  process!: Process;
+  /**
+   * A machine that sleeps needs its wall clock to notice that. So a machine either sleeps, or has a wall clock that jumps
+   * back.
+   */
+  readonly maySleep: boolean;
+  #isShown = new BehaviorSubject(true);
+  readonly #dice: Dice;
+  #weather: Weather;
+  #resumedAt = -Infinity;
+  #runs = 0;
+
+  constructor(
+    readonly name: string,
+    private readonly cluster: SimulatedCluster,
+    private readonly stores: Stores,
+  ) {
+    this.#dice = new Dice(cluster.seed, name);
+    this.maySleep = this.#dice.chance(0.5);
+    this.#weather = this.#usualWeather;
+  }
+
+  get #usualWeather(): Weather {
+    const { lossRate, duplicateRate, delayMs } = this.cluster.plan.link;
+    return { ...CALM, lossRate, duplicateRate, callDelayMs: delayMs, answerDelayMs: delayMs };
+  }
+
+  /** Starts a new process, in place of the current one. */
+  boot(): void {
+    const { cluster } = this;
+    const name = `${this.name}-${(this.#runs += 1)}`;
+    const dice = new Dice(cluster.seed, name);
+    this.process = new Process(cluster.clock, dice.between([0, 1e6]), dice.between(FAIR_CLOCK_RATES));
+    this.application = null;
+    this.#isShown = new BehaviorSubject(true);
+    cluster.note(`${name} starts`);
+    this.#connect(name, this.process, dice).catch((error: unknown) => cluster.fail(error));
+  }
+
+  /** Kills the process, after stopping its store if `isGraceful`. Another one follows. */
+  async restart(isGraceful: boolean, downMs: number): Promise<void> {
+    const { process, application, cluster } = this;
+    if (isGraceful && !process.isPaused) await application?.stop();
+    if (!process.isAlive) return;
+    process.kill();
+    this.application = null;
+    cluster.clock.schedule(downMs, () => this.boot());
+  }
+
+  pause(how: "pause" | "suspend", ms: number): void {
+    if (this.process.isPaused) return;
+    this.process[how]();
+    this.cluster.faults.later(ms, () => this.#resume());
+  }
+
+  hide(ms: number): void {
+    if (this.process.isPaused) return;
+    this.#isShown.next(false);
+    this.cluster.faults.later(ms, () => this.#show());
+  }
+
+  /** Changes the network for a time from `durationMs`. */
+  suffer(change: Partial<Weather>, durationMs: Range): void {
+    const weather = { ...this.#usualWeather, ...change };
+    this.#weather = weather;
+    this.cluster.faults.later(this.#dice.between(durationMs), () => {
+      if (this.#weather === weather) this.#weather = this.#usualWeather;
+    });
+  }
+
+  endFaults(): void {
+    this.#weather = CALM;
+    this.#resume();
+    this.#show();
+  }
+
+  #resume(): void {
+    this.#resumedAt = this.cluster.clock.now();
+    this.process.resume();
+  }
+
+  #show(): void {
+    const isShown = this.#isShown;
+    this.process.run(() => isShown.next(true));
+  }
+
+  async #connect(name: string, process: Process, dice: Dice): Promise<void> {
+    const { cluster, stores } = this;
+    const user = dice.pick(["", "", ...USERS] as const);
+    const hasState = dice.chance(0.8);
+    const random = (): number => dice.between([0, 1]);
+    const settings = { clock: process, random, hasState, version: 0, requestTimeoutMs: 5000, isShown: this.#isShown };
+    const host = {
+      name,
+      clock: process,
+      isAlive: () => process.isAlive,
+      isPunctual: () => !process.isPaused && cluster.clock.now() > this.#resumedAt,
+    };
+    for (;;) {
+      try {
+        const links = this.#links({ id: newSecret(random), owner: name }, user, process, dice);
+        const store = await openRemoteStore<Counted, TaggedCommand, Counts>(links, settings);
+        this.application = new Application(cluster, stores, { host, store, user, hasState, isRemote: true });
+        return;
+      } catch (error) {
+        if (!(error instanceof TimeoutError)) throw error;
+      }
+    }
+  }
+
+  /** The addresses of three members, or one of a load balancer, which picks a member for each request. */
+  #links(caller: { id: string; owner: string }, user: User | "", process: Process, dice: Dice): SimulatedLink[] {
+    const { cluster, stores } = this;
+    const grant = {
+      user,
+      view: (state: Lists) => viewOf(state, user),
+      allow: ({ command }: TaggedCommand) => (command as ListAction).user === user,
+      locks: true,
+    };
+    const rights = rightsOf(user === "" ? "write" : grant);
+    const parts = { clock: cluster.clock, dice, process, caller, rights, weather: () => this.#weather };
+    const isBuffered = dice.chance(0.15);
+    const memberAt = (place: number): ServingMember | null => {
+      const { members } = cluster;
+      return stores.servingMemberOf(members[place % members.length]?.run ?? null);
+    };
+    if (dice.chance(0.3))
+      return [new SimulatedLink("balancer", { ...parts, isBuffered, member: () => memberAt(dice.whole(0, 419)) })];
+    const first = dice.whole(0, cluster.nodes);
+    return [first, first + 1, first + 2].map(
+      (place) => new SimulatedLink(`member ${place}`, { ...parts, isBuffered, member: () => memberAt(place) }),
+    );
+  }
+}
+
+type ClientFault = (client: RemoteClient, dice: Dice) => void | Promise<void>;
+
+/** What happens to clients, besides the faults of the servers. */
+export const CLIENT_FAULTS: Readonly<Record<string, ClientFault>> = {
+  crashes: (client, dice) => client.restart(false, dice.between([0, 500])),
+  "is restarted": (client, dice) => client.restart(true, dice.between([0, 500])),
+  pauses: (client, dice) =>
+    client.pause(client.maySleep && dice.chance(0.5) ? "suspend" : "pause", dice.between([10, dice.pick([700, 3000])])),
+  "is hidden": (client, dice) => client.hide(dice.between([10, 2000])),
+  "has a drifting clock": (client, dice) => client.process.drift(dice.pick(FAIR_CLOCK_RATES)),
+  "has a jumping wall clock": ({ process, maySleep }, dice) =>
+    process.jumpWallTime(dice.between([maySleep ? 0 : -1, 1]) * dice.pick([500, 500, 5000, 3_600_000])),
+  "is cut off": (client) => client.suffer({ lossRate: 1 }, [100, 3000]),
+  "loses messages": (client, dice) => client.suffer({ lossRate: dice.between([0.1, 0.6]) }, [100, 3000]),
+  "loses connections": (client, dice) => client.suffer({ resetRate: dice.between([0.1, 0.8]) }, [100, 3000]),
+  "has its calls doubled": (client, dice) =>
+    client.suffer({ duplicateRate: 0.8, lossRate: 0.2, callDelayMs: [0, dice.pick([20, 300, 2500])] }, [100, 3000]),
+  "has slow calls": (client, dice) => client.suffer({ callDelayMs: [0, dice.pick([200, 2500])] }, [100, 3000]),
+  "gets late answers": (client, dice) =>
+    client.suffer({ answerDelayMs: [50, dice.pick([200, 1000])], lossRate: dice.pick([0, 0.4]) }, [100, 3000]),
+  "reads slowly": (client) => client.suffer({ readMs: [100, 3000] }, [100, 3000]),
+};

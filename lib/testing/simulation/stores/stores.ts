@@ -1,0 +1,177 @@
+import type { Committed } from "../../../base/ports.js";
+import { requireDesk } from "../../../coordination/desk.js";
+import type { LogIndex, NodeId } from "../../../core/entry.js";
+import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/service.js";
+import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
+import { ReplicatedStore } from "../../../store/store.js";
+import { LockInvariants } from "../../invariants/locks.js";
+import { type DispatchedAction, StoreInvariants } from "../../invariants/stores.js";
+import type { SimulatedCluster } from "../../simulated-cluster.js";
+import { type ObservedMachine, type TaggedCommand, taggedCodecOf } from "../machines.js";
+import { Dice } from "../plan.js";
+import type { ServerRun } from "../run.js";
+import { Application } from "./application.js";
+import type { ServingMember } from "./link.js";
+import type { Counted, Counts } from "./lists.js";
+import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
+
+type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts>;
+type StoreParts = ConstructorParameters<typeof ReplicatedStore<Counted, TaggedCommand, Counts>>[0];
+
+interface Member extends ServingMember {
+  readonly store: MemberStore;
+  readonly application: Application;
+}
+
+/** The time for each step of `settle`. A client may need 5 s to notice a silent member, and may then pause for 5 s. */
+const SETTLE_MS = 60_000;
+
+/**
+ * The `store` workload. Every server has a real store and a real `StoreService`. Clients in processes of their own use
+ * real remote stores, over simulated links. All of them dispatch, read, take locks and run jobs.
+ */
+export class Stores {
+  readonly locks: LockInvariants;
+  readonly states: StoreInvariants;
+  /** The actions that have a key, for others to repeat. */
+  readonly keyed: DispatchedAction[] = [];
+  /** The longest pause between two tasks of a client. */
+  readonly gapMs: number;
+  readonly #members = new WeakMap<ServerRun, Member>();
+  readonly #clients: readonly RemoteClient[];
+  readonly #dice: Dice;
+  /** The indexes of all commands that a server has applied, in ascending order. */
+  readonly #applied: LogIndex[] = [];
+
+  constructor(private readonly cluster: SimulatedCluster) {
+    this.#dice = new Dice(cluster.seed, "stores");
+    this.locks = new LockInvariants(cluster);
+    this.states = new StoreInvariants(cluster, this.locks);
+    this.gapMs = this.#dice.pick([200, 500, 1500]);
+    const length = this.#dice.whole(2, 5);
+    this.#clients = Array.from({ length }, (_, i) => new RemoteClient(`c${i + 1}`, cluster, this));
+  }
+
+  begin(): void {
+    for (const client of this.#clients) client.boot();
+    if (this.cluster.plan.faults.length > 0) this.#injectLater(this.#dice.pick([200, 600, 2000]));
+  }
+
+  /** Call this when the faults end. */
+  end(): void {
+    for (const client of this.#clients) {
+      client.endFaults();
+      client.process.run(() => client.application?.end());
+    }
+    for (const { run, application } of this.#running(this.cluster.servers)) run.inApplication(() => application.end());
+  }
+
+  /** Checks that all waiters get their turn, that all stores work again, and that no claim is left once they stop. */
+  async settle(): Promise<void> {
+    const members = (): Member[] => this.#running(this.cluster.members);
+    const backlog = (): string | null =>
+      [
+        ...this.#clients.map(({ name, application }) => (application ? application.backlog : `${name} can't connect`)),
+        ...members().map(({ application }) => application.backlog),
+      ].find((text) => text !== null) ?? null;
+    await this.#await(backlog);
+    for (const { application } of this.#clients) application?.prove();
+    for (const { run, application } of members()) run.inApplication(() => application.prove());
+    await this.#await(backlog);
+    let running = this.#clients.length;
+    for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
+    await this.#await(() => (running > 0 ? "a client does not stop" : this.locks.hasClaims ? "a claim is left" : null));
+  }
+
+  /** Closes the sessions of the members' stores, because an open session keeps sending keep-alive commands. */
+  closeSessions(): void {
+    for (const { run, store } of this.#running(this.cluster.servers))
+      run.inApplication(() => void store.closeSession());
+  }
+
+  /** Gives a node that has started its store, as `openReplicated` does. */
+  open(run: ServerRun, { layers }: ObservedMachine): void {
+    const { cluster } = this;
+    const dice = new Dice(cluster.seed, `store of ${run.id}`);
+    const store: MemberStore = new ReplicatedStore({
+      node: run.node as StoreParts["node"],
+      reduced: layers.inner as StoreParts["reduced"],
+      machine: layers.sessions as unknown as StoreParts["machine"],
+      actionCodec: taggedCodecOf(cluster.machine),
+      clock: run.clock,
+      random: () => dice.between([0, 1]),
+      maxPendingBytes: 16 << 10,
+      hasSessionCodec: true,
+    });
+    const service = new StoreService({
+      desk: requireDesk(store.metrics),
+      store: store as ServedStore,
+      limits: { ...DEFAULT_SERVICE_LIMITS, ...(dice.chance(0.2) && { maxUnreadBytes: 300 }) },
+      onError: (error) => cluster.fail(error),
+    });
+    const host = {
+      name: run.id,
+      clock: run.clock,
+      isAlive: () => run.process.isAlive,
+      isPunctual: () => !run.wasJustPaused && run.thread?.isFree !== false,
+    };
+    const application = new Application(cluster, this, { host, store, user: "", hasState: true, isRemote: false });
+    this.#members.set(run, { run, store, service, application });
+  }
+
+  /** Stops a node through its store. Returns undefined if it has none yet. */
+  stop(run: ServerRun): Promise<void> | undefined {
+    return this.#members.get(run)?.application.stop();
+  }
+
+  servingMemberOf(run: ServerRun | null): ServingMember | null {
+    return (run && this.#members.get(run)) ?? null;
+  }
+
+  /** @param action what the entry has passed to the reducer. */
+  observeEntry({ index, command }: Committed<unknown>, result: unknown, action: TaggedCommand | null): void {
+    if (index <= (this.#applied.at(-1) ?? 0)) return;
+    this.#applied.push(index);
+    const [logged, answer] = [command as LoggedCommand<unknown>, result as LoggedResult<unknown>];
+    if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged.steps, answer.states);
+    if (action !== null) this.states.applied(index, action);
+  }
+
+  /** Call this when a server has applied or restored everything through `index`. */
+  observeTables(id: NodeId, index: LogIndex, { layers }: ObservedMachine): void {
+    const last = this.#applied.findLast((each) => each <= index) ?? 0;
+    this.states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error) => this.cluster.fail(error));
+  }
+
+  #injectLater(gapMs: number): void {
+    const { cluster } = this;
+    cluster.faults.later(this.#dice.between([0, gapMs]), () => {
+      const dice = cluster.decisions.next("fault", "client fault");
+      if (dice !== null) cluster.betweenTurns(() => this.#inject(dice));
+      this.#injectLater(gapMs);
+    });
+  }
+
+  #inject(dice: Dice): void {
+    const { cluster } = this;
+    const client = dice.pick(this.#clients);
+    const [name, fault] = dice.pick(Object.entries(CLIENT_FAULTS));
+    if (!client.process.isAlive) return;
+    cluster.note(`${client.name} ${name}`);
+    cluster.count("calls", `a client ${name}`);
+    fault(client, dice)?.catch((error: unknown) => cluster.fail(error));
+  }
+
+  #running(servers: SimulatedCluster["servers"]): Member[] {
+    return servers.flatMap(({ run }) => (run && this.#members.get(run)) ?? []);
+  }
+
+  /** Runs until `problem` returns null. */
+  async #await(problem: () => string | null): Promise<void> {
+    const { cluster } = this;
+    const deadline = cluster.clock.now() + SETTLE_MS;
+    await cluster.runUntil(() => problem() === null || cluster.clock.now() > deadline);
+    const text = problem();
+    if (text !== null) throw new Error(`liveness: after ${SETTLE_MS} ms without faults, ${text}`);
+  }
+}
