@@ -1,4 +1,5 @@
 import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
+import { DISK_MUTANTS } from "./disk-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
@@ -559,5 +560,6 @@ export const MUTANTS: readonly Mutant[] = [
     circumstances: JOINT_CONFIGURATIONS,
     expectedFailure: /voters keep their incarnations/,
   },
+  ...DISK_MUTANTS,
   ...STORE_MUTANTS,
 ];

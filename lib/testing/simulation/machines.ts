@@ -1,4 +1,5 @@
 import type { Observable } from "rxjs";
+import { passDatabase } from "../../base/database.js";
 import {
   type Clock,
   type Codec,
@@ -80,8 +81,10 @@ export function machineOptions(
   application: Clock,
 ): Required<Pick<NodeOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec">> {
   const valueCodec = machine.valueCodec ?? msgpackCodec();
+  const created = machine.create();
+  const stored = server.database?.wrap(created, application) ?? created;
   return {
-    stateMachine: new ObservedMachine(machine.create(), valueCodec, server, process, application),
+    stateMachine: new ObservedMachine(stored, valueCodec, server, process, application),
     commandCodec: sessionCodec(taggedCodecOf(machine)),
   };
 }
@@ -122,6 +125,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
       maxResultsPerSession: maxResultsPerSession * factor,
     });
     this.#sessions = sessions;
+    passDatabase(sessions, this);
     this.notices = sessions.notices;
     this.layers = { inner: machine, sessions };
     this.versioning = { version, neededFor: (command) => sessions.versioning?.neededFor(command) ?? 0 };
@@ -198,6 +202,7 @@ class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, 
 
   constructor(private readonly machine: StateMachine<unknown, unknown, unknown, unknown>) {
     if (machine.query !== undefined) this.query = (query) => machine.query?.(query);
+    passDatabase(machine, this);
   }
 
   apply(batch: readonly Committed<TaggedCommand>[]): readonly unknown[] | Promise<readonly unknown[]> {
