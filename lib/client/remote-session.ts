@@ -113,8 +113,10 @@ export class RemoteSession {
       const sent = momentOf(clock);
       const request = { ...call, session, secret, sequence, ackedThrough: window.ackedThrough, version };
       const outcome = await links.call("dispatch", request, attempt, onDoubt);
-      if (outcome.type !== "refused" || outcome.reason !== "noSession") own.usedAt = sent;
-      else if (this.current === own) this.current = null;
+      if (outcome.type !== "refused" || outcome.reason !== "noSession") return ((own.usedAt = sent), outcome);
+      if (this.current === own) this.current = null;
+      // The network may have doubled the call, and the session may have expired between the two copies.
+      if (msSince(sent, clock) >= own.timeoutMs / 2) onDoubt();
       return outcome;
     };
     try {

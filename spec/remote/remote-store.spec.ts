@@ -74,6 +74,14 @@ describe("a remote dispatch", () => {
     expect(await cluster.run(store.read())).toEqual(["plain", "keyed"]);
   });
 
+  test("applies once if the network repeats it after its session has expired", async () => {
+    const cluster = await StoreCluster.started({ sessions: { sessionTimeoutMs: 500 } });
+    const { store, network } = await cluster.connect();
+    network.fateOf = () => (network.calls.length === 2 ? "repeatLate" : "deliver");
+    await expect(cluster.run(store.dispatch("once"))).rejects.toMatchObject({ reason: "sessionExpired" });
+    expect(await cluster.run(store.read())).toEqual(["once"]);
+  });
+
   test("of a newer client is refused, while an older client works", async () => {
     const cluster = await StoreCluster.started({ version: 2 });
     const [older, newer] = [await cluster.connect({ version: 1 }), await cluster.connect({ version: 3 })];

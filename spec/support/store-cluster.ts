@@ -36,8 +36,11 @@ export interface Client {
 export interface ClientNetwork {
   /** False: everything vanishes, and the connections stay open. */
   isUp: boolean;
-  /** The fate of each call. Default: it is delivered and answered. */
-  fateOf: (call: Call, member: string) => "deliver" | "loseAnswer" | "loseCall";
+  /**
+   * The fate of each call. Default: it is delivered and answered. "answerLate" takes a second. "repeatLate" loses the
+   * answer, and delivers the call again a second later, as a proxy may.
+   */
+  fateOf: (call: Call, member: string) => "deliver" | "loseAnswer" | "loseCall" | "answerLate" | "repeatLate";
   readonly calls: { readonly call: Call; readonly member: string }[];
   /** Breaks the open streams. */
   breakStreams(): void;
@@ -151,7 +154,9 @@ export class StoreCluster {
           network.calls.push({ call, member });
           const fate = network.fateOf(call, member);
           const answer = fate === "loseCall" ? null : await link.call(call, signal);
-          return fate === "deliver" ? defined(answer) : new Promise<Answer>(() => undefined);
+          if (fate === "loseCall" || fate === "loseAnswer") return new Promise<Answer>(() => undefined);
+          if (fate !== "deliver") await new Promise<void>((resolve) => clock.schedule(1_000, resolve));
+          return fate === "repeatLate" ? link.call(call, signal) : defined(answer);
         },
         frames: new Observable((subscriber) => {
           const fail = (): void => subscriber.error(new TransportError("the connection was reset"));
