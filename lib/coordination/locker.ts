@@ -30,6 +30,8 @@ export const MAX_WAIT_MS = 20_000;
 /** The longest time that `stop` waits for jobs to end, and for the cluster to confirm the releases. */
 const STOP_MS = 2_000;
 const SCHEDULE_ATTEMPT_MS = 2_000;
+/** A caller gives up after this many late grants. Its requests renew the claim, so it would keep the lock from all. */
+const MAX_LATE_GRANTS = 3;
 
 /** How a caller asks for a lock. */
 export interface LockCall {
@@ -154,10 +156,11 @@ export class Locker {
   ): Promise<{ readonly token: number; readonly sent: Moment } | null> {
     const { coordinator, surroundings } = this;
     const { clock } = surroundings;
-    const deadline = clock.now() + timeoutMs;
+    const startedAt = clock.now();
+    const deadline = startedAt + timeoutMs;
     const patience = { attemptMs: attemptMsOf(request.ttlMs) };
     let limits: Limits = { operation: "lock", deadline: clock.now() + answerMs, timeoutMs: answerMs, signal };
-    for (;;) {
+    for (let lateGrants = 0; ;) {
       let sent = momentOf(clock);
       const state = await persist(
         (attempt) => ((sent = momentOf(clock)), coordinator.claim(request, attempt)),
@@ -177,6 +180,11 @@ export class Locker {
             : null;
       // A grant that comes late leaves too little time for its renewal. The next request confirms it anew.
       if (token !== null && msSince(sent, clock) < request.ttlMs / 2) return { token, sent };
+      lateGrants = token === null ? 0 : lateGrants + 1;
+      if (lateGrants >= MAX_LATE_GRANTS)
+        throw new TimeoutError("lock", clock.now() - startedAt, {
+          diagnosis: `the cluster takes more than half the TTL of ${request.ttlMs} ms to answer; raise ttlMs`,
+        });
       if (state.type === "queued" && clock.now() >= deadline)
         throw new TimeoutError("lock", timeoutMs, {
           diagnosis: `${state.holder} holds ${JSON.stringify(request.name)}`,

@@ -33,6 +33,16 @@ describe("a lock", () => {
     expect(await cluster.queueOf("x")).toEqual([]);
   });
 
+  test("passes on from a caller whose answers always come too late for its TTL, and tells that caller why", async () => {
+    const cluster = await StoreCluster.started();
+    const { store, network } = await cluster.connect();
+    network.fateOf = () => "answerLate";
+    const slow = outcomeOf(store.lock("x", { ttlMs: 1_900 }));
+    await cluster.clock.advance(100);
+    expect((await cluster.run(cluster.member("a").store.lock("x"))).held).toBe(true);
+    expect(String(slow.error)).toMatch(/^TimeoutError: lock did not finish within \d+ ms: .* raise ttlMs$/);
+  });
+
   test("is tried without a place in the queue", async () => {
     const cluster = await StoreCluster.started();
     const { store } = cluster.member("a");
