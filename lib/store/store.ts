@@ -214,12 +214,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     const { clock, random, requestTimeoutMs } = this.surroundings;
     const desk = requireDesk(this.metrics);
     const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
-    const locker = new Locker(
-      coordinator,
-      { clock, random },
-      requestTimeoutMs,
-      internalsOf(this.metrics)?.failures,
-    );
+    const locker = new Locker(coordinator, { clock, random }, requestTimeoutMs, internalsOf(this.metrics)?.failures);
     desk.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
     return (this.madeLocker = locker);
   }

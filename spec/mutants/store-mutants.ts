@@ -59,7 +59,12 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     edits: [["if (isUncertain && conditions.key === undefined)", "if (false)"]],
     circumstances: {
       ...STORES,
-      plan: { ...STORES.plan, faults: [], link: { lossRate: 0.15, duplicateRate: 0, delayMs: [1, 2] }, sessions: { sessionTimeoutMs: 500, maxSessions: 1000, maxResultsPerSession: 1000 } },
+      plan: {
+        ...STORES.plan,
+        faults: [],
+        link: { lossRate: 0.15, duplicateRate: 0, delayMs: [1, 2] },
+        sessions: { sessionTimeoutMs: 500, maxSessions: 1000, maxResultsPerSession: 1000 },
+      },
     },
     expectedFailure: /a command takes effect once/,
   },

@@ -25,6 +25,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "8c2d9d0d5993391f",
     committed: 42,
   },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "0000000000000000", committed: 0 },
 ];
 
 test.each(PINNED)(

@@ -13,6 +13,11 @@ export const RANDOM_SIMULATIONS = {
   "faults of every kind": {},
   "membership changes": { turns: 1000, plan: CHURN },
   "sessions of a key-value store": { turns: 1000, plan: { workload: "key-value", roamingClients: 2 } },
+  "locks and remote stores": {
+    nodes: 3,
+    turns: 600,
+    plan: { workload: "store", clockRates: [0.96, 1.04], clockJumpMs: [0, 1] },
+  },
   "corrupt disks": { turns: 800, plan: { faults: ["bit rot", "partition", "crash"], faultGapMs: [50, 500] } },
   "subscribers that block the thread or propose within an event": {
     turns: 500,

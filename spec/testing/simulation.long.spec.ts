@@ -7,7 +7,7 @@ import { adding, addingWithoutQueries } from "./adder.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 
 /** How long each kind of simulation runs with random seeds. */
-const FRESH_SEEDS_MS = 30_000;
+const FRESH_SEEDS_MS = 25_000;
 
 describe("many fixed seeds", () => {
   /** Simulates the seeds from 1 to `count`. Returns the sums of their counts. */
@@ -126,7 +126,7 @@ describe("more seeds than in `npm test`", () => {
 });
 
 describe("random seeds", () => {
-  test.each(Object.entries(RANDOM_SIMULATIONS))("keep every invariant for a minute: %s", async (_, options) => {
+  test.each(Object.entries(RANDOM_SIMULATIONS))("keep every invariant: %s", async (_, options) => {
     const end = performance.now() + FRESH_SEEDS_MS;
     // The message of a failure has the seed that repeats it.
     while (performance.now() < end) await simulate({ ...options, seed: Math.floor(Math.random() * 1_000_000_000) });

@@ -4,7 +4,7 @@ import type { SimulatedCluster } from "../../lib/testing/simulated-cluster.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 
 test.each(Object.entries(RANDOM_SIMULATIONS))(
-  "a simulated cluster of five nodes keeps every invariant after every turn, and converges once the faults end: %s",
+  "a simulated cluster keeps every invariant after every turn, and converges once the faults end: %s",
   async (_, options) => {
     await expect(simulate({ ...options, seed: 1 })).resolves.toMatchObject({ seed: 1 });
   },

@@ -47,6 +47,7 @@ export class Application {
   readonly #dice: Dice;
   readonly #name: string;
   #hasSchedule = false;
+  #isStopped = false;
 
   constructor(
     private readonly cluster: SimulatedCluster,
@@ -63,6 +64,7 @@ export class Application {
   get backlog(): string | null {
     const { store, user, hasState } = this.parts;
     const [task] = this.#tasks;
+    if (this.#isStopped) return `${this.#name} does not stop`;
     if (task !== undefined) return `${this.#name} is still in its ${task.name}`;
     if (!hasState) return null; // its connection tells only of its last call
     if (store.connection.value !== "live") return `${this.#name} is not live`;
@@ -77,6 +79,7 @@ export class Application {
 
   stop(): Promise<void> {
     this.end();
+    this.#isStopped = true;
     return this.parts.store.stop();
   }
 
@@ -125,7 +128,8 @@ export class Application {
     const kind = dice.pick(["dispatch", "dispatch", "dispatch", "read", "lock", "lock", "tryLock", "job"] as const);
     if (kind === "dispatch")
       for (let calls = dice.pick([1, 1, 3]); calls > 0; calls -= 1) this.#start(kind, () => this.#dispatchAny(dice));
-    else if (kind === "read") this.#start(kind, () => this.#read(dice).catch((error: unknown) => void this.#excuse(error)));
+    else if (kind === "read")
+      this.#start(kind, () => this.#read(dice).catch((error: unknown) => void this.#excuse(error)));
     else if (kind !== "job") this.#start(kind, () => this.#lock(kind, dice));
     else if (dice.chance(0.5) && !this.#hasSchedule) this.#start("onSchedule", () => this.#schedule(dice));
     else this.#start("whileHolding", () => this.#hold(dice));
@@ -183,10 +187,6 @@ export class Application {
     );
   }
 
-  get #isStopped(): boolean {
-    return this.#ending.aborted && !this.cluster.faults.isOver;
-  }
-
   async #read(dice: Dice): Promise<void> {
     const { store, user } = this.parts;
     const { states } = this.stores;
@@ -202,7 +202,12 @@ export class Application {
 
   async #lock(kind: "lock" | "tryLock", dice: Dice): Promise<void> {
     const { store, host } = this.parts;
-    const patience = dice.pick([{}, {}, { timeoutMs: dice.whole(1, 2000) }, { signal: this.#givingUp(dice.whole(0, 2000)) }]);
+    const patience = dice.pick([
+      {},
+      {},
+      { timeoutMs: dice.whole(1, 2000) },
+      { signal: this.#givingUp(dice.whole(0, 2000)) },
+    ]);
     const taking = store[kind](dice.pick(LOCK_NAMES), { ttlMs: dice.pick(TTLS_MS), ...patience });
     const lock = await this.#follow(kind, taking).catch((error: unknown) => this.#excuse(error));
     if (lock === null) return;

@@ -48,7 +48,10 @@ export function nextAction(dice: Dice, user: User): ListAction {
 
 export function listsAfter(state: Lists, action: ListAction): Lists {
   if (action.type === "refuse") throw new Error("on purpose");
-  return { count: state.count + 1, lists: { ...state.lists, [action.user]: listAfter(state.lists[action.user], action) } };
+  return {
+    count: state.count + 1,
+    lists: { ...state.lists, [action.user]: listAfter(state.lists[action.user], action) },
+  };
 }
 
 /** What a user sees. The user "" is a member, or a client with a role. */
