@@ -75,7 +75,22 @@ const MISTAKES: Circumstances = {
 /** An isolated leader with a long timeout still leads while voters with short timeouts elect the next leader. */
 const UNEQUAL_TIMEOUTS: Circumstances = {
   ...LEASES,
-  plan: { ...LEASES.plan, workload: "journal", timeoutFactors: [1, 6], faultGapMs: [0, 600] },
+  plan: {
+    ...LEASES.plan,
+    workload: "journal",
+    timeoutFactors: [1, 1, 6],
+    faults: ["isolation"],
+    faultGapMs: [500, 1500],
+    operations: ["transfer to one"],
+    operationGapMs: [100, 500],
+    callGapMs: [10, 40],
+    maxBurst: 1,
+    roamingClients: 0,
+    threadShare: 0,
+    hasSchedules: false,
+    hasRollouts: false,
+    node: { electionTimeoutMinMs: 100, electionTimeoutMaxMs: 150, heartbeatIntervalMs: 40 },
+  },
 };
 
 /** Frequent changes of half of the voters, while partitions and crashes cause elections. */
