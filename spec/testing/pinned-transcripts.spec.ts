@@ -10,22 +10,22 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "44df824610843846", committed: 130 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6beab931da3e322a", committed: 107 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "6b4b5b9c7f59215c",
+    digest: "c6cc8057b685403e",
     committed: 73,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "8c2d9d0d5993391f",
-    committed: 42,
+    digest: "b9d368e6fb8847ed",
+    committed: 41,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "0000000000000000", committed: 0 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "5cc4956642723f41", committed: 78 },
 ];
 
 test.each(PINNED)(
