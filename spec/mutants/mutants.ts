@@ -389,7 +389,7 @@ export const MUTANTS: readonly Mutant[] = [
       ["Math.min(promiseMs, electionTimeoutMinMs) * (1 - leaseDriftMargin)", "3 * electionTimeoutMinMs"],
       ["return since + raft.options.electionTimeoutMinMs;", "return since + 3 * raft.options.electionTimeoutMinMs;"],
     ],
-    circumstances: LEASES,
+    circumstances: { turns: 1000, plan: { ...UNEQUAL_TIMEOUTS.plan, timeoutFactors: [1] } },
     expectedFailure: /leases exclude|reads see/,
   },
   {

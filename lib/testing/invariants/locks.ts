@@ -119,7 +119,7 @@ export class LockInvariants {
     const claim = queue.get(step.id);
     if (step.type === "claim") {
       const isNew = claim === undefined && step.token === undefined && (step.isTry !== true || queue.size === 0);
-      const isRenewal = claim !== undefined && (step.token ?? claim.token) === claim.token;
+      const isRenewal = claim !== undefined && [undefined, claim.token].includes(step.token);
       if (isNew || isRenewal) this.#renew(step, index, claim?.token ?? null);
     } else if (step.type === "release") queue.delete(step.id);
     else if (claim !== undefined && (claim.index === step.index || isGone)) {

@@ -12,7 +12,7 @@ import type { MemoryTransport } from "../../transport/memory.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { foundByHand } from "./founding.js";
-import { machineOptions, type ObservedMachine } from "./machines.js";
+import { machineOptions, ObservedMachine } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
 import { Process, ProcessStorage, ProcessTransport, wait } from "./process.js";
 import { ServerRun } from "./run.js";
@@ -179,7 +179,7 @@ export class SimulatedServer {
         if (mustRefuse) cluster.fail(new Error(`${runId} starts although its database is wrong`));
         if (run.state !== "starting") return;
         run.state = "running";
-        cluster.stores?.open(run, options.stateMachine as ObservedMachine);
+        if (options.stateMachine instanceof ObservedMachine) cluster.stores?.open(run, options.stateMachine);
       },
       () => undefined, // `node.events` fails with the same error, which `#observe` handles
     );

@@ -7,7 +7,7 @@ import {
   LockLostError,
   ProposalIndeterminateError,
 } from "../../../base/errors.js";
-import type { HeldLock, Lock } from "../../../coordination/lock.js";
+import { HeldLock, type Lock } from "../../../coordination/lock.js";
 import { pause } from "../../../coordination/persist.js";
 import type { Store } from "../../../store/interface.js";
 import type { Job } from "../../../store/jobs/job-runner.js";
@@ -110,7 +110,9 @@ export class Application {
     store.state.subscribe({
       // A member shows a state before the invariants have heard of its batch.
       next: (view) => queueMicrotask(() => cluster.guard(() => check(view))),
-      error: (error) => void (isRemote && cluster.fail(error)), // `SimulatedServer` handles the error of a failed node
+      error: (error: unknown) => {
+        if (isRemote) cluster.fail(error); // `SimulatedServer` handles the error of a failed node
+      },
     });
   }
 
@@ -166,7 +168,7 @@ export class Application {
     const { store, host, user, hasState, isRemote } = this.parts;
     const { states } = this.stores;
     const { tagged, key } = action;
-    const call = { lock: (lock as HeldLock | undefined)?.proof() ?? null };
+    const call = { lock: lock === undefined ? null : heldLockOf(lock).proof() };
     const deadline = host.clock.now() + timeoutMs;
     action.calls.add(call);
     const name = `dispatch${key === undefined ? "" : " with a key"}${lock === undefined ? "" : " under a lock"}`;
@@ -229,7 +231,8 @@ export class Application {
       await pause(Infinity, host.clock, signal);
       await pause(dice.between([0, 100]), host.clock);
     };
-    const guarded = (context: HoldingContext): Promise<void> => job(context).catch((error) => this.cluster.fail(error));
+    const guarded = (context: HoldingContext): Promise<void> =>
+      job(context).catch((error: unknown) => this.cluster.fail(error));
     return this.#runFor(whileHolding(store, dice.pick(["blue", "job"]), guarded, this.#jobOptions(dice)), dice);
   }
 
@@ -264,7 +267,7 @@ export class Application {
   }
 
   #noteLock(lock: Lock): void {
-    this.cluster.guard(() => this.stores.locks.handedOut(this.parts.host, lock as HeldLock));
+    this.cluster.guard(() => this.stores.locks.handedOut(this.parts.host, heldLockOf(lock)));
   }
 
   #givingUp(ms: number): Interruption {
@@ -293,4 +296,10 @@ export class Application {
     if (error === GIVEN_UP || isRefusal(error)) return null;
     throw error;
   }
+}
+
+/** The invariants need the id of a lock's claim. */
+function heldLockOf(lock: Lock): HeldLock {
+  if (lock instanceof HeldLock) return lock;
+  throw new TypeError(`the lock ${lock.name} is no HeldLock`);
 }

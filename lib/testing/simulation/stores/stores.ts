@@ -140,7 +140,9 @@ export class Stores {
   /** Call this when a server has applied or restored everything through `index`. */
   observeTables(id: NodeId, index: LogIndex, { layers }: ObservedMachine): void {
     const last = this.#applied.findLast((each) => each <= index) ?? 0;
-    this.states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error) => this.cluster.fail(error));
+    this.states
+      .replicasAreEqual(id, last, layers.sessions.snapshot())
+      .catch((error: unknown) => this.cluster.fail(error));
   }
 
   #injectLater(gapMs: number): void {
