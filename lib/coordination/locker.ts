@@ -222,7 +222,7 @@ export class Locker {
   private track(
     { name, id, ttlMs }: ClaimRequest,
     stop: OpenClaim["stop"],
-  ): { close(unlessWithdrawing?: boolean): void; withdraw(): Promise<void> } {
+  ): { readonly close: (unlessWithdrawing?: boolean) => void; readonly withdraw: () => Promise<void> } {
     let isWithdrawing = false;
     let resolve = (): void => undefined;
     const claim = { stop, closed: new Promise<void>((done) => (resolve = done)) };

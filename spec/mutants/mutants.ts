@@ -400,9 +400,11 @@ export const MUTANTS: readonly Mutant[] = [
     circumstances: {
       turns: 1000,
       plan: {
-        ...UNEQUAL_TIMEOUTS.plan,
+        ...LEASES.plan,
+        workload: "journal",
         timeoutFactors: [1, 1, 6],
         faults: ["coup", "isolation"],
+        faultGapMs: [0, 600],
         operations: ["transfer to one", "campaign"],
         operationGapMs: [200, 1500],
         callGapMs: [50, 200],
