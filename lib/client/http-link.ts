@@ -14,6 +14,13 @@ import { isPage, isPageHidden } from "./page.js";
 /** A bearer token, or a function that returns the current one. The function is called for every request. */
 export type Token = string | (() => string | null | undefined | Promise<string | null | undefined>);
 
+/** What differs between the requests of a link. */
+interface Sent {
+  readonly method?: string;
+  readonly body?: string;
+  readonly signal: AbortSignal;
+}
+
 /** Base64 of the largest view that a member can be set to send. */
 const MAX_FRAME_CHARACTERS = 96 << 20;
 /** A browser has six connections to a server, for all its tabs. So a page keeps few of them waiting for locks. */
@@ -34,11 +41,15 @@ export class HttpLink implements Link {
   private readonly locks = new Batcher(2, (calls, signal) => this.post(calls, signal));
   private waits = 0;
 
-  /** @param name the URL of the handler, without a slash at its end. */
+  /**
+   * @param name the URL of the handler, without a slash at its end.
+   * @param send replaces `fetch`.
+   */
   constructor(
     readonly name: string,
     private readonly caller: Caller,
     private readonly token: Token | undefined,
+    private readonly send: (url: string, init: Sent) => Promise<Response> = (url, init) => fetch(url, init),
   ) {}
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
@@ -97,11 +108,7 @@ export class HttpLink implements Link {
   }
 
   /** Resolves with a successful response of the given type. */
-  private async fetch(
-    path: string,
-    type: string,
-    init: { method?: string; body?: string; signal: AbortSignal },
-  ): Promise<Response> {
+  private async fetch(path: string, type: string, init: Sent): Promise<Response> {
     const token = await this.currentToken();
     // The header makes a browser ask the member before a foreign page may send anything.
     const headers = { "Rxraft-Protocol": String(PROTOCOL), ...(token && { Authorization: `Bearer ${token}` }) };
@@ -109,13 +116,8 @@ export class HttpLink implements Link {
     let response: Response;
     try {
       // The `cache` mode keeps a browser from holding a request back until an equal one has ended.
-      response = await fetch(this.name + path, {
-        ...init,
-        headers,
-        credentials,
-        redirect: "manual",
-        cache: "no-store",
-      } as RequestInit);
+      const request = { ...init, headers, credentials, redirect: "manual", cache: "no-store" } as const;
+      response = await this.send(this.name + path, request);
     } catch (error) {
       throw transportError(error);
     }
@@ -153,7 +155,7 @@ async function errorOf(response: Response, url: string, bodyBytes: number): Prom
   const { status } = response;
   const isJson = response.headers.get("content-type")?.includes("json") === true;
   const body = (await (isJson ? response.json() : response.body?.cancel())?.catch(() => null)) as
-    { readonly error?: { readonly message?: unknown } } | null | undefined;
+    { readonly error?: { readonly code?: unknown; readonly message?: unknown } } | null | undefined;
   const said = typeof body?.error?.message === "string" ? body.error.message : null;
   const message = said ?? `status ${status}`;
   if (status === 401 || status === 403)
@@ -163,13 +165,19 @@ async function errorOf(response: Response, url: string, bodyBytes: number): Prom
     return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });
   }
   if (status >= 500 || status === 408 || status === 429) return new TransportError(message);
+  if (body?.error?.code === "no_state" || body?.error?.code === "no_locks") return misconfigured(`${url}: ${message}`);
   const what =
     status === 0 || (status >= 300 && status < 400)
       ? "it redirects"
       : response.ok
         ? "it sends something else"
         : message;
+  const ofService = `${new URL(url).origin}/store`;
+  const advice =
+    url === ofService
+      ? "if this is rxraft serve, upgrade it"
+      : `for rxraft serve, connect to ${ofService} with \`state: false\``;
   return misconfigured(
-    `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted, or for rxraft serve the path /store`,
+    `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted; ${advice}`,
   );
 }
