@@ -1,5 +1,6 @@
 import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
+import { STORE_MUTANTS } from "./store-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
 export interface Circumstances {
@@ -74,7 +75,22 @@ const MISTAKES: Circumstances = {
 /** An isolated leader with a long timeout still leads while voters with short timeouts elect the next leader. */
 const UNEQUAL_TIMEOUTS: Circumstances = {
   ...LEASES,
-  plan: { ...LEASES.plan, workload: "journal", timeoutFactors: [1, 6], faultGapMs: [0, 600] },
+  plan: {
+    ...LEASES.plan,
+    workload: "journal",
+    timeoutFactors: [1, 1, 6],
+    faults: ["isolation"],
+    faultGapMs: [500, 1500],
+    operations: ["transfer to one"],
+    operationGapMs: [100, 500],
+    callGapMs: [10, 40],
+    maxBurst: 1,
+    roamingClients: 0,
+    threadShare: 0,
+    hasSchedules: false,
+    hasRollouts: false,
+    node: { electionTimeoutMinMs: 100, electionTimeoutMaxMs: 150, heartbeatIntervalMs: 40 },
+  },
 };
 
 /** Frequent changes of half of the voters, while partitions and crashes cause elections. */
@@ -373,7 +389,7 @@ export const MUTANTS: readonly Mutant[] = [
       ["Math.min(promiseMs, electionTimeoutMinMs) * (1 - leaseDriftMargin)", "3 * electionTimeoutMinMs"],
       ["return since + raft.options.electionTimeoutMinMs;", "return since + 3 * raft.options.electionTimeoutMinMs;"],
     ],
-    circumstances: LEASES,
+    circumstances: { turns: 1000, plan: { ...UNEQUAL_TIMEOUTS.plan, timeoutFactors: [1] } },
     expectedFailure: /leases exclude|reads see/,
   },
   {
@@ -384,9 +400,11 @@ export const MUTANTS: readonly Mutant[] = [
     circumstances: {
       turns: 1000,
       plan: {
-        ...UNEQUAL_TIMEOUTS.plan,
+        ...LEASES.plan,
+        workload: "journal",
         timeoutFactors: [1, 1, 6],
         faults: ["coup", "isolation"],
+        faultGapMs: [0, 600],
         operations: ["transfer to one", "campaign"],
         operationGapMs: [200, 1500],
         callGapMs: [50, 200],
@@ -513,7 +531,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "starts a slot without another look at its lease",
     file: "lib/store/jobs/on-schedule.ts",
-    edits: [["checkLease(this.node);", ""]],
+    edits: [["check: () => checkLease(node),", "check: () => undefined,"]],
     circumstances: BUSY_APPLICATIONS,
     expectedFailure: /a job starts only while the lease is valid/,
   },
@@ -560,4 +578,5 @@ export const MUTANTS: readonly Mutant[] = [
     expectedFailure: /voters keep their incarnations/,
   },
   ...DISK_MUTANTS,
+  ...STORE_MUTANTS,
 ];

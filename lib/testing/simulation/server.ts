@@ -12,7 +12,7 @@ import type { MemoryTransport } from "../../transport/memory.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import { foundByHand } from "./founding.js";
-import { machineOptions } from "./machines.js";
+import { machineOptions, ObservedMachine } from "./machines.js";
 import { Dice, type SimulatedNodeOptions } from "./plan.js";
 import { Process, ProcessStorage, ProcessTransport, wait } from "./process.js";
 import { ServerRun } from "./run.js";
@@ -79,7 +79,8 @@ export class SimulatedServer {
     this.dice = new Dice(cluster.seed, `server ${id}`);
     this.disk = this.#newDisk();
     const { seed, plan, hasBuiltInMachine } = cluster;
-    const hasDatabase = hasBuiltInMachine && new Dice(seed, `state of ${id}`).chance(plan.databaseShare ?? 0);
+    const mayHaveDatabase = hasBuiltInMachine && plan.workload !== "store";
+    const hasDatabase = mayHaveDatabase && new Dice(seed, `state of ${id}`).chance(plan.databaseShare ?? 0);
     this.database = hasDatabase ? new ServerDatabase(this) : null;
   }
 
@@ -176,7 +177,9 @@ export class SimulatedServer {
       () => {
         if (this.isDamaged) cluster.fail(new Error(`${runId} starts although its disk is corrupt`));
         if (mustRefuse) cluster.fail(new Error(`${runId} starts although its database is wrong`));
-        if (run.state === "starting") run.state = "running";
+        if (run.state !== "starting") return;
+        run.state = "running";
+        if (options.stateMachine instanceof ObservedMachine) cluster.stores?.open(run, options.stateMachine);
       },
       () => undefined, // `node.events` fails with the same error, which `#observe` handles
     );
@@ -354,7 +357,7 @@ export class SimulatedServer {
 
   #stop(run: ServerRun): void {
     const { cluster, id } = this;
-    run.node.stop().then(
+    (cluster.stores?.stop(run) ?? run.node.stop()).then(
       () => {
         if (!run.process.isAlive || run.state === "failed") return;
         cluster.note(`${run.id} has stopped`);
