@@ -41,12 +41,12 @@ describe("npm run chaos", () => {
   }
 
   it.each([
-    [3, "kill-leader,stop,pause,isolate,corrupt,block,corrupt-log,disk-full"],
-    [5, "kill-all,kill,split,one-way,hold,reset,corrupt-snapshot,truncate-log"],
+    [3, 3, "kill-leader,stop,pause,isolate,corrupt,block,corrupt-log,disk-full"],
+    [5, 0, "kill-all,kill,split,one-way,hold,reset,corrupt-snapshot,truncate-log"],
   ])(
-    "with %i processes: loses no acknowledged write, has a linearizable history, and has events without a gap whose fold equals the metrics",
-    async (nodes, faults) => {
-      const chaos = run("--nodes", String(nodes), "--rounds", "1", "--faults", faults);
+    "with %i nodes and %i remote stores: loses no acknowledged write, has a linearizable history, and has events without a gap whose fold equals the metrics",
+    async (nodes, remotes, faults) => {
+      const chaos = run("--nodes", String(nodes), "--remotes", String(remotes), "--rounds", "1", "--faults", faults);
       const code = await chaos.process.ended;
       const output = chaos.process.output; // has the seed, so that a failure can be repeated
       expect({ code, output: code === 0 ? "" : output }).toEqual({ code: 0, output: "" });
@@ -59,6 +59,7 @@ describe("npm run chaos", () => {
         "the metrics of each node are the fold of its events",
         expect.stringMatching(/^each of [\d,]+ dispatches took effect once and got its own result$/),
         expect.stringMatching(/^[\d,]+ fencing tokens never went back, and none of [\d,]+ finished slots/),
+        ...(remotes === 0 ? [] : [expect.stringMatching(/^[\d,]+ grants of 3 locks never overlapped/) as string]),
         expect.stringMatching(/^[\d,]+ calls on [\d,]+ keys are linearizable$/),
       ]);
       expect(report.events.gaps).toBe(0);
@@ -84,7 +85,7 @@ describe("npm run chaos", () => {
   it(
     "repairs its faults after an interrupt, checks the results, reports them and leaves no process",
     async () => {
-      const chaos = run("--minutes", "60", "--faults", "pause");
+      const chaos = run("--minutes", "60", "--remotes", "0", "--faults", "pause");
       await chaos.process.printed(/1 {2}pause: /);
       chaos.process.child.kill("SIGINT");
       expect(await chaos.process.ended).toBe(0);
@@ -101,10 +102,9 @@ describe("npm run chaos", () => {
   it(
     "leaves no process when it is killed, not even a process that SIGSTOP has paused",
     async () => {
-      const chaos = run("--minutes", "60", "--faults", "pause");
-      const [, list = ""] = await chaos.process.printed(/pids ([\d, ]+);/);
-      const [first = 0] = list.split(",").map(Number);
-      process.kill(first, "SIGSTOP");
+      const chaos = run("--minutes", "60", "--remotes", "1", "--faults", "pause");
+      const [, node, remote] = await chaos.process.printed(/pids (\d+)[^]*pids (\d+);/);
+      for (const pid of [node, remote]) process.kill(Number(pid), "SIGSTOP");
       chaos.process.child.kill("SIGKILL");
       await chaos.process.ended;
       while (livingPids(chaos.process.output).length > 0) await new Promise((resolve) => setTimeout(resolve, 20));

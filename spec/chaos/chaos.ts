@@ -16,6 +16,7 @@ import { FAULTS } from "./faults.js";
 import type { Guard } from "./guard.js";
 import { Network } from "./network.js";
 import type { ChaosFlags } from "./options.js";
+import { Remotes } from "./remotes.js";
 import { type ChaosReport, Failovers } from "./report.js";
 import { type FaultKind, type PlannedFault, schedule, type Step } from "./schedule.js";
 import { StoreClients } from "./store-clients.js";
@@ -23,8 +24,8 @@ import { StoreClients } from "./store-clients.js";
 interface ChaosParts {
   readonly flags: ChaosFlags;
   readonly plan: MemberPlan;
-  /** The script that runs a node. */
-  readonly script: string;
+  /** The scripts that run a node and a remote store. */
+  readonly scripts: { readonly node: string; readonly remote: string };
   readonly guard: Guard;
   readonly terminal: Terminal;
   /** Aborted by Ctrl-C. The run then injects no more faults, but still makes all its checks. */
@@ -57,6 +58,7 @@ export class Chaos {
   readonly #cluster: ChaosCluster;
   readonly #clients: Clients;
   readonly #store: StoreClients;
+  readonly #remotes: Remotes;
   readonly #problems: string[] = [];
   readonly #verified: string[] = [];
   readonly #done: Partial<Record<FaultKind, number>> = {};
@@ -69,7 +71,7 @@ export class Chaos {
   #isInterrupted = false;
 
   constructor(parts: ChaosParts) {
-    const { flags, plan, script, guard } = parts;
+    const { flags, plan, scripts, guard } = parts;
     const now = (): number => performance.now();
     const jitter = new Dice(flags.seed, "jitter");
     this.#parts = parts;
@@ -80,7 +82,7 @@ export class Chaos {
     this.#cluster = new ChaosCluster({
       plan,
       nodes: flags.nodes,
-      script,
+      script: scripts.node,
       network: this.#network,
       guard,
       client: this.#admin,
@@ -88,6 +90,14 @@ export class Chaos {
       onRecord: (record) => this.#store.record(record),
     });
     this.#store = new StoreClients(this.#cluster, flags.seed);
+    this.#remotes = new Remotes({
+      count: flags.remotes,
+      seed: flags.seed,
+      script: scripts.remote,
+      cluster: this.#cluster,
+      tickets: this.#store.ledger,
+      onProblem: (sentence) => this.#problem(sentence),
+    });
     this.#clients = new Clients({
       http: this.#http,
       seed: flags.seed,
@@ -124,13 +134,16 @@ export class Chaos {
 
   async #start(): Promise<void> {
     const signal = AbortSignal.timeout(SERVES_WITHIN_MS);
-    await this.#cluster.start();
+    await Promise.all([this.#cluster.start(), this.#remotes.start()]);
     for (const member of this.#cluster.members) this.#events.follow(member);
     await Promise.all(this.#cluster.members.map((member) => untilReady(this.#admin, member, signal)));
     const leader = await poll(() => this.#cluster.leader(), signal, "a leader");
     this.#parts.terminal.line(
       `  ${this.#cluster.members.map(({ id }) => id).join(", ")} are ready, pids ${this.#cluster.pids.join(", ")}; ${leader.id} leads`,
     );
+    const { pids } = this.#remotes;
+    if (pids.length > 0)
+      this.#parts.terminal.line(`  the remote stores run, pids ${pids.join(", ")}; they have faults of their own`);
     await this.#store.settle(SERVES_WITHIN_MS);
     this.#clients.start();
     this.#store.start();
@@ -149,6 +162,7 @@ export class Chaos {
     });
     const last = isByRounds ? flags.rounds * flags.faults.length : Infinity;
     const startedAt = performance.now();
+    void this.#remotes.disturb();
     while (!ending.aborted && this.#steps < last) {
       const step = steps.next().value;
       await pause(step.calmMs, ending);
@@ -159,7 +173,7 @@ export class Chaos {
     this.#isInterrupted = interrupt.aborted;
     await this.#clients.stop();
     this.#loadMs = performance.now() - startedAt;
-    await this.#store.stop();
+    await Promise.all([this.#store.stop(), this.#remotes.calm()]);
   }
 
   async #take(step: Step, ending: AbortSignal): Promise<void> {
@@ -221,6 +235,23 @@ export class Chaos {
   }
 
   async #judge(): Promise<void> {
+    // The remote stores show their progress meanwhile. They must have stopped before the tickets are counted.
+    const [remotes] = await Promise.all([this.#remotes.judge(SERVES_WITHIN_MS), this.#judgeKeys()]);
+    for (const { problems, verified } of [await this.#store.judge(SERVES_WITHIN_MS), remotes]) {
+      for (const problem of problems) this.#problem(problem);
+      this.#verified.push(...verified);
+    }
+    await this.#followAll();
+    await this.#stopInOrder();
+    const { calls } = this.#history;
+    const { keys } = this.#clients.registers;
+    this.#parts.terminal.progress(`checking whether ${number(calls.length)} calls are linearizable`);
+    const complaint = judgeHistory(this.#history);
+    if (complaint !== null) this.#problem(complaint);
+    else this.#verified.push(`${number(calls.length)} calls on ${number(keys.length)} keys are linearizable`);
+  }
+
+  async #judgeKeys(): Promise<void> {
     const { members } = this.#cluster;
     const { ledger, registers } = this.#clients;
     const { keys } = await converge(this.#admin, members, SERVES_WITHIN_MS);
@@ -235,16 +266,6 @@ export class Chaos {
     const folds = await foldProblems(this.#cluster);
     for (const problem of folds) this.#problem(problem);
     if (folds.length === 0) this.#verified.push("the metrics of each node are the fold of its events");
-    const store = await this.#store.judge(SERVES_WITHIN_MS);
-    for (const problem of store.problems) this.#problem(problem);
-    this.#verified.push(...store.verified);
-    await this.#followAll();
-    await this.#stopInOrder();
-    const { calls } = this.#history;
-    this.#parts.terminal.progress(`checking whether ${number(calls.length)} calls are linearizable`);
-    const complaint = judgeHistory(this.#history);
-    if (complaint !== null) this.#problem(complaint);
-    else this.#verified.push(`${number(calls.length)} calls on ${number(registers.keys.length)} keys are linearizable`);
   }
 
   /** Waits until an event of each node's current run has arrived, because a lost stream takes a moment to reconnect. */
@@ -277,6 +298,7 @@ export class Chaos {
 
   async #close(): Promise<void> {
     await this.#clients.stop();
+    await this.#remotes.close();
     this.#events.close();
     await Promise.all([this.#store.stop(), this.#cluster.close()]); // the end of a process ends its draws
     await this.#network.close();
@@ -323,6 +345,7 @@ export class Chaos {
         reasons: load.reasons,
         resent: load.resent,
       },
+      remotes: this.#remotes.summary,
       kinds: flags.faults,
       faults: this.#done,
       skipped: this.#skipped,

@@ -220,6 +220,7 @@ export interface ChaosMember extends NodePlan {
   readonly storeDir: string;
   readonly storePort: number;
   readonly storeProxyPort: number;
+  readonly storeHttpPort: number;
   /** The address under which the peers know the store's node. */
   readonly storeAddress: string;
 }
@@ -230,6 +231,7 @@ interface Ports {
   readonly http: number;
   readonly store: number;
   readonly storeProxy: number;
+  readonly storeHttp: number;
 }
 
 const CLUSTER_ID = "rxraft-chaos";
@@ -243,25 +245,26 @@ const EVENT_BUFFER = 65_536;
 
 /** Assigns names, ports and directories to nodes. */
 export class MemberPlan {
-  readonly #directory: string;
+  readonly directory: string;
   readonly #ports: Ports[];
   readonly #portsOf = new Map<string, Ports>();
   #count = 0;
 
   private constructor(directory: string, ports: Ports[]) {
-    this.#directory = directory;
+    this.directory = directory;
     this.#ports = ports;
   }
 
   /** Looks for free ports. @param directory of all nodes' data and logs. */
   static async open(directory: string, nodes: number): Promise<MemberPlan> {
-    const free = await findFree(5 * (nodes + SPARE));
+    const free = await findFree(6 * (nodes + SPARE));
     const ports = Array.from({ length: nodes + SPARE }, (_, i) => ({
-      proxy: free[5 * i] ?? 0,
-      raft: free[5 * i + 1] ?? 0,
-      http: free[5 * i + 2] ?? 0,
-      store: free[5 * i + 3] ?? 0,
-      storeProxy: free[5 * i + 4] ?? 0,
+      proxy: free[6 * i] ?? 0,
+      raft: free[6 * i + 1] ?? 0,
+      http: free[6 * i + 2] ?? 0,
+      store: free[6 * i + 3] ?? 0,
+      storeProxy: free[6 * i + 4] ?? 0,
+      storeHttp: free[6 * i + 5] ?? 0,
     }));
     return new MemberPlan(directory, ports);
   }
@@ -302,7 +305,7 @@ export class MemberPlan {
   #member(id: string, ports: Ports, founders: readonly (readonly [string, Ports])[] | null): ChaosMember {
     const peersBy = <T>(entryOf: (ports: Ports) => T): Record<string, T> | null =>
       founders && Object.fromEntries(founders.map(([founder, its]) => [founder, entryOf(its)]));
-    const dataDir = join(this.#directory, id);
+    const dataDir = join(this.directory, id);
     const options: ChildOptions = {
       id,
       clusterId: CLUSTER_ID,
@@ -313,7 +316,13 @@ export class MemberPlan {
       eventBuffer: EVENT_BUFFER,
       snapshotEntries: SNAPSHOT_ENTRIES,
       keepEntries: KEEP_ENTRIES,
-      store: { id, peers: peersBy(storeAddressOf), listen: `${HOST}:${ports.store}`, dataDir: `${dataDir}-store` },
+      store: {
+        id,
+        peers: peersBy(storeAddressOf),
+        listen: `${HOST}:${ports.store}`,
+        dataDir: `${dataDir}-store`,
+        httpPort: ports.storeHttp,
+      },
     };
     return {
       id,
@@ -323,11 +332,12 @@ export class MemberPlan {
       storeDir: options.store.dataDir,
       storePort: ports.store,
       storeProxyPort: ports.storeProxy,
+      storeHttpPort: ports.storeHttp,
       storeAddress: storeAddressOf(ports),
       url: `http://${HOST}:${ports.http}`,
       args: [JSON.stringify(options)],
       dataDir,
-      logFile: join(this.#directory, `${id}.log`),
+      logFile: join(this.directory, `${id}.log`),
     };
   }
 }

@@ -17,12 +17,15 @@ async function main(flags: ChaosFlags): Promise<number> {
   mkdirSync(flags.data, { recursive: true });
   const directory = mkdtempSync(join(flags.data, "run-"));
   terminal.line(
-    `rxraft chaos: ${flags.nodes} processes, ${flags.clients} clients, seed ${flags.seed}, fresh data in ${directory}`,
+    `rxraft chaos: ${flags.nodes} processes, ${flags.clients} clients, ${flags.remotes} remote stores, seed ${flags.seed}, fresh data in ${directory}`,
   );
   try {
     const plan = await MemberPlan.open(directory, flags.nodes);
-    const script = fileURLToPath(new URL("./node.js", import.meta.url));
-    return await run(flags, new Chaos({ flags, plan, script, guard, terminal, interrupt }), directory, terminal);
+    const scripts = {
+      node: fileURLToPath(new URL("./node.js", import.meta.url)),
+      remote: fileURLToPath(new URL("./remote.js", import.meta.url)),
+    };
+    return await run(flags, new Chaos({ flags, plan, scripts, guard, terminal, interrupt }), directory, terminal);
   } finally {
     await guard.close();
   }

@@ -3,9 +3,10 @@ import { commandFor, parseFlags } from "./options.js";
 import { defined } from "../support/defined.js";
 
 describe("the options of npm run chaos", () => {
-  it("default to three nodes, five minutes and every fault", () => {
+  it("default to three nodes, eight remote stores, five minutes and every fault", () => {
     expect(parseFlags([])).toMatchObject({
       nodes: 3,
+      remotes: 8,
       minutes: 5,
       rounds: null,
       faults: FAULT_KINDS,
@@ -28,7 +29,7 @@ describe("the options of npm run chaos", () => {
 
   it("are complete in the command that repeats the same faults", () => {
     for (const args of [
-      ["--minutes", "0.5", "--seed", "1"],
+      ["--minutes", "0.5", "--seed", "1", "--remotes", "0"],
       ["--rounds", "2", "--nodes", "5", "--faults", "kill,pause", "--seed", "9", "--clients", "3", "--rate", "50"],
     ]) {
       const flags = defined(parseFlags(args) ?? undefined);

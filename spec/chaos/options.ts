@@ -12,6 +12,8 @@ export interface ChaosFlags {
   readonly faults: readonly FaultKind[];
   readonly clients: number;
   readonly rate: number;
+  /** The number of processes that use the store over HTTP. */
+  readonly remotes: number;
   /** The parent of the directory that this run makes for its data. */
   readonly data: string;
   readonly json: boolean;
@@ -27,6 +29,9 @@ the metrics are the fold of the events.
 Each process also runs a store with default options, a job and a schedule. Checks that each dispatch takes effect once
 and gets its own result, that fencing tokens never go back, and that no finished slot starts again.
 
+Remote stores, each in a process of its own, contend for the store's locks and dispatch over HTTP. They are killed, paused
+and cut off, too. Checks that no two of them hold a lock at once, that tokens grow, and that each gets a lock in the end.
+
   --minutes <count>   how long faults are injected (default 5)
   --rounds <count>    instead of --minutes: how often each kind of fault occurs, one at a time
   --nodes <count>     the number of nodes, an odd number from 3 to 9 (default 3)
@@ -34,6 +39,7 @@ and gets its own result, that fencing tokens never go back, and that no finished
   --faults <kinds>    the kinds of faults, separated by commas (default: all); ${FAULT_KINDS.join(", ")}
   --clients <count>   the number of clients (default 12)
   --rate <count>      the limit of calls a second for all clients together (default 400)
+  --remotes <count>   the number of remote stores (default 8)
   --data <directory>  the parent directory of data and logs (default .rxraft/chaos)
   --keep              keep data and logs even if every check passes
   --json              print the report as JSON on standard output, and the rest on standard error
@@ -59,6 +65,7 @@ export function parseFlags(args: readonly string[]): ChaosFlags | null {
       faults: text,
       clients: text,
       rate: text,
+      remotes: text,
       data: text,
       json: flag,
       keep: flag,
@@ -80,6 +87,7 @@ export function parseFlags(args: readonly string[]): ChaosFlags | null {
     faults: values.faults === undefined ? FAULT_KINDS : namingFlag("faults", () => kindsOf(values.faults ?? "")),
     clients: integerFlag("clients", values.clients, 1, 500, 12),
     rate: integerFlag("rate", values.rate, 1, 100_000, 400),
+    remotes: integerFlag("remotes", values.remotes, 0, 64, 8),
     data: values.data ?? ".rxraft/chaos",
     json: values.json === true,
     keep: values.keep === true,
@@ -89,9 +97,9 @@ export function parseFlags(args: readonly string[]): ChaosFlags | null {
 /**
  * The command that plans the same faults again. Their effect may differ, because it depends on the machine's timing.
  */
-export function commandFor({ seed, nodes, faults, clients, rate, rounds, minutes }: ChaosFlags): string {
+export function commandFor({ seed, nodes, faults, clients, rate, remotes, rounds, minutes }: ChaosFlags): string {
   const long = rounds === null ? `--minutes ${minutes ?? DEFAULT_MINUTES}` : `--rounds ${rounds}`;
-  return `npm run chaos -- --seed ${seed} --nodes ${nodes} ${long} --clients ${clients} --rate ${rate}${faults.length === FAULT_KINDS.length ? "" : ` --faults ${faults.join(",")}`}`;
+  return `npm run chaos -- --seed ${seed} --nodes ${nodes} ${long} --clients ${clients} --rate ${rate} --remotes ${remotes}${faults.length === FAULT_KINDS.length ? "" : ` --faults ${faults.join(",")}`}`;
 }
 
 function minutesOf(text: string | undefined): number {

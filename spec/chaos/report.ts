@@ -1,5 +1,6 @@
 import type { Acknowledgements } from "../../lib/cli/check/writes.js";
 import { number, type Style } from "../../lib/cli/terminal.js";
+import type { RemoteFaultKind } from "./remote-faults.js";
 import type { FaultKind } from "./schedule.js";
 
 /** The result of a run, as `--json` prints it. */
@@ -19,6 +20,14 @@ export interface ChaosReport {
     readonly reasons: Readonly<Record<string, number>>;
     /** The number of commands that the sessions have repeated. */
     readonly resent: number;
+  };
+  readonly remotes: {
+    readonly processes: number;
+    readonly grants: number;
+    /** The number of locks that ended before their holder released them, while its process lived. */
+    readonly lost: number;
+    readonly dispatches: number;
+    readonly faults: Readonly<Partial<Record<RemoteFaultKind, number>>>;
   };
   /** The kinds of faults that were planned. */
   readonly kinds: readonly FaultKind[];
@@ -48,7 +57,7 @@ const MAX_REASONS = 6;
 const MAX_PROBLEMS = 20;
 
 export function reportLines(report: ChaosReport, histogram: readonly string[], style: Style): string[] {
-  const { load, events, failovers, failoversByKind, problems } = report;
+  const { load, remotes, events, failovers, failoversByKind, problems } = report;
   const row = (what: string, text: string): string => `  ${style("bold", what.padEnd(10))}  ${text}`;
   const reasons = Object.entries(load.reasons)
     .slice(0, MAX_REASONS)
@@ -69,6 +78,15 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
       : [row("", `no time for ${untried(report).join(", ")}; a round has each kind once`)]),
     ...operationLines(load.byOperation).map((line, i) => row(i === 0 ? "calls" : "", line)),
     row("", `sessions repeated ${number(load.resent)} commands`),
+    ...(remotes.processes === 0
+      ? []
+      : [
+          row(
+            "remotes",
+            `${number(remotes.dispatches)} dispatches answered, ${number(remotes.grants)} locks granted, ${number(remotes.lost)} of them lost`,
+          ),
+          row("", countsText(remotes.faults)),
+        ]),
     row(
       "failovers",
       failovers === null

@@ -2,8 +2,8 @@ import { poll } from "../../lib/cli/cluster.js";
 import { messageOf, number, pause } from "../../lib/cli/terminal.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
+import { machineTime } from "./machine-time.js";
 import { jobProblems, type JobRecord, TicketLedger, type Tickets } from "./store-checks.js";
-import { machineTime } from "./store-host.js";
 
 const DRAWERS = 4;
 const PAUSE_MS = 50;
@@ -11,7 +11,7 @@ const PAUSE_AFTER_FAILURE_MS = 500;
 
 /** Draws tickets from the store in the nodes' processes, and collects what its job and schedule do. */
 export class StoreClients {
-  readonly #ledger = new TicketLedger();
+  readonly ledger = new TicketLedger();
   readonly #records: JobRecord[] = [];
   readonly #stopping = new AbortController();
   #drawers: readonly Promise<void>[] = [];
@@ -59,8 +59,8 @@ export class StoreClients {
 
   /** Call it after `stop`, when all faults are repaired. */
   async judge(withinMs: number): Promise<{ readonly problems: string[]; readonly verified: string[] }> {
-    const tickets = this.#ledger.problems(await this.settle(withinMs));
-    if (this.#ledger.count === 0) tickets.push("no dispatch to the store was answered");
+    const tickets = this.ledger.problems(await this.settle(withinMs));
+    if (this.ledger.count === 0) tickets.push("no dispatch to the store was answered");
     const since = machineTime();
     for (const type of ["jobWrote", "slotStarted", "slotFinished"]) {
       const next = (): Promise<JobRecord | null> =>
@@ -73,7 +73,7 @@ export class StoreClients {
     const slots = distinct(this.#records.flatMap((each) => (each.type === "slotFinished" ? [each.slot] : [])));
     const verified = [];
     if (tickets.length === 0)
-      verified.push(`each of ${number(this.#ledger.count)} dispatches took effect once and got its own result`);
+      verified.push(`each of ${number(this.ledger.count)} dispatches took effect once and got its own result`);
     if (jobs.length === 0)
       verified.push(`${tokens} fencing tokens never went back, and none of ${slots} finished slots started again`);
     return { problems: [...tickets, ...jobs], verified };
@@ -83,9 +83,9 @@ export class StoreClients {
     const { signal } = this.#stopping;
     for (let drawer = this.#newName(); !signal.aborted;) {
       const answer = await this.cluster.askStore(dice.pick(this.cluster.members), { type: "draw", drawer });
-      if (answer.type === "drawn") this.#ledger.noteDrawn(drawer, answer);
+      if (answer.type === "drawn") this.ledger.noteDrawn(drawer, answer);
       if (answer.type === "unknown") {
-        this.#ledger.noteUnknown(drawer);
+        this.ledger.noteUnknown(drawer);
         drawer = this.#newName();
       }
       await pause(answer.type === "drawn" ? PAUSE_MS : PAUSE_AFTER_FAILURE_MS, signal);

@@ -1,3 +1,5 @@
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { defer, retry, throwError, timer } from "rxjs";
 import { messageOf } from "../../lib/cli/terminal.js";
@@ -10,6 +12,8 @@ import {
   StorageError,
   whileLeader,
 } from "../../lib/index.js";
+import { storeHandler } from "../../lib/ops/index.js";
+import { machineTime } from "./machine-time.js";
 import type { Drawn, JobRecord, Tickets } from "./store-checks.js";
 
 /** Where the store of a process is. Every other option of its node has its default. */
@@ -19,6 +23,8 @@ export interface StoreOptions {
   readonly peers: Readonly<Record<string, string>> | null;
   readonly listen: string;
   readonly dataDir: string;
+  /** Serves the store to the remote stores. */
+  readonly httpPort: number;
 }
 
 export type StoreOrder =
@@ -43,12 +49,12 @@ const WRITE_EVERY_MS = 50;
 /** Short enough that faults often meet a running slot, long enough that most slots finish. */
 const SLOT_MS = 300;
 
-/** A store that hands out tickets, with a job and a schedule, as an application would run it. */
+/** A store that hands out tickets, with a job, a schedule and a `storeHandler`, as an application would run it. */
 export class StoreHost {
   readonly #store: ReplicatedStore<Tickets, string, Drawn>;
   readonly #jobs: readonly Job[];
 
-  static async open({ peers, ...node }: StoreOptions, listener: StoreListener): Promise<StoreHost> {
+  static async open({ peers, httpPort, ...node }: StoreOptions, listener: StoreListener): Promise<StoreHost> {
     const store = await openReplicated<Tickets, string, Drawn>({
       node: { ...node, ...(peers === null ? {} : { peers }) },
       initial: { count: 0, draws: {} },
@@ -58,6 +64,8 @@ export class StoreHost {
       }),
       result: ({ count, draws }, drawer) => ({ ticket: count, own: draws[drawer] ?? 0 }),
     });
+    const handler = storeHandler(store, { authorize: () => "write", onError: (error) => listener.onFailed(error) });
+    await once(createServer(handler).listen(httpPort, "127.0.0.1"), "listening");
     return new StoreHost(store, listener);
   }
 
@@ -125,9 +133,4 @@ export class StoreHost {
 
 function isCompacted(error: unknown, { metrics }: Pick<ReplicatedStore<unknown, never>, "metrics">): boolean {
   return error instanceof StorageError && metrics.value.runningState === "running";
-}
-
-/** Monotonic ms that all processes of a machine share. */
-export function machineTime(): number {
-  return Number(process.hrtime.bigint()) / 1e6;
 }
