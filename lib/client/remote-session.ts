@@ -13,7 +13,7 @@ import type { CallSignal } from "../base/ports.js";
 import { msgpackCodec } from "../codec/index.js";
 import type { Attempt } from "../coordination/coordinator.js";
 import { type Moment, momentOf, msSince } from "../coordination/lock.js";
-import { newSecret, persist, type Surroundings } from "../coordination/persist.js";
+import { diagnosisOf, newSecret, type Patience, persist, type Surroundings } from "../coordination/persist.js";
 import type { Calls } from "../remote/protocol.js";
 import { SequenceWindow } from "../store/sessions/sequence-window.js";
 import { type Conditions, errorOfTerms } from "../store/sessions/terms.js";
@@ -40,6 +40,7 @@ type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unk
 type Outcome = Calls["dispatch"][1];
 
 const PATIENCE = { attemptMs: 2_000 };
+const MIN_ATTEMPT_MS = 250;
 const MAX_PENDING = { calls: 100_000, bytes: 64 << 20 };
 const CLOSE_MS = 500;
 
@@ -51,12 +52,14 @@ export class RemoteSession {
   private readonly codec = msgpackCodec<unknown>();
   private current: Session | null = null;
   private isOpening = false;
+  /** Why the last attempt to open has failed. `links` forgets that as soon as the same member sends a frame. */
+  private openingProblem: string | undefined;
   /** The calls that wait for a session to open. */
   private readonly waiting: WaitingLine<Session>;
   private readonly pending = { calls: 0, bytes: 0 };
 
   constructor(private readonly parts: SessionParts) {
-    this.waiting = new WaitingLine(parts.clock, () => parts.links.diagnose());
+    this.waiting = new WaitingLine(parts.clock, () => this.openingProblem ?? parts.links.diagnose());
   }
 
   /** Resolves with the position of the action, and with its `value` if the store has a `result`. */
@@ -128,35 +131,41 @@ export class RemoteSession {
     const { current } = this;
     if (current !== null && msSince(current.usedAt, this.parts.clock) < current.timeoutMs / 2) return current;
     const admitted = this.waiting.wait(limits);
-    if (!this.isOpening) void this.openForWaiting();
+    if (!this.isOpening) void this.openForWaiting(limits);
     return admitted;
   }
 
   /** Opens a session for the waiting calls, or passes them the reason why it can't. Never rejects. */
-  private async openForWaiting(): Promise<void> {
+  private async openForWaiting({ timeoutMs }: Limits): Promise<void> {
     this.isOpening = true;
     this.current = null;
+    // The first attempt ends in time for the caller to learn a member's reason, such as a member that is not upgraded.
+    const patience = { attemptMs: Math.min(PATIENCE.attemptMs, Math.max(MIN_ATTEMPT_MS, timeoutMs)) };
     while (this.waiting.length > 0) {
       try {
-        this.waiting.admitAll((this.current = await this.open()));
+        this.waiting.admitAll((this.current = await this.open(patience)));
       } catch (error) {
         // A waiting call gives up at its own deadline, which may be later than that of the opening.
         if (!(error instanceof TimeoutError)) this.waiting.refuseAll(error);
       }
     }
     this.isOpening = false;
+    this.openingProblem = undefined;
   }
 
-  private async open(): Promise<Session> {
+  private async open(patience: Patience): Promise<Session> {
     const { links, clock, random, requestTimeoutMs, stopped } = this.parts;
     const secret = newSecret(random);
     const limits = limitsOf("openSession", { signal: stopped }, requestTimeoutMs, clock);
     let usedAt = momentOf(clock);
     const attemptOnce = (attempt: Attempt): Promise<Calls["open"][1]> => {
       usedAt = momentOf(clock);
-      return links.call("open", { secret }, attempt);
+      return links.call("open", { secret }, attempt).catch((error: unknown) => {
+        this.openingProblem = diagnosisOf(error);
+        throw error;
+      });
     };
-    const opened = await persist(attemptOnce, limits, this.parts, PATIENCE);
+    const opened = await persist(attemptOnce, limits, this.parts, patience);
     if (opened.type !== "opened") throw errorOfTerms(opened, {}) ?? unexpected(opened);
     const window = new SequenceWindow(opened.maxResultsPerSession, clock, () => links.diagnose());
     return { session: opened.session, secret, timeoutMs: opened.sessionTimeoutMs, window, usedAt };
