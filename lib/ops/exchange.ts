@@ -4,6 +4,7 @@ import {
   AccessError,
   CommandTooLargeError,
   NotLeaderError,
+  OutdatedError,
   OverloadedError,
   ProposalIndeterminateError,
   ProposalRejectedError,
@@ -336,5 +337,6 @@ export function problemOf(error: unknown): HttpProblem {
   if (error instanceof NotLeaderError) return new HttpProblem(503, "no_leader", error.message, RETRY_SOON);
   if (error instanceof TimeoutError) return new HttpProblem(504, "timeout", error.message, RETRY_SOON);
   if (error instanceof StoppedError) return new HttpProblem(503, "not_running", error.message, RETRY_SOON);
+  if (error instanceof OutdatedError) return new HttpProblem(503, "outdated", error.message);
   return new HttpProblem(500, "internal", "the node failed to answer; its log has the reason");
 }

@@ -1,5 +1,6 @@
 import {
   NotLeaderError,
+  OutdatedError,
   OverloadedError,
   ProposalIndeterminateError,
   ProposalRejectedError,
@@ -221,6 +222,7 @@ describe("the HTTP service", () => {
     ["OverloadedError", new OverloadedError("uncommitted bytes", 1), 503, "overloaded", true],
     ["NotLeaderError", new NotLeaderError(null, null), 503, "no_leader", true],
     ["TimeoutError", new TimeoutError("propose", 5), 504, "timeout", true],
+    ["OutdatedError", new OutdatedError(2, 3, 7, "entry 7"), 503, "outdated", false],
     ["StoppedError", new StoppedError("stopping"), 503, "not_running", true],
     ["any other error", new Error("secret detail"), 500, "internal", false],
   ])("%s has its own status and code", async (_, failure, status, code, isRetryable) => {
