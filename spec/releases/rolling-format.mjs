@@ -1,0 +1,141 @@
+// The steps of a rolling upgrade that concern format 2: locks, keys, and the actions of remote stores.
+import assert from "node:assert/strict";
+import { connect } from "rxraft/client";
+import { PATIENCE_MS, ROOT, sleep, until } from "./common.mjs";
+import { IDS, othersOf } from "./rolling-cluster.mjs";
+
+const FORMAT = 2;
+const BRIEFLY = { timeoutMs: 1000 };
+const PATIENT = { timeoutMs: PATIENCE_MS };
+const REFUSED = { key: "refused", value: "x" };
+
+/** While only c is old, each call that needs the format fails and names c. A remote store shows the state all the same. */
+export async function checkRefusals(cluster) {
+  const isStore = cluster.kind === "store";
+  const remote = await connect(cluster.storeUrlOf("a"), { state: isStore, ...PATIENT });
+  // A failed `lock` goes on withdrawing its claim for one TTL.
+  const lock = { ...BRIEFLY, ttlMs: 1000 };
+  const calls = { "a remote lock": () => remote.lock("door", lock) };
+  if (isStore)
+    Object.assign(calls, {
+      "a remote dispatch": () => remote.dispatch(REFUSED, BRIEFLY),
+      "a member's lock": () => cluster.send("a", "POST", "/lock/door", lock),
+      "a member's key": () => cluster.send("a", "POST", "/dispatch", [REFUSED, { ...BRIEFLY, key: "once" }]),
+    });
+  await Promise.all(Object.entries(calls).map(([what, call]) => failsNamingC(what, call)));
+  if (isStore) {
+    const keys = Object.keys(await remote.read(PATIENT));
+    assert.ok(!keys.includes(REFUSED.key), "a refused action has taken effect");
+    await until("the remote state to follow the writes", () => Object.keys(remote.state.value).length > keys.length);
+  }
+  await remote.stop();
+}
+
+/** The call must never succeed. Its error may name others too, until their reports have reached the leader. */
+async function failsNamingC(what, call) {
+  const outcome = await until(`${what} to fail because of c`, () =>
+    call().then(
+      () => "success",
+      (error) => {
+        if (/needs format 2 of rxraft on every member, but (c did not report it|the leader c )/.test(error.message))
+          return "failure";
+        throw error;
+      },
+    ),
+  );
+  assert.equal(outcome, "failure", `${what} has succeeded, although c can't apply it`);
+}
+
+/** Once all members are upgraded, the format stays until the first lock, which raises it. Returns the holder. */
+export async function checkFirstLock(cluster, oldFormat) {
+  const agreedBy = async (id) => (await cluster.metricsOf(id)).versions.agreed.format;
+  for (const id of IDS) assert.equal(await agreedBy(id), oldFormat, "the format has risen before anything needed it");
+  const urls = IDS.map((id) => cluster.storeUrlOf(id));
+  const remote = await connect(urls, { state: false, ...PATIENT });
+  const lock = await remote.lock("door", { ...PATIENT, ttlMs: 3_600_000 });
+  for (const id of IDS) await until(`${id} to agree on the format`, async () => (await agreedBy(id)) === FORMAT);
+  if (cluster.kind === "store") {
+    const dispatch = () => remote.dispatch({ key: "accepted", value: "x" }, { ...PATIENT, key: "once", lock });
+    assert.deepEqual(await dispatch(), await dispatch());
+  }
+  return remote;
+}
+
+/**
+ * The old build stops applying with an `OutdatedError` when it meets the format: first in its log, then in its snapshot.
+ * It harms neither the cluster nor its own data, with which this build goes on. Call it while the first lock is held:
+ * without locks, the service writes a snapshot that the old build reads.
+ */
+export async function checkOldBuildStops(cluster, oldRoot) {
+  for (const place of ["log", "snapshot"]) {
+    await cluster.writesThrough(["b"]);
+    if (place === "snapshot") await cluster.compact("b");
+    await cluster.runs.b.stop();
+    const run = cluster.launch("b", oldRoot);
+    await until(`the old build to meet the format in its ${place}`, async () => {
+      return run.isOver || (await cluster.metricsOf("b")).isOutdated;
+    });
+    assert.ok(!run.isOver, `the old build has ended: ${run.err || run.out}`);
+    const read = await cluster
+      .send("b", "GET", "/kv")
+      .then(() => assert.fail("the old build has answered a read"), String);
+    await cluster.writesThrough(othersOf("b"));
+    assert.equal(await run.stop(), 0, run.err);
+    // The service writes the reason to its log.
+    assert.match(cluster.kind === "store" ? read : run.out + run.err, /OutdatedError|upgrade rxraft/);
+    await cluster.up("b", ROOT);
+    assert.match((await cluster.send("b", "GET", "/store/locks")).text, /"door"/);
+  }
+}
+
+/** A session that the old build has opened. It writes through all nodes in turn, and repeats each command once. */
+export class OldSession {
+  #cluster;
+  #session;
+  #sequence = 0;
+  #isWriting = true;
+  #writing;
+
+  static async open(cluster) {
+    const own = new OldSession();
+    own.#cluster = cluster;
+    // Before the format rises, sessions expire by the latest wall time in the log. This stops that time for the run.
+    own.#session = (await own.#propose({ type: "openSession", wallTime: Date.now() + 3_600_000 })).session;
+    own.#writing = own.#keepWriting();
+    return own;
+  }
+
+  /** Waits for a write that begins after this call, and leaves the session idle. */
+  async writeLast() {
+    const next = this.#sequence + 2;
+    await until("the old session to write", () => this.#sequence >= next);
+    this.#isWriting = false;
+    await this.#writing;
+  }
+
+  async checkExpiry() {
+    const hasExpired = async () => (await this.#cluster.send("a", "GET", "/expired")).json.includes(this.#session);
+    await until("the old session to expire", hasExpired);
+    assert.equal((await this.#cluster.keysOf("a")).session[1], this.#sequence, "a command was lost or doubled");
+    assert.deepEqual(await this.#write(this.#sequence + 1), { type: "refused", reason: "noSession" });
+  }
+
+  async #keepWriting() {
+    for (; this.#isWriting; this.#sequence++, await sleep(250)) {
+      const result = await this.#write(this.#sequence + 1);
+      assert.equal(result.type, "applied", `the old session has got ${JSON.stringify(result)}`);
+      assert.deepEqual(await this.#write(this.#sequence + 1), result);
+    }
+  }
+
+  #write(sequence) {
+    const numbers = { session: this.#session, sequence, ackedThrough: sequence - 1, wallTime: Date.now() };
+    return this.#propose({ type: "command", ...numbers, command: { key: "session", value: "x" } });
+  }
+
+  #propose(command) {
+    let tries = this.#sequence;
+    const attempt = async () => (await this.#cluster.send(IDS[tries++ % 3], "POST", "/propose", command)).json.value;
+    return until("an answer for the old session", attempt);
+  }
+}

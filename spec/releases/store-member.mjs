@@ -1,0 +1,52 @@
+/**
+ * An application with a store and a schedule, on the library of any release. It answers like `rxraft serve` as far as the
+ * rolling upgrade needs it. The revision of a key counts its writes, so an action that is applied twice shows.
+ *
+ * Usage: node spec/releases/store-member.mjs <built checkout> <JSON of id, peers, dataDir and port>
+ */
+import { createServer } from "node:http";
+import { createRequire } from "node:module";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+
+const require = createRequire(join(process.argv[2], "package.json"));
+const { onSchedule, openReplicated } = require("rxraft");
+const { opsHandler, storeHandler } = require("rxraft/ops");
+
+const { port, ...node } = JSON.parse(process.argv[3]);
+const store = await openReplicated({
+  node,
+  initial: {},
+  reducer: (keys, { key, value }) => ({ ...keys, [key]: { value, revision: (keys[key]?.revision ?? 0) + 1 } }),
+  sessions: { sessionTimeoutMs: 6000 },
+});
+onSchedule(store, "* * * * * *", () => undefined, { name: "tick" });
+const expiredSessions = [];
+store.node.events.subscribe((event) => event.type === "SessionExpired" && expiredSessions.push(event.session));
+
+const ROUTES = {
+  "PUT kv": (value, key) => store.dispatch({ key, value }).then(() => ({ revision: 1 })),
+  async "GET kv"() {
+    const entryOf = ([key, { value, revision }]) => ({ key, value: btoa(value), revision });
+    return { entries: Object.entries(await store.read()).map(entryOf), next: null };
+  },
+  "POST lock": (options, name) => store.lock(name, JSON.parse(options)).then((lock) => lock.release()),
+  "POST dispatch": (args) => store.dispatch(...JSON.parse(args)),
+  "POST propose": (command) => store.node.propose(JSON.parse(command)),
+  "GET expired": () => expiredSessions,
+};
+const ops = opsHandler(store.node, { authorize: () => "admin" });
+const remote = storeHandler?.(store, { authorize: () => "write", basePath: "/store" }) ?? ops;
+
+createServer(async (request, response) => {
+  const [, first, second] = request.url.split(/[/?]/);
+  const route = ROUTES[`${request.method} ${first}`];
+  if (route === undefined) return (first === "store" ? remote : ops)(request, response);
+  try {
+    response.end(JSON.stringify((await route(await text(request), second)) ?? null));
+  } catch (error) {
+    response.writeHead(500).end(`${error.name}: ${error.message}`);
+  }
+}).listen(port, "127.0.0.1");
+
+process.once("SIGTERM", () => store.stop().then(() => process.exit(0)));
