@@ -52,6 +52,7 @@ export const STORE_FIXTURES = {
     const bytes = readFileSync(file);
     const sector = Math.ceil(bytes.indexOf("TTTTTTTT") / 512) * 512;
     writeFileSync(file, bytes.fill(0, sector, sector + 1024));
+    rmSync(join(folder, "a/commit")); // a write that a power cut has torn was never stored as committed
     return expected;
   },
 
