@@ -33,9 +33,11 @@ function restart(signal: "SIGKILL" | "SIGTERM"): RemoteFault {
 }
 
 function disturb(requests: LinkCondition, answers: LinkCondition): RemoteFault {
-  return async ({ uplink }, last) => {
-    uplink.set(requests, answers);
+  return async (remote, last) => {
+    remote.tell({ isClinging: true });
+    remote.uplink.set(requests, answers);
     await last();
-    uplink.set(OPEN, OPEN);
+    remote.uplink.set(OPEN, OPEN);
+    remote.tell({ isClinging: false });
   };
 }

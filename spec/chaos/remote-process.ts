@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { exitText, NodeProcess } from "../../lib/cli/cluster.js";
 import type { Guard } from "./guard.js";
 import { RecordReader, type RemoteRecord } from "./remote-records.js";
-import type { RemoteOptions } from "./remote.js";
+import type { RemoteOptions, RemoteOrder } from "./remote.js";
 import type { Uplink } from "./uplink.js";
 
 interface RemoteProcessParts {
@@ -60,6 +60,10 @@ export class RemoteProcess {
   /** Passes the new records to `onRecord`. */
   collect(): void {
     for (const record of this.#run?.records.read() ?? []) this.#parts.onRecord(record);
+  }
+
+  tell(order: RemoteOrder): void {
+    this.#run?.process.send(order);
   }
 
   signal(signal: "SIGSTOP" | "SIGCONT"): void {

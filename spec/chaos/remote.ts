@@ -29,6 +29,11 @@ export interface RemoteOptions {
   readonly locks: readonly [LockPlan, ...LockPlan[]];
 }
 
+/** A process that clings releases no lock, so that a fault lasts long enough to take the lock from it. */
+export interface RemoteOrder {
+  readonly isClinging: boolean;
+}
+
 export interface LockPlan {
   readonly name: string;
   readonly ttlMs: number;
@@ -48,10 +53,12 @@ const dice = new Dice(options.seed, options.name);
 const stopping = new AbortController();
 const { signal } = stopping;
 let drawers = 0;
+let isClinging = false;
 
 async function main(): Promise<void> {
   process.once("SIGTERM", () => stopping.abort());
   process.once("disconnect", () => stopping.abort());
+  process.on("message", (order: RemoteOrder) => (isClinging = order.isClinging));
   process.send?.({ type: "ready" });
   const { urls, name, hasState, locks } = options;
   let store: TicketStore | null = null;
@@ -95,7 +102,7 @@ async function takeLocks(store: TicketStore, plans: readonly LockPlan[]): Promis
 /** Looks at `held` again and again for a while, then releases the lock. */
 async function hold(lock: Lock, ttlMs: number): Promise<void> {
   const endAt = machineTime() + dice.between(dice.chance(LONG_CHANCE) ? [0, 2 * ttlMs] : BRIEF_MS);
-  while (look(lock) && machineTime() < endAt && !signal.aborted) await sleep(LOOK_EVERY_MS);
+  while (look(lock) && (isClinging || machineTime() < endAt) && !signal.aborted) await sleep(LOOK_EVERY_MS);
   if (!lock.held && !signal.aborted) record({ type: "lost" });
   await lock.release();
 }
