@@ -79,7 +79,7 @@ export class RollingCluster {
     for (const keys of others) assert.deepEqual(keys, first, "the nodes hold different data");
     const acknowledged = this.#writes.filter(isAcknowledged);
     for (const { key, value, revision } of acknowledged)
-      assert.deepEqual(first[key], [btoa(value), revision], `the write of ${key} is lost`);
+      assert.deepEqual(first[key], [Buffer.from(value).toString("base64"), revision], `the write of ${key} is lost`);
     const longestPauseMs = Math.max(...acknowledged.slice(1).map(({ atMs }, i) => atMs - acknowledged[i].atMs));
     const failed = this.#writes.length - acknowledged.length;
     return `all nodes hold all ${acknowledged.length} acknowledged writes; ${failed} failed, and the longest pause was ${longestPauseMs} ms`;

@@ -27,7 +27,7 @@ store.node.events.subscribe((event) => event.type === "SessionExpired" && expire
 const ROUTES = {
   "PUT kv": (value, key) => store.dispatch({ key, value }).then(() => ({ revision: 1 })),
   async "GET kv"() {
-    const entryOf = ([key, { value, revision }]) => ({ key, value: btoa(value), revision });
+    const entryOf = ([key, { value, revision }]) => ({ key, value: Buffer.from(value).toString("base64"), revision });
     return { entries: Object.entries(await store.read()).map(entryOf), next: null };
   },
   "POST lock": (options, name) => store.lock(name, JSON.parse(options)).then((lock) => lock.release()),
