@@ -30,7 +30,8 @@ const LOCKS: RemoteOptions["locks"] = [
   { name: "long", ttlMs: 3000 },
 ];
 const CALM_MS = [500, 3000] as const;
-const FAULT_MS = [200, 5000] as const;
+/** Most faults outlast a TTL by far, because a loaded cluster ends a claim late. */
+const FAULT_MS = [1000, 9000] as const;
 const HOLDER_CHANCE = 0.8;
 
 /** Processes that are not members, and use the store over HTTP. Their faults come on top of those of the members. */
