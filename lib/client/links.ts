@@ -60,7 +60,7 @@ export class Links {
     const { clock } = this.surroundings;
     const deadline = clock.now() + attempt.timeoutMs;
     const first = this.position;
-    let refusal: unknown;
+    const refusals: unknown[] = [];
     for (let tried = 0; tried < this.count && (tried === 0 || clock.now() < deadline); tried += 1) {
       const link = this.links[(first + tried) % this.count] as Link;
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
@@ -76,9 +76,11 @@ export class Links {
         if (isAborted || (isSilence && !(error instanceof UnsentError))) onDoubt?.();
         if (isAborted || !(isSilence || mayDiffer(error))) throw error;
         this.noteFailure(link, error);
-        if (!isSilence) refusal = error;
+        if (!isSilence) refusals.push(error);
       }
     }
+    // A member that serves no store may just be older than the others. That counts only if all members say so.
+    const refusal = refusals.find((error) => !(error instanceof ConfigError) || refusals.length === this.count);
     if (refusal !== undefined) throw refusal as Error;
     this.show("stale");
     throw new TransportError(this.diagnose());
