@@ -82,6 +82,18 @@ describe("a remote dispatch", () => {
     expect(await cluster.run(store.read())).toEqual(["once"]);
   });
 
+  test("goes on through an election, although one member is too old to serve a store", async () => {
+    const cluster = await StoreCluster.started();
+    const old = (await cluster.follower()).id;
+    const { store, network } = await cluster.connect();
+    network.fateOf = (_, member) => {
+      if (member === old) throw new rx.ConfigError([]);
+      return "deliver";
+    };
+    cluster.crash((await cluster.leader()).id);
+    expect(await cluster.run(store.dispatch("one"))).toMatchObject({ value: 1 });
+  });
+
   test("of a newer client is refused, while an older client works", async () => {
     const cluster = await StoreCluster.started({ version: 2 });
     const [older, newer] = [await cluster.connect({ version: 1 }), await cluster.connect({ version: 3 })];
