@@ -90,7 +90,7 @@ export async function startHashicorp(stage: Stage, name: string): Promise<Cluste
   );
 }
 
-function peersAt(ports: readonly number[]): Record<string, string> {
+export function peersAt(ports: readonly number[]): Record<string, string> {
   return Object.fromEntries(ports.map((port, at) => [IDS[at] ?? "", addressOf(port)]));
 }
 

@@ -84,9 +84,14 @@ export async function closedLoop(
   };
   await Promise.all(Array.from({ length: callers }, (_, caller) => run(caller)));
 
+  return { ...loadOf(perSecond ?? NaN, latencies), failures, failure };
+}
+
+/** The result of a load without failures. */
+export function loadOf(perSecond: number, latencies: readonly number[]): Load {
   const sorted = Float64Array.from(latencies).sort();
   const at = (share: number): number => sorted[Math.min(Math.floor(sorted.length * share), sorted.length - 1)] ?? NaN;
-  return { perSecond: perSecond ?? NaN, p50Ms: at(0.5), p99Ms: at(0.99), slowestMs: at(1), failures, failure };
+  return { perSecond, p50Ms: at(0.5), p99Ms: at(0.99), slowestMs: at(1), failures: 0, failure: null };
 }
 
 export function keyNames(count: number): readonly string[] {

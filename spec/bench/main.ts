@@ -4,6 +4,10 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { createTerminal, EXIT, messageOf } from "../../lib/cli/terminal.js";
 import { integerFlag, interruptSignal, runTool } from "../support/tool.js";
+import { bundle } from "./parts/clients/bundle.js";
+import { remoteDispatch } from "./parts/clients/dispatch.js";
+import { handOver, heldLocks } from "./parts/clients/locks.js";
+import { liveState } from "./parts/clients/state.js";
 import { delays, stalls } from "./parts/delays.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
@@ -20,6 +24,11 @@ const PARTS = [
   { name: "unisolated", measure: library, title: "dispatch with isolate: false" },
   { name: "memory", measure: memory, title: "three nodes in memory, beside openraft, etcd/raft and hashicorp/raft" },
   { name: "service", measure: service, title: "the key-value service, beside etcd" },
+  { name: "handover", measure: handOver, title: "a lock that 8 processes want, beside etcd" },
+  { name: "live", measure: liveState, title: "1,000 clients that follow the state, beside etcd" },
+  { name: "remote", measure: remoteDispatch, title: "dispatch of a remote store, beside etcd3's puts" },
+  { name: "held", measure: heldLocks, title: "the cost of 1,000 held locks, beside etcd" },
+  { name: "bundle", measure: bundle, title: "the size of connect in a bundle" },
   { name: "large", measure: largeCommands, title: "commands of 64 KiB, beside an earlier release" },
   { name: "keys", measure: manyKeys, title: "a million keys" },
   { name: "subscriber", measure: subscriber, title: "the cost of events" },
@@ -35,7 +44,7 @@ const NAMES = PARTS.map(({ name }) => name);
 const USAGE = `npm run bench -- [part …] [options]
 
 Measures this library beside its peers, and prints the tables of docs/benchmarks.md. The first run builds the peers in
-.build/peers, with Go, Rust and apt. It names a peer that it can't build, and leaves it out.
+.build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 
 Parts (default: all):
 ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
@@ -47,8 +56,8 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
-                        dispatch, propose, memory, service and large. May be given more than once. "--against dist"
-                        shows how much the ratios vary by chance.
+                        dispatch, propose, memory, service, handover, live, remote and large. May be given more than
+                        once. "--against dist" shows how much the ratios vary by chance.
   --help                this text
 `;
 

@@ -16,6 +16,10 @@ const TABLES = {
       "1,024 callers, per second",
     ],
   },
+  clients: {
+    title: "Locks and remote stores",
+    header: ["workload", "system", "measured"],
+  },
   alone: { title: "rxraft alone", header: ["what", "measured"] },
 } as const;
 
@@ -24,7 +28,7 @@ type Budget = { readonly atLeast: readonly number[] } | { readonly atMost: reado
 
 /** Collects the rows of a run, and writes them as the Markdown of docs/benchmarks.md. */
 export class Report {
-  readonly #rows: Record<Table, string[][]> = { budgets: [], rates: [], delays: [], alone: [] };
+  readonly #rows: Record<Table, string[][]> = { budgets: [], rates: [], delays: [], clients: [], alone: [] };
   readonly #notes: string[] = [];
 
   /** @param show gets each row and note at once, in full. */
@@ -54,6 +58,16 @@ export class Report {
         numbers(results.medians(each, "p99Ms")),
         each === first ? "" : numbers(results.ratios(first, each)),
       );
+  }
+
+  /** Adds a row for each contestant to the table of locks and remote stores. */
+  compare<C extends Pick<Contestant, "name">>(
+    workload: string,
+    contestants: readonly C[],
+    measured: (contestant: C) => readonly number[],
+  ): void {
+    for (const [at, each] of contestants.entries())
+      this.row("clients", at === 0 ? workload : "", each.name, numbers(measured(each)));
   }
 
   figure(what: string, values: readonly number[], unit = ""): void {

@@ -23,6 +23,12 @@ const RECIPES = {
   "hashicorp/raft": go("hashicorp", "."),
   "etcd/raft": go("etcd", "./raft"),
   "etcd's client": go("etcd", "./client"),
+  "etcd's locks and watches": go("etcd", "./store"),
+  etcd3: {
+    sources: [],
+    script: `echo {} > package.json; npm install --silent --no-audit --no-fund --ignore-scripts etcd3@1.1.2
+      ln -s node_modules/etcd3 program`,
+  },
   etcd: {
     sources: [],
     script: "apt-get download etcd-server; dpkg -x etcd-server_*.deb deb; mv deb/usr/bin/etcd program; rm -r *deb",

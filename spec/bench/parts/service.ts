@@ -1,9 +1,9 @@
-import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { leaderOf, type NodePlan, planCluster, poll, untilReady } from "../../../lib/cli/cluster.js";
 import { HttpClient } from "../../../lib/cli/http-client.js";
-import { addressOf, IDS, residentMiB, START_TIMEOUT_MS } from "../cluster.js";
+import { addressOf, residentMiB, START_TIMEOUT_MS } from "../cluster.js";
+import { startEtcd } from "../etcd.js";
 import { medianOf, PAYLOAD_BYTES, timeOf } from "../load.js";
 import type { Program } from "../orders.js";
 import type { ClientOrders } from "../programs/service-client.js";
@@ -16,7 +16,7 @@ const PROBE_EVERY_MS = 4;
 
 /** Three servers, and one process with all their clients. */
 interface Service extends Contestant {
-  readonly servers: readonly Program[];
+  readonly servers: readonly Pick<Program, "pid">[];
 }
 
 export async function service(stage: Stage): Promise<void> {
@@ -26,7 +26,9 @@ export async function service(stage: Stage): Promise<void> {
     const serve = async (name: string, build: string) =>
       await warmUp(stage, await startServe(stage, http, name, build), 1, MOST_CLIENTS);
     const own = await serve("`rxraft serve`", setting.build);
-    const etcd = await stage.peer("etcd", async () => warmUp(stage, await startEtcd(stage), COMPILED, MOST_CLIENTS));
+    const etcd = await stage.peer("etcd", async () =>
+      warmUp(stage, await startEtcdService(stage), COMPILED, MOST_CLIENTS),
+    );
     const all = [own, ...etcd, ...(await stage.otherBuilds(serve))];
 
     const writes = await inTurns(stage, all, [{ callers: 1 }, { callers: 64 }, { callers: MOST_CLIENTS }]);
@@ -91,41 +93,13 @@ function untilPut(http: HttpClient, plans: readonly NodePlan[]): Promise<void> {
   }).finally(() => clearInterval(probes));
 }
 
-async function startEtcd(stage: Stage): Promise<Service> {
-  const [etcd, clientProgram] = [stage.tool("etcd"), stage.tool("etcd's client")];
-  const version = /\d[\d.]+/.exec(execFileSync(etcd, ["--version"], { encoding: "utf8" }))?.[0] ?? "";
-  const [clientPorts, peerPorts] = [await stage.ports(3), await stage.ports(3)];
-  const url = (port?: number): string => `http://${addressOf(port)}`;
-  const servers = IDS.map((name, at) => {
-    const flags = {
-      name,
-      "data-dir": stage.emptyDirectory(),
-      "listen-client-urls": url(clientPorts[at]),
-      "advertise-client-urls": url(clientPorts[at]),
-      "listen-peer-urls": url(peerPorts[at]),
-      "initial-advertise-peer-urls": url(peerPorts[at]),
-      "initial-cluster": IDS.map((id, i) => `${id}=${url(peerPorts[i])}`).join(),
-      logger: "zap",
-      "log-level": "error",
-    };
-    return stage.start(
-      etcd,
-      Object.entries(flags).map(([flag, value]) => `--${flag}=${value}`),
-    );
-  });
-  const leads = async (port: number): Promise<boolean> => {
-    const request = { method: "POST", body: "{}", signal: AbortSignal.timeout(2000) };
-    const response = await fetch(`${url(port)}/v3/maintenance/status`, request);
-    const { leader, header } = (await response.json()) as { leader?: string; header: { member_id: string } };
-    return leader === header.member_id;
-  };
-  const find = async (): Promise<number | null> =>
-    clientPorts[(await Promise.all(clientPorts.map((port) => leads(port).catch(() => false)))).indexOf(true)] ?? null;
-  const leaderPort = (): Promise<number> => poll(find, AbortSignal.timeout(START_TIMEOUT_MS), "a leader of etcd");
+async function startEtcdService(stage: Stage): Promise<Service> {
+  const clientProgram = stage.tool("etcd's client");
+  const etcd = await startEtcd(stage);
   const client = await stage.start<ClientOrders>(clientProgram, []).ready();
   return {
-    name: `etcd ${version} by gRPC`,
-    servers,
-    load: async (order) => client.ask("load", { ...order, to: addressOf(await leaderPort()) }),
+    name: `etcd ${etcd.version} by gRPC`,
+    servers: etcd.programs,
+    load: async (order) => client.ask("load", { ...order, to: (await etcd.leader()).address }),
   };
 }

@@ -33,11 +33,11 @@ type Load struct {
 }
 
 // Obey says that this process is ready, and answers each line of standard input until that ends.
-func Obey(answer func(Order) any) {
+func Obey[O any](answer func(O) any) {
 	out := json.NewEncoder(os.Stdout)
 	Must(out.Encode(true))
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		var order Order
+		var order O
 		Must(json.Unmarshal(in.Bytes(), &order))
 		Must(out.Encode(answer(order)))
 	}
