@@ -1,3 +1,4 @@
+import { Interruption } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
 import { type Answer, type Call, MAX_BATCH } from "../remote/protocol.js";
 
@@ -21,7 +22,7 @@ export class Batcher {
 
   constructor(
     private readonly maxRequests: number,
-    private readonly send: (calls: readonly Call[], signal: AbortSignal) => Promise<readonly Answer[]>,
+    private readonly send: (calls: readonly Call[], signal: CallSignal) => Promise<readonly Answer[]>,
   ) {}
 
   /** A call whose signal has aborted may never settle. */
@@ -61,14 +62,14 @@ export class Batcher {
   }
 
   private async request(batch: readonly WaitingCall[]): Promise<void> {
-    const request = new AbortController();
+    const request = new Interruption();
     let left = batch.length;
-    for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort());
+    for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort(null));
     this.requests += 1;
     try {
       const answers = await this.send(
         batch.map(({ call }) => call),
-        request.signal,
+        request,
       );
       answers.forEach((answer, i) => batch[i]?.resolve(answer));
     } catch (error) {

@@ -1,6 +1,8 @@
 import { createParser } from "eventsource-parser";
 import { Observable, type Subscriber } from "rxjs";
 import { fromBase64, toBase64 } from "../base/base64.js";
+import { Interruption } from "../base/call.js";
+import { concatBytes } from "../base/chunks.js";
 import { AccessError, CommandTooLargeError, messageOf, RaftError, TransportError } from "../base/errors.js";
 import { type CallSignal, systemClock } from "../base/ports.js";
 import { msgpackCodec } from "../codec/index.js";
@@ -8,6 +10,7 @@ import { pause } from "../coordination/persist.js";
 import { type Answer, type Call, type Caller, type Link, PROTOCOL } from "../remote/protocol.js";
 import { misconfigured } from "../remote/wire-errors.js";
 import { Batcher } from "./batcher.js";
+import { type HttpResponse, request } from "./http.js";
 import { UnsentError } from "./links.js";
 import { isPage, isPageHidden } from "./page.js";
 
@@ -24,9 +27,9 @@ const UNSENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"];
 /** The way to a `storeHandler`: calls are POSTs, and the stream is server-sent events. Both carry MessagePack. */
 export class HttpLink implements Link {
   readonly frames = new Observable<Uint8Array | null>((subscriber) => {
-    const request = new AbortController();
-    this.stream(subscriber, request.signal).catch((error: unknown) => subscriber.error(error));
-    return () => request.abort();
+    const ended = new Interruption();
+    this.stream(subscriber, ended).catch((error: unknown) => subscriber.error(error));
+    return () => ended.abort(null);
   });
   private readonly codec = msgpackCodec<unknown>();
   /** One request at a time, so that actions keep their order. Locks don't wait for them. */
@@ -57,17 +60,15 @@ export class HttpLink implements Link {
   }
 
   private async callAlone(call: Call, signal: CallSignal): Promise<Answer> {
-    const request = new AbortController();
-    signal.addEventListener("abort", () => request.abort());
-    return (await this.post([call], request.signal))[0] as Answer; // `post` checks the number of answers
+    return (await this.post([call], signal))[0] as Answer; // `post` checks the number of answers
   }
 
   /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
-  private async post(calls: readonly Call[], signal: AbortSignal): Promise<readonly Answer[]> {
+  private async post(calls: readonly Call[], signal: CallSignal): Promise<readonly Answer[]> {
     const body = toBase64(this.codec.encode({ caller: this.caller, calls }));
-    const response = await this.fetch("/calls", "application/octet-stream", { method: "POST", body, signal });
+    const response = await this.request("/calls", "application/octet-stream", signal, body);
     try {
-      const answers = this.codec.decode(new Uint8Array(await response.arrayBuffer()));
+      const answers = this.codec.decode(await bodyOf(response));
       if (Array.isArray(answers) && answers.length === calls.length) return answers as Answer[];
       throw new Error("the answers don't fit the calls");
     } catch (error) {
@@ -75,21 +76,21 @@ export class HttpLink implements Link {
     }
   }
 
-  private async stream(subscriber: Subscriber<Uint8Array | null>, signal: AbortSignal): Promise<never> {
+  private async stream(subscriber: Subscriber<Uint8Array | null>, signal: CallSignal): Promise<never> {
     const query = new URLSearchParams({ ...this.caller }).toString();
-    const { body } = await this.fetch(`/stream?${query}`, "text/event-stream", { signal });
+    const response = await this.request(`/stream?${query}`, "text/event-stream", signal);
     const parser = createParser({
       maxBufferSize: MAX_FRAME_CHARACTERS,
       onEvent: ({ data }) => subscriber.next(fromBase64(data)),
       onError: (error) => subscriber.error(transportError(error)),
     });
-    const [reader, text] = [body?.getReader(), new TextDecoder()];
+    const text = new TextDecoder();
     try {
-      for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read()) {
-        const characters = text.decode(chunk.value as Uint8Array);
+      await response.read((chunk) => {
+        const characters = text.decode(chunk);
         parser.feed(characters);
         if (!characters.endsWith("\n\n")) subscriber.next(null);
-      }
+      });
     } catch (error) {
       throw transportError(error);
     }
@@ -97,30 +98,18 @@ export class HttpLink implements Link {
   }
 
   /** Resolves with a successful response of the given type. */
-  private async fetch(
-    path: string,
-    type: string,
-    init: { method?: string; body?: string; signal: AbortSignal },
-  ): Promise<Response> {
+  private async request(path: string, type: string, signal: CallSignal, body?: string): Promise<HttpResponse> {
     const token = await this.currentToken();
     // The header makes a browser ask the member before a foreign page may send anything.
     const headers = { "Rxraft-Protocol": String(PROTOCOL), ...(token && { Authorization: `Bearer ${token}` }) };
-    const credentials = this.token === undefined ? "include" : "same-origin";
-    let response: Response;
+    let response: HttpResponse;
     try {
-      // The `cache` mode keeps a browser from holding a request back until an equal one has ended.
-      response = await fetch(this.name + path, {
-        ...init,
-        headers,
-        credentials,
-        redirect: "manual",
-        cache: "no-store",
-      } as RequestInit);
+      response = await request(this.name + path, { headers, body, hasCookies: this.token === undefined, signal });
     } catch (error) {
       throw transportError(error);
     }
-    if (response.ok && response.headers.get("content-type")?.startsWith(type) === true) return response;
-    throw await errorOf(response, this.name, init.body?.length ?? 0);
+    if (response.status === 200 && response.type.startsWith(type)) return response;
+    throw await errorOf(response, this.name, body?.length ?? 0);
   }
 
   private async currentToken(): Promise<string | null | undefined> {
@@ -140,22 +129,23 @@ export function isToken(value: unknown): value is string {
   return typeof value === "string" && /^[\x21-\x7e]+$/.test(value);
 }
 
+async function bodyOf(response: HttpResponse): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = [];
+  await response.read((chunk) => chunks.push(chunk));
+  return concatBytes(chunks);
+}
+
 function transportError(error: unknown): RaftError {
   if (error instanceof RaftError) return error;
-  // Node.js says only "fetch failed", and has the reason in `cause`.
+  // `fetch` may say only that it has failed, and have the reason in `cause`.
   const cause = (error as Error | undefined)?.cause ?? error;
   const { code = "" } = Object(cause) as { readonly code?: string };
   return new (UNSENT.includes(code) ? UnsentError : TransportError)(messageOf(cause) || code, { cause });
 }
 
-/** The response may come from a proxy or from another program, so its body may have any form. */
-async function errorOf(response: Response, url: string, bodyBytes: number): Promise<RaftError> {
+async function errorOf(response: HttpResponse, url: string, bodyBytes: number): Promise<RaftError> {
   const { status } = response;
-  const isJson = response.headers.get("content-type")?.includes("json") === true;
-  const body = (await (isJson ? response.json() : response.body?.cancel())?.catch(() => null)) as
-    { readonly error?: { readonly message?: unknown } } | null | undefined;
-  const said = typeof body?.error?.message === "string" ? body.error.message : null;
-  const message = said ?? `status ${status}`;
+  const message = (await messageIn(response)) ?? `status ${status}`;
   if (status === 401 || status === 403)
     return new AccessError(status === 401 ? "unauthorized" : "forbidden", `${url}: ${message}`);
   if (status === 413) {
@@ -166,10 +156,22 @@ async function errorOf(response: Response, url: string, bodyBytes: number): Prom
   const what =
     status === 0 || (status >= 300 && status < 400)
       ? "it redirects"
-      : response.ok
+      : status < 300
         ? "it sends something else"
         : message;
   return misconfigured(
     `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted, or for rxraft serve the path /store`,
   );
+}
+
+/** The response may come from a proxy or from another program, so its body may have any form. */
+async function messageIn(response: HttpResponse): Promise<string | null> {
+  if (!response.type.includes("json")) return (response.cancel(), null);
+  try {
+    const text = new TextDecoder().decode(await bodyOf(response));
+    const { message } = (JSON.parse(text) as { readonly error: { readonly message?: unknown } }).error;
+    return typeof message === "string" ? message : null;
+  } catch {
+    return null;
+  }
 }

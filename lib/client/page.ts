@@ -4,7 +4,11 @@ import { fromEvent, map, type Observable, of, startWith } from "rxjs";
 interface Globals {
   readonly document?: EventTarget & { readonly visibilityState: string };
   readonly location?: { readonly href: string };
-  readonly process?: { readonly pid?: number; readonly env?: Readonly<Record<string, string | undefined>> };
+  readonly process?: {
+    readonly pid?: number;
+    readonly env?: Readonly<Record<string, string | undefined>>;
+    getBuiltinModule?(name: string): unknown;
+  };
 }
 
 const globals = globalThis as unknown as Globals;
@@ -36,4 +40,9 @@ export function pageUrl(): string | undefined {
 export function processName(): string {
   const { pid, env } = globals.process ?? {};
   return pid === undefined ? "a page" : `${env?.["HOSTNAME"]?.slice(0, 200) ?? "process"} ${pid}`;
+}
+
+/** Returns a module of Node.js, or undefined elsewhere. An `import` would break the bundles for browsers. */
+export function nodeModule(name: string): unknown {
+  return globals.process?.getBuiltinModule?.(name);
 }

@@ -1,0 +1,95 @@
+/** One HTTP request: with `node:http` where that exists, and otherwise with `fetch`. Neither follows a redirect. */
+import type { IncomingMessage } from "node:http";
+import { listen } from "../base/call.js";
+import type { CallSignal } from "../base/ports.js";
+import { isPage, nodeModule } from "./page.js";
+
+export interface HttpRequest {
+  readonly headers: Readonly<Record<string, string>>;
+  /** With a body, the request is a POST. */
+  readonly body: string | undefined;
+  /** Whether a page sends its cookies to a foreign site too. */
+  readonly hasCookies: boolean;
+  /** Ends the request and its response. */
+  readonly signal: CallSignal;
+}
+
+/** Call either `read` or `cancel`. */
+export interface HttpResponse {
+  /** 0 for a redirect in a browser. */
+  readonly status: number;
+  readonly type: string;
+  /** Resolves at the end of the body, and rejects if it breaks off or `onChunk` throws. */
+  read(onChunk: (chunk: Uint8Array) => void): Promise<void>;
+  cancel(): void;
+}
+
+/** In Node.js 20, a call with `fetch` takes several times the CPU time of one with `node:http`. */
+export function request(url: string, options: HttpRequest): Promise<HttpResponse> {
+  const http = isPage() ? undefined : nodeModule(url.startsWith("https:") ? "node:https" : "node:http");
+  return http === undefined ? withFetch(url, options) : withNode(http as typeof import("node:http"), url, options);
+}
+
+/** Uses the global agent, which keeps connections open, and which a program can give its certificates. */
+function withNode(
+  http: typeof import("node:http"),
+  url: string,
+  { headers, body, signal }: HttpRequest,
+): Promise<HttpResponse> {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted();
+    const outgoing = http.request(url, {
+      method: body === undefined ? "GET" : "POST",
+      headers: body === undefined ? headers : { ...headers, "Content-Type": "text/plain" },
+    });
+    const stopListening = listen(signal, () => outgoing.destroy());
+    outgoing.on("response", (incoming) => resolve(responseOf(incoming)));
+    outgoing.on("error", reject).on("close", stopListening).end(body);
+  });
+}
+
+function responseOf(incoming: IncomingMessage): HttpResponse {
+  // Listens at once, because the body may break off before `read` is called.
+  const closed = new Promise((resolve) => incoming.on("close", resolve));
+  return {
+    status: incoming.statusCode ?? 0,
+    type: incoming.headers["content-type"] ?? "",
+    async read(onChunk) {
+      incoming.on("data", (chunk: Uint8Array) => {
+        try {
+          onChunk(chunk);
+        } catch (error) {
+          incoming.destroy(error as Error);
+        }
+      });
+      await closed;
+      if (incoming.errored !== null || !incoming.readableEnded)
+        throw incoming.errored ?? new Error("the response has broken off");
+    },
+    cancel: () => void incoming.destroy(),
+  };
+}
+
+async function withFetch(url: string, { headers, body, hasCookies, signal }: HttpRequest): Promise<HttpResponse> {
+  signal.throwIfAborted();
+  const ended = new AbortController();
+  signal.addEventListener("abort", () => ended.abort());
+  const response = await fetch(url, {
+    ...(body !== undefined && { method: "POST", body }),
+    headers,
+    credentials: hasCookies ? "include" : "same-origin",
+    redirect: "manual",
+    cache: "no-store", // keeps a browser from holding a request back until an equal one has ended
+    signal: ended.signal,
+  } as RequestInit);
+  return {
+    status: response.status,
+    type: response.headers.get("content-type") ?? "",
+    async read(onChunk) {
+      const reader = response.body?.getReader();
+      for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read())
+        onChunk(chunk.value as Uint8Array);
+    },
+    cancel: () => ended.abort(),
+  };
+}
