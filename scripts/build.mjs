@@ -17,6 +17,8 @@ import { rolldown } from "rolldown";
 import { embeddedModules } from "./embedded-modules.mjs";
 
 const PACKAGES = /^(node:|@|[\w-]+(\/|$))/;
+/** Bundlers drop an unused file, but keep the large tables of these files if they share a chunk with used code. */
+const DROPPABLE_FILES = ["events/text.js"];
 
 const [directory = "dist"] = process.argv.slice(2);
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
@@ -45,7 +47,8 @@ function entryPointOf(key, conditions) {
 
 async function writeCode() {
   const library = [...entryPoints, ...browserFiles];
-  for (const { fileName, code } of await bundle([...library, command], { format: "esm" })) write(fileName, code);
+  const modules = [...library, command, ...DROPPABLE_FILES];
+  for (const { fileName, code } of await bundle(modules, { format: "esm" })) write(fileName, code);
   chmodSync(join(directory, command), 0o755);
 
   // Jest needs `require()` instead of `import()`.
