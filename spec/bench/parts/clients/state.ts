@@ -16,6 +16,7 @@ const CLIENTS = 1_000;
 /** So that clients in Node.js can use two cores, as those in Go do. */
 const PROCESSES = 2;
 const EVERY_MS = 100;
+const FIRST_CHANGES = 100;
 
 interface Audience extends Contestant {
   /** How much the servers' resident memory has grown when the clients connected. */
@@ -59,12 +60,13 @@ async function startAudience(stage: Stage, system: System): Promise<Audience> {
   const writer = await system.startClient(false);
   const processes = await Promise.all(Array.from({ length: PROCESSES }, () => system.startClient(true)));
   const addresses = Array.from({ length: CLIENTS / PROCESSES }, (_, client) => addressFor(system, client));
-  await system.leader();
+  // What a server needs for its first writes is not the cost of its clients.
+  let changes = FIRST_CHANGES;
+  await writer.ask("change", { to: (await system.leader()).address, after: 0, count: changes, everyMs: 0 });
   const beforeMiB = residentMiB(system.programs);
   await Promise.all(processes.map((each) => each.ask("follow", { addresses })));
   const kilobytesPerClient = ((residentMiB(system.programs) - beforeMiB) * 2 ** 20) / 1000 / CLIENTS;
 
-  let changes = 0;
   const change = async (seconds: number, everyMs: number) => {
     const range = { after: changes, count: Math.ceil((1000 * seconds) / everyMs) };
     changes += range.count;
