@@ -11,11 +11,14 @@ import { tmpdir } from "node:os";
 import { join, posix } from "node:path";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
+import { gzipSync } from "node:zlib";
 
 const MAX_FILES = 299;
 const MAX_TARBALL_KB = 1200;
 /** For three replicated stores with RxJS, minified. */
 const MAX_BROWSER_KB = 300;
+/** For `connect` without RxJS, minified and gzipped. */
+const MAX_CONNECT_KB = 25;
 /** Ends a program that does not end by itself, for example because of an open handle. */
 const HANG_MS = 300_000;
 
@@ -117,6 +120,24 @@ test("a small bundle for browsers runs nodes in memory, without the globals of N
   const { sum, refusal } = await runInNewContext(`${text}; main()`, window);
   assert.equal(sum, 3);
   assert.match(refusal, /^ConfigError.*browsers have no files/s);
+});
+
+test("a bundle with only connect is small, and has no Node.js module, no Raft node and no croner", (t) => {
+  writeFileSync(join(project, "connect.mjs"), 'export { connect } from "rxraft/client";');
+  const options = { platform: "browser", format: "esm", external: ["rxjs"], metafile: true, write: false };
+  const { outputFiles, metafile } = bundle("connect.mjs", options);
+  const { length } = gzipSync(outputFiles[0].contents);
+  t.diagnostic(`${length} bytes`);
+  assert.ok(length <= MAX_CONNECT_KB * 1000);
+
+  const [{ imports, inputs }] = Object.values(metafile.outputs);
+  assert.deepEqual([...new Set(imports.map(({ path }) => path))], ["rxjs"]);
+  const paths = Object.keys(inputs).filter((path) => inputs[path].bytesInOutput > 0);
+  const packages = new Set(paths.flatMap((path) => /^node_modules\/([^/]+)/.exec(path)?.[1] ?? []));
+  assert.deepEqual([...packages].sort(), ["eventsource-parser", "rxraft"]);
+  const { text } = bundle("connect.mjs", { ...options, minify: false }).outputFiles[0];
+  assert.match(text, /\bRemoteStore = class\b/);
+  assert.doesNotMatch(text, /\bRaft(Core|State) = class\b/);
 });
 
 function bundle(entryPoint, options) {
