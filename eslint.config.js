@@ -178,6 +178,11 @@ export default defineConfig(
   // Programs print.
   { files: ["lib/cli/**", "lib/server/**", "spec/**"], rules: { "no-console": "off" } },
   { files: ["examples/**"], rules: { "no-console": "off" } },
+  // A statement such as sql`DELETE …` has an effect.
+  {
+    files: ["examples/sqlite/**"],
+    rules: { "@typescript-eslint/no-unused-expressions": ["error", { allowTaggedTemplates: true }] },
+  },
   // Nest declares its options as a class, and tests pass doubles.
   { files: ["examples/**", "spec/**"], rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" } },
   {
