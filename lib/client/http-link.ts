@@ -10,7 +10,7 @@ import { pause } from "../coordination/persist.js";
 import { type Answer, type Call, type Caller, type Link, PROTOCOL } from "../remote/protocol.js";
 import { misconfigured } from "../remote/wire-errors.js";
 import { Batcher } from "./batcher.js";
-import { type HttpResponse, request } from "./http.js";
+import { type HttpResponse, type OpenRequest, request } from "./http.js";
 import { UnsentError } from "./links.js";
 import { isPage, isPageHidden } from "./page.js";
 
@@ -37,11 +37,15 @@ export class HttpLink implements Link {
   private readonly locks = new Batcher(2, (calls, signal) => this.post(calls, signal));
   private waits = 0;
 
-  /** @param name the URL of the handler, without a slash at its end. */
+  /**
+   * @param name the URL of the handler, without a slash at its end.
+   * @param open starts each request, in place of the usual way.
+   */
   constructor(
     readonly name: string,
     private readonly caller: Caller,
     private readonly token: Token | undefined,
+    private readonly open?: OpenRequest,
   ) {}
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
@@ -104,7 +108,11 @@ export class HttpLink implements Link {
     const headers = { "Rxraft-Protocol": String(PROTOCOL), ...(token && { Authorization: `Bearer ${token}` }) };
     let response: HttpResponse;
     try {
-      response = await request(this.name + path, { headers, body, hasCookies: this.token === undefined, signal });
+      response = await request(
+        this.name + path,
+        { headers, body, hasCookies: this.token === undefined, signal },
+        this.open,
+      );
     } catch (error) {
       throw transportError(error);
     }
@@ -145,7 +153,8 @@ function transportError(error: unknown): RaftError {
 
 async function errorOf(response: HttpResponse, url: string, bodyBytes: number): Promise<RaftError> {
   const { status } = response;
-  const message = (await messageIn(response)) ?? `status ${status}`;
+  const { code, message: said } = await problemIn(response);
+  const message = typeof said === "string" ? said : `status ${status}`;
   if (status === 401 || status === 403)
     return new AccessError(status === 401 ? "unauthorized" : "forbidden", `${url}: ${message}`);
   if (status === 413) {
@@ -153,25 +162,30 @@ async function errorOf(response: HttpResponse, url: string, bodyBytes: number): 
     return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });
   }
   if (status >= 500 || status === 408 || status === 429) return new TransportError(message);
+  if (code === "no_state" || code === "no_locks") return misconfigured(`${url}: ${message}`);
   const what =
     status === 0 || (status >= 300 && status < 400)
       ? "it redirects"
       : status < 300
         ? "it sends something else"
         : message;
+  const ofService = `${new URL(url).origin}/store`;
+  const advice =
+    url === ofService
+      ? "if this is rxraft serve, upgrade it"
+      : `for rxraft serve, connect to ${ofService} with \`state: false\``;
   return misconfigured(
-    `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted, or for rxraft serve the path /store`,
+    `${url} does not serve a store (${what}); give the URL at which storeHandler is mounted; ${advice}`,
   );
 }
 
 /** The response may come from a proxy or from another program, so its body may have any form. */
-async function messageIn(response: HttpResponse): Promise<string | null> {
-  if (!response.type.includes("json")) return (response.cancel(), null);
+async function problemIn(response: HttpResponse): Promise<{ readonly code?: unknown; readonly message?: unknown }> {
+  if (!response.type.includes("json")) return (response.cancel(), {});
   try {
     const text = new TextDecoder().decode(await bodyOf(response));
-    const { message } = (JSON.parse(text) as { readonly error: { readonly message?: unknown } }).error;
-    return typeof message === "string" ? message : null;
+    return { ...(JSON.parse(text) as { readonly error?: object }).error };
   } catch {
-    return null;
+    return {};
   }
 }

@@ -1,5 +1,5 @@
 /** One HTTP request: with `node:http` where that exists, and otherwise with `fetch`. Neither follows a redirect. */
-import type { IncomingMessage } from "node:http";
+import type { ClientRequest, IncomingMessage, RequestOptions } from "node:http";
 import { listen } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
 import { isPage, nodeModule } from "./page.js";
@@ -24,21 +24,24 @@ export interface HttpResponse {
   cancel(): void;
 }
 
-/** In Node.js 20, a call with `fetch` takes several times the CPU time of one with `node:http`. */
-export function request(url: string, options: HttpRequest): Promise<HttpResponse> {
-  const http = isPage() ? undefined : nodeModule(url.startsWith("https:") ? "node:https" : "node:http");
-  return http === undefined ? withFetch(url, options) : withNode(http as typeof import("node:http"), url, options);
+/** Starts a request like `request` of `node:http`. */
+export type OpenRequest = (url: string, options: RequestOptions) => ClientRequest;
+
+/** In Node.js 20, a call with `fetch` takes much more CPU time than one with `node:http`. */
+export function request(url: string, options: HttpRequest, open = openOfNode(url)): Promise<HttpResponse> {
+  return open === undefined ? withFetch(url, options) : withNode(open, url, options);
 }
 
 /** Uses the global agent, which keeps connections open, and which a program can give its certificates. */
-function withNode(
-  http: typeof import("node:http"),
-  url: string,
-  { headers, body, signal }: HttpRequest,
-): Promise<HttpResponse> {
+function openOfNode(url: string): OpenRequest | undefined {
+  const http = isPage() ? undefined : nodeModule(url.startsWith("https:") ? "node:https" : "node:http");
+  return (http as { readonly request: OpenRequest } | undefined)?.request;
+}
+
+function withNode(open: OpenRequest, url: string, { headers, body, signal }: HttpRequest): Promise<HttpResponse> {
   return new Promise((resolve, reject) => {
     signal.throwIfAborted();
-    const outgoing = http.request(url, {
+    const outgoing = open(url, {
       method: body === undefined ? "GET" : "POST",
       headers: body === undefined ? headers : { ...headers, "Content-Type": "text/plain" },
     });
