@@ -5,8 +5,9 @@ import type { Stage } from "../../stage.js";
 /** `.ci/smoke.mjs` checks what this bundle consists of. */
 export async function bundle({ report, setting }: Stage): Promise<void> {
   const { build } = await import("esbuild");
+  const client = resolve(setting.build, "client/index.js");
   const { outputFiles } = await build({
-    stdin: { contents: 'export { connect } from "./client/index.js";', resolveDir: resolve(setting.build) },
+    stdin: { contents: `export { connect } from ${JSON.stringify(client)};`, resolveDir: "." },
     bundle: true,
     minify: true,
     format: "esm",
