@@ -35,6 +35,8 @@ export class HttpLink implements Link {
   /** One request at a time, so that actions keep their order. Locks don't wait for them. */
   private readonly actions = new Batcher(1, (calls, signal) => this.post(calls, signal));
   private readonly locks = new Batcher(2, (calls, signal) => this.post(calls, signal));
+  /** A member holds renewals back to merge them, and a release must not wait for that. A page has few connections. */
+  private readonly renewals = isPage() ? this.locks : new Batcher(2, (calls, signal) => this.post(calls, signal));
   private waits = 0;
 
   /**
@@ -50,6 +52,7 @@ export class HttpLink implements Link {
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
     if (call.type === "dispatch") return this.actions.add(call, signal);
+    if (call.type === "claim" && call.token !== undefined) return this.renewals.add(call, signal);
     if (call.type === "claim" || call.type === "release") return this.locks.add(call, signal);
     return call.type === "wait" ? this.wait(call, signal) : this.callAlone(call, signal);
   }
