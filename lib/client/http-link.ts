@@ -12,11 +12,12 @@ import { misconfigured } from "../remote/wire-errors.js";
 import { Batcher } from "./batcher.js";
 import { type HttpResponse, type OpenRequest, request } from "./http.js";
 import { UnsentError } from "./links.js";
-import { isPage, isPageHidden } from "./page.js";
+import { foreignPageAdvice, isPage, isPageHidden } from "./page.js";
 
 /** A bearer token, or a function that returns the current one. The function is called for every request. */
 export type Token = string | (() => string | null | undefined | Promise<string | null | undefined>);
 
+const TOKEN_MS = 5_000;
 /** Base64 of the largest view that a member can be set to send. */
 const MAX_FRAME_CHARACTERS = 96 << 20;
 /** A browser has six connections to a server, for all its tabs. So a page keeps few of them waiting for locks. */
@@ -117,7 +118,7 @@ export class HttpLink implements Link {
         this.open,
       );
     } catch (error) {
-      throw transportError(error);
+      throw transportError(error, foreignPageAdvice(this.name));
     }
     if (response.status === 200 && response.type.startsWith(type)) return response;
     throw await errorOf(response, this.name, body?.length ?? 0);
@@ -126,13 +127,22 @@ export class HttpLink implements Link {
   private async currentToken(): Promise<string | null | undefined> {
     let token: unknown;
     try {
-      token = typeof this.token === "function" ? await this.token() : this.token;
+      token = typeof this.token === "function" ? await inTime(this.token()) : this.token;
     } catch (cause) {
       throw new UnsentError(`the function \`token\` has failed: ${messageOf(cause)}`, { cause });
     }
     if (token === null || token === undefined || isToken(token)) return token;
     throw misconfigured("the function `token` has returned no token; return its text, without `Bearer` and spaces");
   }
+}
+
+/** Batches wait for each other, so a token that never comes would hold up all later calls. */
+function inTime(token: unknown): unknown {
+  if (typeof token !== "object") return token;
+  return new Promise((resolve, reject) => {
+    const cancel = systemClock.schedule(TOKEN_MS, () => reject(new Error(`no answer within ${TOKEN_MS} ms`)));
+    Promise.resolve(token).finally(cancel).then(resolve, reject);
+  });
 }
 
 /** True for text that fits into a header. */
@@ -146,12 +156,12 @@ async function bodyOf(response: HttpResponse): Promise<Uint8Array> {
   return concatBytes(chunks);
 }
 
-function transportError(error: unknown): RaftError {
+function transportError(error: unknown, advice = ""): RaftError {
   if (error instanceof RaftError) return error;
   // `fetch` may say only that it has failed, and have the reason in `cause`.
   const cause = (error as Error | undefined)?.cause ?? error;
   const { code = "" } = Object(cause) as { readonly code?: string };
-  return new (UNSENT.includes(code) ? UnsentError : TransportError)(messageOf(cause) || code, { cause });
+  return new (UNSENT.includes(code) ? UnsentError : TransportError)((messageOf(cause) || code) + advice, { cause });
 }
 
 async function errorOf(response: HttpResponse, url: string, bodyBytes: number): Promise<RaftError> {
