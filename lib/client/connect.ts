@@ -5,9 +5,10 @@ import { systemClock } from "../base/ports.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { newSecret, secureRandom } from "../coordination/persist.js";
 import type { Store } from "../store/interface.js";
-import { HttpLink, isToken, type Token } from "./http-link.js";
+import { HttpLink } from "./http-link.js";
 import { isPageShown, pageUrl, processName } from "./page.js";
 import { openRemoteStore } from "./remote-store.js";
+import { isToken, type Token } from "./token.js";
 
 /** `timeoutMs` and `signal` apply only to `connect` itself. */
 export interface ConnectOptions extends CallOptions {

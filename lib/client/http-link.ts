@@ -13,9 +13,7 @@ import { Batcher } from "./batcher.js";
 import { type HttpResponse, type OpenRequest, request } from "./http.js";
 import { UnsentError } from "./links.js";
 import { foreignPageAdvice, isPage, isPageHidden } from "./page.js";
-
-/** A bearer token, or a function that returns the current one. The function is called for every request. */
-export type Token = string | (() => string | null | undefined | Promise<string | null | undefined>);
+import { isToken, type Token } from "./token.js";
 
 const TOKEN_MS = 5_000;
 /** Base64 of the largest view that a member can be set to send. */
@@ -143,11 +141,6 @@ function inTime(token: unknown): unknown {
     const cancel = systemClock.schedule(TOKEN_MS, () => reject(new Error(`no answer within ${TOKEN_MS} ms`)));
     Promise.resolve(token).finally(cancel).then(resolve, reject);
   });
-}
-
-/** True for text that fits into a header. */
-export function isToken(value: unknown): value is string {
-  return typeof value === "string" && /^[\x21-\x7e]+$/.test(value);
 }
 
 async function bodyOf(response: HttpResponse): Promise<Uint8Array> {

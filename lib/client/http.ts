@@ -1,4 +1,5 @@
 /** One HTTP request: with `node:http` where that exists, and otherwise with `fetch`. Neither follows a redirect. */
+// eslint-disable-next-line @typescript-eslint/no-restricted-imports -- only types, so no bundle has this import
 import type { ClientRequest, IncomingMessage, RequestOptions } from "node:http";
 import { listen } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
