@@ -1,6 +1,7 @@
 import { hostname } from "node:os";
 import { systemClock } from "../base/ports.js";
 import { HttpLink } from "../client/http-link.js";
+import type { OpenRequest } from "../client/http.js";
 import { openRemoteStore } from "../client/remote-store.js";
 import { newSecret, secureRandom } from "../coordination/persist.js";
 import { isOwnMachine } from "../dashboard/origins.js";
@@ -8,14 +9,15 @@ import type { MembersReport } from "../ops/member-report.js";
 import { STORE_PATH } from "../server/lock-service.js";
 import type { Store } from "../store/interface.js";
 import { type ClusterClient, jsonOf } from "./cluster-client.js";
-import { fetchWith } from "./http-client.js";
+import { openRequest } from "./http-client.js";
 
 /** Like `connect` with `state: false`, but with the command's endpoints and credentials. @throws what `connect` throws. */
 export async function connectTo(cluster: ClusterClient, signal: AbortSignal): Promise<Store<unknown, never>> {
   const { http, timeoutMs } = cluster.options;
   const caller = { id: newSecret(secureRandom), owner: `${hostname()} ${process.pid}` };
   const urls = await storeUrlsOf(cluster);
-  const links = urls.map((url) => new HttpLink(url, caller, undefined, fetchWith(http.credentials)));
+  const open: OpenRequest = (url, options) => openRequest(url, { ...options, agent: false }, http.credentials);
+  const links = urls.map((url) => new HttpLink(url, caller, undefined, open));
   const settings = { clock: systemClock, random: secureRandom, hasState: false, version: 0, firstLink: 0 };
   return openRemoteStore(links, { ...settings, requestTimeoutMs: timeoutMs }, { signal });
 }

@@ -1,3 +1,4 @@
+import { Interruption } from "../base/call.js";
 import { CommandTooLargeError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import { type Answer, type Call, MAX_BATCH } from "../remote/protocol.js";
@@ -22,7 +23,7 @@ export class Batcher {
 
   constructor(
     private readonly maxRequests: number,
-    private readonly send: (calls: readonly Call[], signal: AbortSignal) => Promise<readonly Answer[]>,
+    private readonly send: (calls: readonly Call[], signal: CallSignal) => Promise<readonly Answer[]>,
   ) {}
 
   /** A call whose signal has aborted may never settle. */
@@ -62,17 +63,17 @@ export class Batcher {
   }
 
   private async request(batch: readonly WaitingCall[]): Promise<void> {
-    const request = new AbortController();
+    const request = new Interruption();
     let left = batch.length;
-    for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort());
+    for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort(null));
     this.requests += 1;
-    await this.deliver(batch, request.signal);
+    await this.deliver(batch, request);
     this.requests -= 1;
     if (this.waiting.size > 0) this.flushSoon();
   }
 
   /** A proxy or a body parser may refuse a batch for its size, although it would take each of the calls. */
-  private async deliver(batch: readonly WaitingCall[], signal: AbortSignal): Promise<void> {
+  private async deliver(batch: readonly WaitingCall[], signal: CallSignal): Promise<void> {
     try {
       const answers = await this.send(
         batch.map(({ call }) => call),
