@@ -100,8 +100,13 @@ export class HeldLock implements Lock {
   }
 
   get held(): boolean {
-    if (msSince(this.#sent, this.#parts.clock) >= TRUSTED_SHARE * this.#parts.ttlMs) this.#giveUp();
+    this.check();
     return !this.signal.aborted;
+  }
+
+  /** Aborts the signal if the lock is overdue. After a pause, its timer may not have fired yet. */
+  check(): void {
+    if (msSince(this.#sent, this.#parts.clock) >= TRUSTED_SHARE * this.#parts.ttlMs) this.#giveUp();
   }
 
   /** A method, so that the id of the claim appears in no log of this object. */

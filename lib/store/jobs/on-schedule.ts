@@ -5,7 +5,6 @@ import { ConfigError, type ConfigProblem, JobError } from "../../base/errors.js"
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
 import { deskOf } from "../../coordination/desk.js";
-import type { HeldLock } from "../../coordination/lock.js";
 import { type Locker, lockerOf, TTL_OPTION } from "../../coordination/locker.js";
 import {
   isScheduleName,
@@ -191,9 +190,9 @@ function underLock(
 ): Venue<Omit<HoldingContext, "signal">> {
   const mandate = new LockMandate(locker, lockOfSchedule(settings.name), settings);
   const ledger: Ledger<HoldingContext> = {
-    record(step, { lock }, signal) {
+    record(step, _holding, signal) {
       const next = slots.after(step.type === "openSchedule" ? settings.clock.wallTime() : step.slot);
-      const request = { step, claim: (lock as HeldLock).proof().id, ...(next < Infinity && { next }) };
+      const request = { step, claim: mandate.claimId, ...(next < Infinity && { next }) };
       return locker.record(request, { signal, timeoutMs: Infinity });
     },
     check: () => mandate.check(),

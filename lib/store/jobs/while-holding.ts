@@ -3,7 +3,7 @@ import { Interruption } from "../../base/call.js";
 import { checked, collectProblems } from "../../base/check.js";
 import { TimeoutError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
-import type { Lock } from "../../coordination/lock.js";
+import type { HeldLock, Lock } from "../../coordination/lock.js";
 import { type Locker, lockerOf, lockNameProblems, TTL_OPTION } from "../../coordination/locker.js";
 import { pause } from "../../coordination/persist.js";
 import { guardedJob } from "../../events/guard.js";
@@ -60,7 +60,7 @@ type Holding = Omit<HoldingContext, "signal">;
 
 /** A lock as the right to run a job. It is released, or claimed anew, only after the run has ended. */
 export class LockMandate implements Mandate<Holding> {
-  private lock: Lock | null = null;
+  private lock: HeldLock | null = null;
   /** Resolves when the latest series of tenures has released its lock. */
   private series = Promise.resolve();
 
@@ -80,7 +80,12 @@ export class LockMandate implements Mandate<Holding> {
   }
 
   check(): void {
-    void this.lock?.held; // a lock that is overdue aborts its signal
+    this.lock?.check();
+  }
+
+  /** The claim of the latest tenure. The next one begins only after the run has ended. */
+  get claimId(): string {
+    return this.lock?.proof().id ?? "";
   }
 
   ended(): Promise<void> {
