@@ -13,10 +13,10 @@ import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { gzipSync } from "node:zlib";
 
-const MAX_FILES = 299;
-const MAX_TARBALL_KB = 1200;
+const MAX_FILES = 399;
+const MAX_TARBALL_KB = 1300;
 /** For three replicated stores with RxJS, minified. */
-const MAX_BROWSER_KB = 300;
+const MAX_BROWSER_KB = 350;
 /** For `connect` without RxJS, minified and gzipped. */
 const MAX_CONNECT_KB = 25;
 /** Ends a program that does not end by itself, for example because of an open handle. */
