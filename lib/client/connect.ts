@@ -92,11 +92,8 @@ function basesOf(urls: unknown, problems: ConfigProblem[]): string[] {
     )
       return (url.origin + url.pathname).replace(/\/+$/, "");
     const allowed = "a URL such as http://host:8101/store, without a query or a password, or an array of such URLs";
-    problems.push({
-      option: "urls",
-      value: url !== null && url.search + url.password !== "" ? "(hidden)" : value,
-      allowed,
-    });
+    const mayHaveSecret = /[@?#]/.test(typeof value === "string" ? value : (url?.href ?? ""));
+    problems.push({ option: "urls", value: mayHaveSecret ? "(hidden)" : value, allowed });
     return [];
   });
 }
