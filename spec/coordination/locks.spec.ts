@@ -1,5 +1,6 @@
 import { inspect } from "node:util";
 import { requireDesk } from "../../lib/coordination/desk.js";
+import { lockerOf } from "../../lib/coordination/locker.js";
 import { schedulesOf } from "../../lib/coordination/overview.js";
 import {
   ConfigError,
@@ -327,6 +328,17 @@ describe("a schedule with anywhere", () => {
     await cluster.until(() => runs.length === 4);
     expect(runs.map((run) => run.split(" ")[0])).toEqual(["leader", "client", "client", "client"]);
     expect(new Set(runs.map((run) => run.split(" ")[1])).size).toBe(4);
+  });
+
+  test("is still listed after a client has recorded a slot that is too large for a date", async () => {
+    const cluster = await StoreCluster.started();
+    const { store, service } = cluster.member("a");
+    const step = { type: "openSchedule", name: "s", slot: Number.MAX_SAFE_INTEGER } as const;
+    const locker = lockerOf((await cluster.connect()).store);
+    await cluster.run(locker.record({ step }, { signal: undefined, timeoutMs: 1_000 }));
+    await cluster.run(store.read());
+    onSchedule(store, "0 3 * * *", () => undefined, { name: "s", anywhere: true, onError: () => undefined });
+    expect(schedulesOf(service.desk)).toMatchObject([{ name: "s", nextSlot: null }]);
   });
 
   test("is required on a remote store", async () => {

@@ -45,7 +45,9 @@ export class Slots {
 
   /** Returns the first slot after `time`, or Infinity if there is none. */
   after(time: number): number {
-    return this.cron.nextRun(new Date(time))?.getTime() ?? Infinity;
+    const date = new Date(time);
+    if (Number.isNaN(date.getTime())) return Infinity; // a client chooses the slots that it records
+    return this.cron.nextRun(date)?.getTime() ?? Infinity;
   }
 
   /**
