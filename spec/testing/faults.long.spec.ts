@@ -65,8 +65,8 @@ test("the cluster works the same when reporters throw, and when subscribers of e
         samples.push({ messages, inputs, calls, operations, committed });
         cluster.clock.schedule(100, () => sample(cluster));
       };
-      // No rollouts, because they restart servers only in a run with faults. No threads, because a listener changes how
-      // events share the frames between them, and each frame draws a random delay. No slow clocks, under which the
+      // No rollouts and no faults of clients, because they occur only in a run with faults. No threads, because a
+      // listener changes how events share the frames between them, and each frame draws a random delay. No slow clocks, under which the
       // founding takes the whole run.
       const plan = {
         faults,
@@ -76,7 +76,7 @@ test("the cluster works the same when reporters throw, and when subscribers of e
         threadShare: 0,
         clockRates: [1],
       } as const;
-      await simulate({ seed, turns: 800, plan, tamper: sample });
+      await simulate({ seed, turns: 800, plan, skip: ["client fault"], tamper: sample });
       return samples;
     };
     const disturbed = await every100Ms(["throwing reporter", "fickle subscriber"]);

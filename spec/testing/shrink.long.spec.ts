@@ -98,7 +98,7 @@ describe("the option `skip`", () => {
 
   test("is refused when it has an unknown name", () => {
     expect(() => new Decisions(1, ["crahs"])).toThrow(
-      'skip is "crahs"; allowed: a fault, an operation, calls, roaming client, or numbers such as f3, o7-12 or c5',
+      'skip is "crahs"; allowed: a fault, an operation, calls, roaming client, store calls, client fault, or numbers such as f3, o7-12 or c5',
     );
   });
 
