@@ -249,7 +249,12 @@ export class ProcessTransport implements Transport {
     this.rejections = transport.rejections;
     this.drops = transport.drops;
     transport.messages.subscribe((inbound) => process.run(() => this.#messages.next(inbound)));
-    transport.connections.subscribe((change) => process.run(() => this.#connections.next(change)));
+    // A process that has just been resumed runs a new callback before its backlog. Changes of a connection keep their order.
+    const changes: ConnectionChange[] = [];
+    transport.connections.subscribe((change) => {
+      changes.push(change);
+      process.run(() => changes.splice(0, 1).forEach((oldest) => this.#connections.next(oldest)));
+    });
   }
 
   start(identity: TransportIdentity): Promise<void> {
