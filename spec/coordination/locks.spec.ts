@@ -1,6 +1,7 @@
 import { inspect } from "node:util";
 import { requireDesk } from "../../lib/coordination/desk.js";
 import { lockerOf } from "../../lib/coordination/locker.js";
+import { LockTable } from "../../lib/coordination/lock-table.js";
 import { schedulesOf } from "../../lib/coordination/overview.js";
 import {
   ConfigError,
@@ -99,6 +100,15 @@ describe("a lock", () => {
     await cluster.run(first.release());
     await cluster.clock.advance(100);
     expect([await cluster.queueOf("x"), waiting.state]).toEqual([["2"], "pending"]);
+  });
+
+  test("does not return to its former holder, if a late copy of the first request makes its claim anew", () => {
+    const table = new LockTable();
+    const claim = { type: "claim", name: "x", id: "i".repeat(16), user: "", owner: "o", ttlMs: 1_000 } as const;
+    table.apply([claim], 5);
+    table.apply([{ type: "expire", name: "x", id: claim.id, index: 5 }], 6);
+    expect(table.apply([claim], 7)).toEqual([{ type: "held", token: 7 }]);
+    expect(table.apply([{ ...claim, token: 5 }], 8)).toEqual([{ type: "absent", holder: "o" }]);
   });
 
   test("guards an action only while it is held", async () => {

@@ -64,9 +64,13 @@ export class LockInvariants {
   /** Call this when the first server has applied an entry with these steps. */
   applied(index: LogIndex, steps: readonly LockStep[], states: readonly ClaimState[]): void {
     const released = new Set(steps.filter(({ type }) => type === "release").map(({ id }) => id));
-    steps.forEach((step, i) => this.#take(step, index, states[i]?.type === "absent" && !released.has(step.id)));
+    const refusals = steps.map((step, i) => {
+      const isRefused = step.type === "claim" && !this.#accepts(step);
+      if (!isRefused) this.#take(step, index, states[i]?.type === "absent" && !released.has(step.id));
+      return isRefused;
+    });
     steps.forEach(({ name, id }, i) => {
-      const token = this.#queueOf(name).get(id)?.token;
+      const token = refusals[i] === true ? undefined : this.#queueOf(name).get(id)?.token;
       const expected = token === undefined ? "absent" : token === null ? "queued" : `held with the token ${token}`;
       const state = states[i];
       const actual = state?.type === "held" ? `held with the token ${state.token}` : state?.type;
@@ -113,15 +117,19 @@ export class LockInvariants {
     );
   }
 
+  /** A late copy of a first request may make a claim anew. The holder of the earlier one must not be told of it. */
+  #accepts({ name, id, token, isTry }: Extract<LockStep, { type: "claim" }>): boolean {
+    const queue = this.#queueOf(name);
+    if (token !== undefined) return queue.get(id)?.token === token;
+    return queue.has(id) || isTry !== true || queue.size === 0;
+  }
+
   /** @param isGone true if the cluster says that the claim has ended, although nobody has released it. */
   #take(step: LockStep, index: LogIndex, isGone: boolean): void {
     const queue = this.#queueOf(step.name);
     const claim = queue.get(step.id);
-    if (step.type === "claim") {
-      const isNew = claim === undefined && step.token === undefined && (step.isTry !== true || queue.size === 0);
-      const isRenewal = claim !== undefined && [undefined, claim.token].includes(step.token);
-      if (isNew || isRenewal) this.#renew(step, index, claim?.token ?? null);
-    } else if (step.type === "release") queue.delete(step.id);
+    if (step.type === "claim") this.#renew(step, index, claim?.token ?? null);
+    else if (step.type === "release") queue.delete(step.id);
     else if (claim !== undefined && (claim.index === step.index || isGone)) {
       this.#hasLasted(claim, step.name, index);
       this.cluster.count("checked", claim.token === null ? "expiry of a waiter" : "expiry of a holder");
