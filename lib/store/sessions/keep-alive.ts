@@ -24,7 +24,7 @@ export class KeepAlive {
 
   /**
    * Records that a command was applied. `at` is the monotonic time at which the command was created, not applied,
-   * because the cluster measures idle time from the command's `wallTime`.
+   * because the cluster may count idle time from that moment on.
    */
   noteActive(at: number): void {
     if (at > this.activeAt) this.activeAt = at;
