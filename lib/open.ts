@@ -1,8 +1,10 @@
+import { OWN_MACHINE } from "./base/companion.js";
 import { type Clock, type Codec, systemClock } from "./base/ports.js";
 import { defaultCommandCodec, msgpackCodec } from "./codec/index.js";
 import type { NodeId } from "./core/entry.js";
 import type { NewNode } from "./core/membership.js";
 import { DEFAULT_LIMITS, memoryShares, type NodeOptions } from "./engine/options.js";
+import { localStarter } from "./engine/starter.js";
 import { internalsOf } from "./events/internals.js";
 import type { ObservedNode } from "./events/operators.js";
 import { createNode, type ReadWrapper } from "./node/node.js";
@@ -41,7 +43,13 @@ function nodeOnAdapters<C, R, Q, A>(
 ): RaftNode<C, R, Q, A> {
   checkCreateOptions(options);
   const complete = { ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>() };
-  return createNode({ ...complete, ...migrationFor(complete), wrapRead });
+  const starter = mayReplayLater(options) ? localStarter(systemClock) : undefined;
+  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter });
+}
+
+/** See `Replay`. A store must have its whole state when it opens. */
+function mayReplayLater({ stateMachine }: { readonly stateMachine: object }): boolean {
+  return !(OWN_MACHINE in stateMachine);
 }
 
 /** The options of a node that stores its data in files and communicates over TCP. */
@@ -123,7 +131,8 @@ async function durableNode<C, R, Q, A>(
   if (isolate) {
     const { createIsolatedNode } = await import("./isolate/node-thread.js");
     await migrateBeforeThread({ ...options, dataDir }, migration);
-    return createIsolatedNode({ ...options, ...migration, commandCodec, dataDir, listen, wrapRead });
+    const own = { commandCodec, dataDir, listen, wrapRead, mayReplayLater: mayReplayLater(options) };
+    return createIsolatedNode({ ...options, ...migration, ...own });
   }
   const [{ FileStorage }, { TcpTransport }, { realClock }] = await Promise.all([
     import("./storage/file.js"),
@@ -133,7 +142,8 @@ async function durableNode<C, R, Q, A>(
   const storage = new FileStorage({ path: dataDir });
   const transport = new TcpTransport({ listen, secret: options.secret, ...(tls === undefined ? {} : { tls }) });
   const clock = options.clock ?? realClock;
-  return createNode({ ...options, ...migration, clock, commandCodec, storage, transport, wrapRead });
+  const starter = mayReplayLater(options) ? localStarter(realClock) : undefined;
+  return createNode({ ...options, ...migration, clock, commandCodec, storage, transport, wrapRead, starter });
 }
 
 function addressOf(node: NewNode | undefined): string {
@@ -207,6 +217,7 @@ export async function openReplicated<S, A, R = never>(
     versionOf,
     resultCodec: msgpackCodec<Reduced>(),
   });
+  Object.assign(machine, { [OWN_MACHINE]: true });
   const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
     options.node;
   const { maxPendingProposals, commandCodec = defaultCommandCodec<A>() } = options.node;

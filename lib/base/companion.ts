@@ -1,7 +1,20 @@
-import type { Observable } from "rxjs";
+import type { MonoTypeOperatorFunction, Observable } from "rxjs";
+import type { Codec, Committed } from "./ports.js";
+
+/** The state machine and the codec as the node has them, so with all wrappers. */
+export interface CommandPath {
+  readonly stateMachine: object;
+  readonly commandCodec: Codec<unknown>;
+}
+
+/** Turns the commands of the log into those that `committed()` emits. */
+export type CommandView<C> = MonoTypeOperatorFunction<Committed<C>>;
 
 /** Gets each node that is created with a state machine, before the node starts. */
-type Companion = (node: never) => void;
+type Companion<N> = (node: N, path: CommandPath) => CommandView<unknown>;
+
+/** Marks a node's state machine as rxraft's own: it knows all commands, and needs nothing that follows `start()`. */
+export const OWN_MACHINE = Symbol("ownMachine");
 
 const COMPANION = Symbol.for("rxraft.companion");
 
@@ -9,10 +22,10 @@ const COMPANION = Symbol.for("rxraft.companion");
  * Lets a state machine have a part that works outside the log, such as the timers that end idle sessions. The part is
  * attached to the machine's `notices`, which every wrapper of the machine passes on.
  */
-export function attachCompanion(notices: Observable<unknown>, companion: Companion): void {
+export function attachCompanion(notices: Observable<unknown>, companion: Companion<never>): void {
   Object.defineProperty(notices, COMPANION, { value: companion });
 }
 
-export function companionOf({ notices }: { readonly notices?: unknown }): ((node: unknown) => void) | undefined {
-  return (notices as { readonly [COMPANION]?: (node: unknown) => void } | undefined)?.[COMPANION];
+export function companionOf({ notices }: { readonly notices?: unknown }): Companion<unknown> | undefined {
+  return (notices as { readonly [COMPANION]?: Companion<unknown> } | undefined)?.[COMPANION];
 }

@@ -58,7 +58,20 @@ function codecOf<T>(kindOfValue: typeof kindOf): Codec<T> {
     idle = encoder;
     return bytes;
   });
-  return { encode, decode: (bytes: Uint8Array) => decoder.decode(bytes) as T };
+  return ownCodec({ encode, decode: (bytes: Uint8Array) => decoder.decode(bytes) as T });
+}
+
+const DECODE = Symbol("decode");
+
+/** Marks a codec of rxraft. The mark ties its two functions together, so replacing either removes it. */
+export function ownCodec<T>(codec: { encode: Codec<T>["encode"]; decode: Codec<T>["decode"] }): Codec<T> {
+  Object.assign(codec.encode, { [DECODE]: codec.decode });
+  return codec;
+}
+
+/** False for a codec of the application, which may know only the commands that the application sends. */
+export function isOwnCodec(codec: { readonly encode: object; readonly decode: object }): boolean {
+  return DECODE in codec.encode && codec.encode[DECODE] === codec.decode;
 }
 
 /** Encodes a value after `headBytes` free bytes. May throw a `CommandTooLargeError` once the result exceeds `maxBytes`. */

@@ -81,6 +81,8 @@ export class Desk {
   constructor(
     readonly node: DeskNode,
     private readonly machine: CoordinatedMachine,
+    /** True if the application's own wrapper or codec sees the commands. It must meet none that it hasn't asked for. */
+    readonly isWrapped = false,
   ) {
     const internals = internalsOf(node.metrics);
     Object.defineProperty(node.metrics, DESK, { value: this });

@@ -168,7 +168,7 @@ export class Engine {
    * Subscribes to the streams of transport, storage and state machine. Then runs the first turn, which publishes
    * `NodeStarted`.
    */
-  begin({ applied, bytes, outdated, damage }: Replay, { discarded, repaired }: RecoveredState): void {
+  begin({ applied, bytes, outdated, damage, unfinished }: Replay, { discarded, repaired }: RecoveredState): void {
     const { core, founders, storage, transport, stateMachine } = this.options;
     const report = (event: RaftEventBody): void => this.loop.report(event);
     this.subscriptions.add(transport.messages.subscribe((inbound) => this.receive(inbound)));
@@ -195,6 +195,7 @@ export class Engine {
     );
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
+    this.applier.inherited = unfinished;
     this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
     this.subscriptions.add(
       storage.space?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),

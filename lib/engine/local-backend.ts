@@ -15,6 +15,7 @@ import { checkFounders, foundersOf } from "./founders.js";
 import { leave } from "./leave.js";
 import type { NodeOptions, ResolvedOptions } from "./options.js";
 import { Replay } from "./replay.js";
+import type { Starter } from "./starter.js";
 import type { TurnObserver } from "./turn-loop.js";
 
 export interface LocalBackendParts extends Pick<
@@ -26,12 +27,15 @@ export interface LocalBackendParts extends Pick<
   readonly turnObserver?: TurnObserver | undefined;
   /** See `withMigration`. */
   readonly migrate?: (directory: string) => Promise<void>;
+  /** Missing if `start` must finish the replay, as for a store. */
+  readonly starter?: Starter | undefined;
   readonly resolved: ResolvedOptions;
   readonly clock: Clock;
 }
 
 /** How long a node that ends waits for the running call of its database, and for `close`. */
 const DATABASE_CLOSE_MS = 10_000;
+const LEADER_POLL_MS = 10;
 
 /** Runs the engine in this thread. Opens storage and transport before the engine begins, and closes them at its end. */
 export class LocalBackend implements Backend {
@@ -47,7 +51,7 @@ export class LocalBackend implements Backend {
     private readonly parts: LocalBackendParts,
     private readonly sink: TurnSink,
   ) {
-    this.replay = new Replay(parts, parts.resolved.core.maxApplyBytes);
+    this.replay = new Replay(parts, parts.resolved.core.maxApplyBytes, parts.starter);
   }
 
   async start(): Promise<void> {
@@ -74,6 +78,7 @@ export class LocalBackend implements Backend {
         onFault: (operation, error) => this.fail(operation, error),
       });
       this.engine.begin(replay, state);
+      if (replay.unfinished !== null) void this.resumeReplay(this.engine);
     } catch (error) {
       this.fail("start", error);
       await this.failing;
@@ -152,6 +157,20 @@ export class LocalBackend implements Backend {
 
   get term(): Term {
     return this.engine?.core.term ?? 0;
+  }
+
+  /**
+   * Lets an unfinished replay go on, once the application has seen `start()` resolve. A replay that has thrown gets only
+   * one more try, so it also waits for a leader, for at most an election timeout. The application may need that time,
+   * for example to open its other nodes.
+   */
+  private async resumeReplay(engine: Engine): Promise<void> {
+    const { clock, resolved, starter } = this.parts;
+    const deadline = clock.now() + (this.replay.hasThrown ? resolved.core.electionTimeoutMaxMs : 0);
+    await starter?.whenInformed();
+    while (engine.core.leaderId === null && !engine.hasEnded && clock.now() < deadline)
+      await new Promise<void>((resolve) => clock.schedule(LEADER_POLL_MS, resolve));
+    this.replay.release();
   }
 
   /** @throws {StoppedError} if the engine has ended. A call from another thread may arrive that late. */

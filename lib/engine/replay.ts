@@ -1,29 +1,33 @@
 import { isCheckpoint, watchForCheckpoint } from "../base/checkpoint.js";
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import { type Database, databaseOf } from "../base/database.js";
-import { CorruptLogError, OutdatedError } from "../base/errors.js";
+import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
 import type { RecoveredState, StorageIdentity } from "../base/ports.js";
 import { findSnapshotDamage } from "../base/snapshot-damage.js";
 import { holdsEntry } from "../base/stored-commit.js";
-import type { Entries } from "../core/entries.js";
+import { Entries } from "../core/entries.js";
 import type { LogIndex } from "../core/entry.js";
 import { dueJump } from "../core/index-jump.js";
 import type { Recall } from "../events/internals.js";
-import { Applier, restoreMachine } from "./applier.js";
+import { Applier, type PendingSlice, restoreMachine } from "./applier.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./disk/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, type Start } from "./disk/start.js";
+import { type Starter, watchSlice } from "./starter.js";
 
 /**
  * Brings the state machine back to where it was before a restart: restores the snapshot, then applies the log through
  * the stored commit index. This happens before the engine begins, so no caller sees the steps in between.
  *
  * A database (`onDisk`) takes the same steps, but leaves out what it has already. So only its wrappers are rebuilt.
+ *
+ * An application's `apply` may need what exists only after `start()`, such as the variable that holds the node. So if it
+ * throws or doesn't return, the replay stays `unfinished`, and the engine does the rest.
  */
 export class Replay {
   /** The last entry that is known to be committed. */
   committed: LogIndex = 0;
-  /** Below `committed` only if the state machine is outdated, or if the replay was interrupted. */
+  /** Below `committed` only if the state machine is outdated, or if the replay was interrupted or is unfinished. */
   applied: LogIndex = 0;
   /** The size of the entries that were applied after the snapshot. */
   bytes = 0;
@@ -38,12 +42,19 @@ export class Replay {
   /** What kind of snapshot the storage holds; known only if the state is in a database. */
   base: Base = "nothing";
 
+  /** Null unless the engine must go on with the replay. Its results come only after `release`. */
+  unfinished: PendingSlice | null = null;
+  release = (): void => undefined;
+  /** True if the engine must begin the replay anew. */
+  hasThrown = false;
+
   private isInterrupted = false;
   private endApplying = (): void => undefined;
 
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "stateMachine" | "storage">,
     private readonly maxApplyBytes: number,
+    private readonly starter: Starter | null = null,
   ) {}
 
   /** @throws {CorruptLogError} if the log lacks the stored commit. Also throws the errors of storage and machine. */
@@ -58,7 +69,9 @@ export class Replay {
     await stateMachine.reset();
     if (state.snapshot !== null && this.damage === null && !isRebuilt) await this.restore(state);
     if (this.outdated === null && this.applied < this.committed) {
-      if (!this.isInterrupted) await this.applyLog();
+      // A jump and a repair take a snapshot of the whole log before the node goes on.
+      const mustFinish = database !== null || this.damage !== null || dueJump(state) !== null;
+      if (!this.isInterrupted) await (mustFinish || this.starter === null ? this.applyLog(null) : this.tryLog(state));
       if (this.isInterrupted) return "interrupted";
     }
     if (this.damage !== null && this.outdated !== null) throw this.damage;
@@ -146,23 +159,58 @@ export class Replay {
     }
   }
 
-  private applyLog(): Promise<void> {
+  /** Applies the log. After an exception, goes back to the snapshot, because a batch may be half applied. */
+  private async tryLog(state: RecoveredState): Promise<void> {
+    const { applied } = this;
+    try {
+      await this.applyLog(this.starter);
+    } catch (error) {
+      if (error instanceof StorageError || error instanceof CorruptLogError) throw error;
+      // If the cause stays, the second replay meets it too, and the node fails with it.
+      this.hasThrown = true;
+      this.applied = applied;
+      this.bytes = 0;
+      await this.node.stateMachine.reset();
+      if (state.snapshot !== null) await this.restore(state);
+      if (this.damage !== null) throw this.damage;
+      this.leave({ entries: Entries.NONE, results: Promise.resolve([]) });
+    }
+  }
+
+  /** @param starter null to wait for the state machine, however long it takes. */
+  private applyLog(starter: Starter | null): Promise<void> {
     return new Promise((resolve, reject) => {
       const fail = (_: string, error: unknown): void => {
+        if (this.unfinished !== null) return; // the engine gets the error
         if (error instanceof OutdatedError) this.outdated = error;
         else reject(error as Error);
       };
       const applier = new Applier({ ...this.node, fail }, this.maxApplyBytes, ({ entries }) => this.count(entries));
+      let stopWatching = (): void => undefined;
       this.endApplying = () => {
+        stopWatching();
         applier.close();
         resolve();
       };
+      if (starter !== null)
+        applier.onPending = (slice) => {
+          stopWatching = watchSlice(slice, starter, () => {
+            this.leave(slice);
+            this.endApplying();
+          });
+        };
       applier.apply({ from: this.applied + 1, to: this.committed, entries: null });
       applier.whenIdle().then(resolve, reject);
     });
   }
 
+  private leave({ entries, results }: PendingSlice): void {
+    const released = new Promise<void>((resolve) => (this.release = resolve));
+    this.unfinished = { entries, results: released.then(() => results) };
+  }
+
   private count(entries: Entries): void {
+    if (this.unfinished !== null) return; // the engine counts them
     this.applied = entries.last?.index ?? this.applied;
     this.bytes += entries.bytes;
   }

@@ -132,6 +132,8 @@ export interface WorkerSetup {
   readonly resolved: ResolvedOptions;
   readonly peers: LocalBackendParts["peers"];
   readonly bounds: BacklogBounds;
+  /** True if the state machine is the application's own; see `Replay`. */
+  readonly mayReplayLater?: boolean | undefined;
   /** The memory of the `Board`. */
   readonly memory: SharedArrayBuffer;
 }

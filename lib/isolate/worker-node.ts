@@ -57,7 +57,11 @@ export class WorkerNode {
   /** The refusals that are not posted yet, oldest first. */
   #refusals: { readonly parts: CallPart[]; readonly error: unknown }[] = [];
 
-  constructor(port: FramePort, { resolved, peers, bounds, memory }: WorkerSetup, adapters: WorkerAdapters) {
+  constructor(
+    port: FramePort,
+    { resolved, peers, bounds, memory, mayReplayLater }: WorkerSetup,
+    adapters: WorkerAdapters,
+  ) {
     const { clock, storage } = adapters;
     const isBehind = (): boolean => this.#backlogBytes >= bounds.holdBytes;
     this.#clock = clock;
@@ -102,6 +106,7 @@ export class WorkerNode {
         turnObserver,
         stateMachine: this.#machine,
         commandCodec: bytesCodec,
+        starter: mayReplayLater === true ? { clock, whenInformed: () => this.#application.whenAnswered() } : undefined,
       },
       { publish: (turn) => this.#publish(turn), end: (fault) => this.#end(fault) },
     );

@@ -1,4 +1,4 @@
-import { defer, ignoreElements, type Observable } from "rxjs";
+import { defer, identity, ignoreElements, type Observable } from "rxjs";
 import {
   type Applied,
   type CallOptions,
@@ -9,7 +9,7 @@ import {
 } from "../base/call.js";
 import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
-import { companionOf } from "../base/companion.js";
+import { type CommandView, companionOf } from "../base/companion.js";
 import { ConfigError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
 import { type Clock, type Committed, type ExportedSnapshot, prepareCommand, systemClock } from "../base/ports.js";
@@ -68,7 +68,7 @@ export interface Placement {
  * @throws {ConfigError} if an option is invalid. The error lists every invalid option.
  */
 export function createNode<C, R, Q = never, A = never>(
-  options: NodeOptions<C, R, Q, A> & FrontOptions<C, R, Q, A> & Pick<LocalBackendParts, "migrate">,
+  options: NodeOptions<C, R, Q, A> & FrontOptions<C, R, Q, A> & Pick<LocalBackendParts, "migrate" | "starter">,
 ): RaftNode<C, R, Q, A> {
   const resolved = resolveOptions(options);
   const { clock = defaultClock() } = options;
@@ -97,6 +97,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   private readonly backend: Backend;
   private readonly pending: PendingCalls;
   private readonly reader: RaftNode<C, R, Q, A>["read"];
+  private readonly commandView: CommandView<C>;
   private starting: Promise<void> | null = null;
   private stopping: Promise<void> | null = null;
 
@@ -139,7 +140,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
     const read = this.readOnce.bind(this);
     this.reader = wrapRead?.(this, read) ?? read;
-    companionOf(options.stateMachine)?.(this);
+    this.commandView = (companionOf(options.stateMachine)?.(this, options) ?? identity) as CommandView<C>;
   }
 
   start(): Promise<void> {
@@ -263,7 +264,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
   committed(options: CommittedOptions = {}): Observable<Committed<C>> {
     const entries = defer(() => committedEntries(this.running().log, this.options.commandCodec, options));
-    return guarded(entries, this.stream.failures);
+    return guarded(entries.pipe(this.commandView), this.stream.failures);
   }
 
   private readOnce(query: Q, options: ReadOptions = {}): Promise<A> {

@@ -45,6 +45,9 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Restores the state from storage and connects to the cluster. Resolves when the node is running, and has applied the
    * entries that it knew to be committed; `stop()` ends that replay. The cluster may not have a leader yet. A
    * node can be started only once: create a new node to start again.
+   *
+   * If your `apply` throws during the replay, or is pending for 2 s, `start()` resolves early, and the node finishes the
+   * replay afterwards. After an exception it begins anew, and fails if `apply` throws again. This doesn't hold for `onDisk`.
    * @throws the error of storage, state machine or transport. The node has then failed and can't be started again.
    * @throws {StoppedError} if the node was started or stopped before.
    */
@@ -213,7 +216,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Emits each applied command once, in log order, beginning at `options.from`: first the existing commands, then each
    * new one. A cold Observable. Errors with StorageError if the next entry was already compacted, and with StoppedError
    * if the node is not running at the time of the subscription. Completes when the node stops, and errors if the node
-   * fails. Subscribers may share the bytes inside a command, so they must not change them.
+   * fails. Leaves out rxraft's own entries that expire sessions. Subscribers may share the bytes inside a command, so they must not change them.
    */
   committed(options?: CommittedOptions): Observable<Committed<C>>;
 }

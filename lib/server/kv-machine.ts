@@ -1,3 +1,4 @@
+import { OWN_MACHINE } from "../base/companion.js";
 import { createHash } from "node:crypto";
 import { setImmediate as yieldToEventLoop } from "node:timers/promises";
 import { Subject } from "rxjs";
@@ -112,6 +113,7 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
  * own memory. Do not modify the values in commands and answers.
  */
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>, CoordinatedMachine {
+  readonly [OWN_MACHINE] = true;
   readonly locksChanged = new Subject<void>();
   #coordination = new CoordinationTables();
   #entries = new SortedMap<Stored>();

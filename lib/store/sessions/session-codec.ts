@@ -1,6 +1,6 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import type { Codec } from "../../base/ports.js";
-import { boundedEncode, encodeCommand, msgpackCodec } from "../../codec/index.js";
+import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../codec/index.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { FORMAT } from "../../core/versions.js";
 import { isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } from "./session-command.js";
@@ -79,7 +79,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     else if (end !== bytes.length) throw notACommand();
     return command;
   };
-  return {
+  return ownCodec({
     encode: boundedEncode((command, freeBytes, maxBytes) => {
       checkCommand(command);
       if (isGeneral(command)) return encodeGeneral(command, inner, fieldsCodec, freeBytes, maxBytes);
@@ -104,7 +104,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       if (hasPayload) withPayload(command, bytes.subarray(headBytes));
       return decoded(command);
     },
-  };
+  });
 }
 
 function decoded<C>(command: Record<string, unknown>): SessionCommand<C> {

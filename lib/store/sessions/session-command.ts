@@ -11,7 +11,8 @@ export type SessionId = LogIndex;
 /**
  * A command of a state machine with sessions. `wallTime` is the proposer's time, ms since 1970. Until the cluster uses
  * format 2 of rxraft, sessions expire by the highest `wallTime` in the log. The proposing node fills in the
- * `SessionLimits` and the `version` (see `prepare`). The log also has commands of rxraft's own, such as those of locks.
+ * `SessionLimits` and the `version` (see `prepare`). A program that uses locks, keys or remote stores also has
+ * their commands in its log.
  */
 export type SessionCommand<C> =
   | ({ readonly type: "openSession"; readonly wallTime: number } & Partial<SessionLimits> & Stamped)

@@ -1,7 +1,7 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
-import { attachCompanion } from "../../base/companion.js";
+import { attachCompanion, type CommandPath, OWN_MACHINE } from "../../base/companion.js";
 import { passDatabase } from "../../base/database.js";
 import { lendPrepare } from "../../base/deprecated.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
@@ -15,9 +15,11 @@ import {
   type StateMachine,
   type Versioning,
 } from "../../base/ports.js";
+import { isOwnCodec } from "../../codec/index.js";
 import type { DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT, isCount } from "../../coordination/fields.js";
 import type { LogIndex } from "../../core/entry.js";
+import { asProposed } from "./command-view.js";
 import { commandVersions } from "./command-versions.js";
 import { ResultEncoder } from "./result-encoder.js";
 import {
@@ -159,7 +161,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     lendPrepare<SessionCommand<C>>(this.notices, (command) =>
       isSessionCommand(command) && command.type === "openSession" ? this.prepare(command) : command,
     );
-    attachCompanion(this.notices, (node: DeskNode) => this.watch.openDesk(node));
+    attachCompanion(this.notices, (node: DeskNode, path) => {
+      this.watch.openDesk(node, this.isWrappedIn(path));
+      return asProposed;
+    });
     this.table = this.emptyTable();
   }
 
@@ -235,6 +240,12 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     return this.machine.reset();
   }
 
+  /** True if code of the application sees the session commands: a wrapper, a replaced method, or a codec. */
+  private isWrappedIn({ stateMachine, commandCodec }: CommandPath): boolean {
+    const isBare = stateMachine === this && !Object.hasOwn(this, "apply") && !Object.hasOwn(this, "prepare");
+    return !(isBare || OWN_MACHINE in stateMachine) || !isOwnCodec(commandCodec);
+  }
+
   /** A version that an applied command has used needs no agreement: an older member has stopped at that command. */
   private neededFor(command: SessionCommand<C>): number {
     if (this.stampOf === null || !isSessionCommand(command) || !("command" in command)) return 0;
@@ -270,7 +281,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
           ? { type: "kept" }
           : { type: "refused", reason: "noSession" };
       case "closeSession":
-        table.close(command.session, index, termsOf(command)?.secret);
+        table.close(command.session, index, termsOf(command)?.secret, watch.isWrapped);
         return { type: "closed" };
       case "expire":
         for (const [session, activeIndex] of command.sessions) table.expireIdle(session, activeIndex, index);

@@ -66,6 +66,11 @@ export interface Session extends Omit<SessionLimits, "maxSessions"> {
   readonly generation: number;
 }
 
+export interface LapsingSession extends Lapsing {
+  readonly id: SessionId;
+  readonly isRemote: boolean;
+}
+
 /** The state of the table at one moment, for a snapshot. */
 export interface TableView {
   readonly neededVersion: number;
@@ -158,10 +163,10 @@ export class SessionTable {
   }
 
   /** The sessions that a `Countdown` watches. */
-  *lapsing(): IterableIterator<Lapsing & { readonly id: SessionId }> {
+  *lapsing(): IterableIterator<LapsingSession> {
     if (this.format < COORDINATION_FORMAT) return;
-    for (const { id, activeIndex, sessionTimeoutMs } of this.sessions.values())
-      yield { id, index: activeIndex, ttlMs: sessionTimeoutMs };
+    for (const { id, activeIndex, sessionTimeoutMs, remote } of this.sessions.values())
+      yield { id, index: activeIndex, ttlMs: sessionTimeoutMs, isRemote: remote !== null };
   }
 
   /** Ends a session with the entry at `index`, unless it was used after the entry at `activeIndex`. */
@@ -218,10 +223,15 @@ export class SessionTable {
     return this.touch(id, ackedThrough, index, undefined) !== null;
   }
 
-  /** Closes a session, if it exists. */
-  close(id: SessionId, index: LogIndex, secret?: string): void {
+  /**
+   * Closes a session, if it exists.
+   * @param mayBeExpiry true if the leader ends idle sessions in this way (see `TableWatch`). Changes only the event.
+   */
+  close(id: SessionId, index: LogIndex, secret?: string, mayBeExpiry = false): void {
     const session = this.sessions.get(id);
     if (session === undefined || session.remote?.secret !== secret) return;
+    if (mayBeExpiry && this.time - session.lastActiveAt >= session.sessionTimeoutMs)
+      return this.expire(session, index, "idle");
     this.remove(session);
     this.notify({ type: "SessionClosed", session: id, index });
   }

@@ -2,8 +2,8 @@ import { Subject } from "rxjs";
 import { type CoordinatedMachine, Desk, type DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import type { CoordinationTables } from "../../coordination/tables.js";
-import type { ExpiryCommand } from "./session-command.js";
-import type { SessionTable } from "./session-table.js";
+import type { ExpiryCommand, SessionCommand } from "./session-command.js";
+import type { LapsingSession, SessionTable } from "./session-table.js";
 
 const TICK_MS = 1_000;
 const EXPIRY_TIMEOUT_MS = 5_000;
@@ -16,6 +16,8 @@ export class TableWatch implements CoordinatedMachine {
   /** The state machine sets these two during a batch. Sessions count as changed if a session or a key may be new. */
   haveLocksChanged = false;
   haveSessionsChanged = false;
+  /** See `Desk.isWrapped`. */
+  isWrapped = false;
   private readonly sessionsChanged = new Subject<void>();
 
   constructor(private readonly table: () => SessionTable) {}
@@ -25,17 +27,26 @@ export class TableWatch implements CoordinatedMachine {
   }
 
   /** Gives a node its desk, which also ends idle sessions and old keys. */
-  openDesk(node: DeskNode): void {
-    const desk = new Desk(node, this);
+  openDesk(node: DeskNode, isWrapped: boolean): void {
+    this.isWrapped = isWrapped;
+    const desk = new Desk(node, this, isWrapped);
+    const propose = (command: ExpiryCommand | SessionCommand<never>): Promise<unknown> =>
+      desk.propose(command, desk.limitsOf("propose", { timeoutMs: EXPIRY_TIMEOUT_MS, signal: undefined }));
     const expire = (what: Pick<ExpiryCommand, "sessions" | "minute">): Promise<unknown> =>
-      desk.propose(
-        { type: "expire", format: COORDINATION_FORMAT, ...what } satisfies ExpiryCommand,
-        desk.limitsOf("propose", { timeoutMs: EXPIRY_TIMEOUT_MS, signal: undefined }),
-      );
+      propose({ type: "expire", format: COORDINATION_FORMAT, ...what });
+    // A wrapper knows `expire` only if its program has remote stores or keys. Its table may have format 2 anyway, from
+    // a lock or from the stamps of an earlier release. Unlike `expire`, `closeSession` also ends a session that is used
+    // at the last moment. That is safe: its client learns of it as of any expiry.
+    const end = (due: readonly LapsingSession[]): Promise<unknown> =>
+      isWrapped && !due.some(({ isRemote }) => isRemote)
+        ? Promise.all(
+            due.map(({ id }) => propose({ type: "closeSession", session: id, wallTime: desk.clock.wallTime() })),
+          )
+        : expire({ sessions: due.map(({ id, index }) => [id, index]) });
     desk.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
       items: () => this.table().lapsing(),
-      expire: (due) => expire({ sessions: due.slice(0, MAX_SESSIONS_PER_ENTRY).map(({ id, index }) => [id, index]) }),
+      expire: (due) => end(due.slice(0, MAX_SESSIONS_PER_ENTRY)),
     });
     desk.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,

@@ -1,4 +1,5 @@
 import type { Observable } from "rxjs";
+import { OWN_MACHINE } from "../../base/companion.js";
 import { passDatabase } from "../../base/database.js";
 import {
   type Clock,
@@ -97,6 +98,7 @@ export function machineOptions(
  * - reports every batch, result and restore to the invariant checks.
  */
 export class ObservedMachine implements StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown> {
+  readonly [OWN_MACHINE] = true;
   readonly notices: Observable<MachineNotice>;
   readonly versioning: Versioning<SessionCommand<TaggedCommand>>;
   /** The machine under test, and the same with sessions. */
