@@ -29,6 +29,7 @@ export {
   ConfigError,
   type ConfigProblem,
   CorruptLogError,
+  DivergedError,
   EncodingError,
   FatalError,
   JobError,

@@ -12,7 +12,8 @@ import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
 import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { catchUp } from "./store/catch-up.js";
-import { type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
+import type { Migrations } from "./store/evolution/migrations.js";
+import { type Probe, type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
 import { sessionCodec } from "./store/sessions/session-codec.js";
 import type { SessionCommand, SessionResult } from "./store/sessions/session-command.js";
 import { withSessions } from "./store/sessions/session-machine.js";
@@ -161,6 +162,7 @@ type StoreNodeOptions<S, A> =
 export interface OpenReplicatedOptions<S, A, R = never> {
   readonly node: StoreNodeOptions<S, A>;
   readonly reducer: Reducer<S, A>;
+  /** The state before the first action. The cluster logs it once; later, only `migrations` change it. */
   readonly initial: S;
   /**
    * Computes the `value` that `dispatch` resolves with, from the state right after the action, the action, and the
@@ -180,6 +182,17 @@ export interface OpenReplicatedOptions<S, A, R = never> {
    * of the node that dispatches it, so the first action of an upgraded node stops all older nodes.
    */
   readonly versionOf?: (action: A) => number;
+  /**
+   * Changes the shape of the state, by the `version` that each change leads to: `{ 1: { before: oldReducer, up } }`. Once
+   * all members have a migration, they try it; if their results are equal, all apply it at the same entry. Until then,
+   * `before` applies the actions, and the actions of the new version wait. Your other code sees only `up(state)`.
+   */
+  readonly migrations?: Migrations;
+  /**
+   * Shows the state to the other members as plain data, a page at a time, like `StateMachine.comparable`. Needed only
+   * with a `stateCodec`, if the state is not plain data or has more than 4 MiB.
+   */
+  readonly comparable?: (state: S, from?: unknown) => { readonly data: unknown; readonly next?: unknown };
   /**
    * Encodes the state for snapshots. Needed only if the state is not plain data. This codec blocks the thread until the
    * whole state is encoded. Without a `stateCodec`, the store freezes the state deeply with `Object.freeze`. It can
@@ -201,16 +214,25 @@ export interface OpenReplicatedOptions<S, A, R = never> {
  * meanwhile, until the node has applied the newest entries.
  * @param onCreated an alternative to `options.onCreated`, for symmetry with `openRaftNode`.
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
- * @throws {ConfigError} if an option is wrong. Also throws the errors of the node's `start()`.
+ * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
-export async function openReplicated<S, A, R = never>(
+export function openReplicated<S, A, R = never>(
   options: OpenReplicatedOptions<S, A, R>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A, R>> {
+  return openStore(options, onCreated);
+}
+
+/** Like `openReplicated`. A test cluster passes a probe. */
+export async function openStore<S, A, R>(
+  options: OpenReplicatedOptions<S, A, R>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+  probe?: Probe,
 ): Promise<ReplicatedStore<S, A, R>> {
   checkStoreOptions(options);
   checkOnCreated(onCreated);
   const { version = 0, versionOf } = options;
-  const reduced = storeMachine(options);
+  const reduced = storeMachine({ ...options, logsInitial: true, probe });
   const machine = withSessions(reduced, {
     ...options.sessions,
     version,
@@ -230,7 +252,10 @@ export async function openReplicated<S, A, R = never>(
   const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
     waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
   const node = hasAdapters ? nodeOnAdapters(nodeOptions, wrapRead) : await durableNode(nodeOptions, wrapRead);
-  await started(node, announce, catchUp);
+  await started(node, announce, async () => {
+    await catchUp(node);
+    reduced.evolution.upToDate(reduced.stored().state); // throws if a migration is missing or fails
+  });
   const { maxPendingBytes } = memoryShares(options.node);
   const settings = { clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
   return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, hasSessionCodec: true, ...settings });

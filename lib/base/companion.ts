@@ -1,4 +1,5 @@
 import type { MonoTypeOperatorFunction, Observable } from "rxjs";
+import type { Limits } from "./limits.js";
 import type { Codec, Committed } from "./ports.js";
 
 /** The state machine and the codec as the node has them, so with all wrappers. */
@@ -10,8 +11,17 @@ export interface CommandPath {
 /** Turns the commands of the log into those that `committed()` emits. */
 export type CommandView<C> = MonoTypeOperatorFunction<Committed<C>>;
 
+/** Holds back the commands that must follow an entry which is not in the log yet. */
+export interface CommandGate {
+  holds(command: unknown): boolean;
+  whenOpen(command: unknown, limits: Limits): Promise<void>;
+}
+
 /** Gets each node that is created with a state machine, before the node starts. */
-type Companion<N> = (node: N, path: CommandPath) => CommandView<unknown>;
+type Companion<N> = (
+  node: N,
+  path: CommandPath,
+) => { readonly commandView: CommandView<unknown>; readonly gate: CommandGate | null };
 
 /** Marks a node's state machine as rxraft's own: it knows all commands, and needs nothing that follows `start()`. */
 export const OWN_MACHINE = Symbol("ownMachine");

@@ -50,6 +50,8 @@ export interface DiskMachine<C, R, Q = never, A = never> {
    * `apply`, `restore` and `close` may begin meanwhile.
    */
   query?(query: Q): A | Promise<A>;
+  /** Like `StateMachine.comparable`. Never called during `apply` or `restore`. */
+  comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**
    * Returns the whole state at the moment of the call, as bytes. The node goes on calling `apply` and `sync` while it
    * reads them, which must not change the bytes. They need contain neither the mark nor the results.

@@ -241,6 +241,15 @@ export class OutdatedError extends RaftError {
 }
 
 /**
+ * This node's state is not the cluster's, and the node has `compare: { strict: true }`. It refuses the call or the start,
+ * which had no effect. A strict test cluster fails with this error, too.
+ */
+export class DivergedError extends RaftError {
+  override readonly name = "DivergedError";
+  override readonly code = "RAFT_DIVERGED";
+}
+
+/**
  * A limit was reached, for example `maxPendingProposals` or the `capacity` of `bufferEvents`. A call that fails with
  * this error had no effect.
  */
@@ -487,6 +496,7 @@ recogniseAcrossCopies({
   AccessError,
   JobError,
   OutdatedError,
+  DivergedError,
   OverloadedError,
   CommandTooLargeError,
   TimeoutError,

@@ -17,6 +17,7 @@ export interface Limits {
     | "release"
     | "connect"
     | "upgrade"
+    | "compare"
     | "takeSnapshot"
     | "exportSnapshot";
   /** The end of the time limit, in monotonic ms. */

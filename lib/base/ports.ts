@@ -99,6 +99,11 @@ export interface Committed<C> {
    * @internal
    */
   readonly format?: number;
+  /**
+   * The version of the application that an action of a store needs; missing for 0.
+   * @internal
+   */
+  readonly version?: number;
 }
 
 type NoticeKind = "SessionOpened" | "SessionExpired" | "SessionClosed";
@@ -132,6 +137,13 @@ export interface StateMachine<C, R, Q = never, A = never> {
   prepare?(command: C): C;
   /** Answers a query from the current state without changing it. */
   query?(query: Q): A | Promise<A>;
+  /**
+   * Returns a page of the current state as plain data, so that the members can compare it. The first call has no `from`;
+   * each later one gets the `next` of the page before, until that is undefined. Commands may be applied between two
+   * pages. Keep a page to about 1,000 rows, because the node copies it at once. Only members with the same `version`
+   * are compared. A wrapper must forward it.
+   */
+  comparable?(from?: unknown): { readonly data: unknown; readonly next?: unknown };
   /**
    * Returns the whole state at the moment of the call, as bytes. Commands that are applied later must not change these
    * bytes.
@@ -237,6 +249,7 @@ export interface StoredCommit {
   readonly last: LogId;
   /** True only at the first `open` after the `close` that followed a final value. */
   readonly isFinal: boolean;
+  readonly note?: string;
 }
 
 /** What the stores of rxraft recover. */
@@ -302,8 +315,10 @@ export interface Storage {
    * skip values, and a crash may lose the newest ones, but `close` makes the last one durable. Without this method, a
    * restarted node has the state of its snapshot until a leader answers.
    * @param isFinal true if the node stops cleanly: `close` follows, and the node has applied nothing after `last`.
+   * @param note at most 200 ASCII characters to keep with the value. Without them, a node can't notice that its replay
+   * has changed, and forgets that it was outvoted.
    */
-  saveCommit?(last: LogId, isFinal: boolean): void;
+  saveCommit?(last: LogId, isFinal: boolean, note?: string): void;
 
   /**
    * Reads consecutive entries from `from` through `to`. The first entry is always returned. Further entries are

@@ -135,3 +135,8 @@ export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>): Promise<u
   for await (const chunk of chunks) decoder.push(chunk);
   return decoder.end();
 }
+
+/** Like `decodeFrozen`, for bytes that are at hand. */
+export function decodeFrozenAtOnce(bytes: Uint8Array): unknown {
+  return new Decoder(Infinity, "frozen").decode(bytes);
+}

@@ -385,6 +385,33 @@ export interface EventBodies {
   /** The client ended its session with the entry at `index`. */
   SessionClosed: { readonly session: LogIndex; readonly index: LogIndex };
 
+  // — Comparison of the members' states —
+  /** The members have compared their states, or this node has begun to take part. `metrics.comparison` is this value. */
+  ComparisonChanged: { readonly comparison: Comparison };
+  /**
+   * Members have different states after the same entries. Every member reports it, once for each `path`. If `isReplay` is
+   * true, this node has restarted, and its log has led to another state than before; `groups` then has only this node.
+   */
+  StatesDiffer: Difference & {
+    /** All members were equal at this entry; 0 if none is known. The cause is after it. */
+    readonly equalIndex: LogIndex;
+    readonly isReplay: boolean;
+  };
+  /** The entry at `index` has changed the state by the migration `version`. */
+  StateMigrated: { readonly version: number; readonly index: LogIndex };
+  /**
+   * The members have tried the migration `version`, and the leader has not logged it. Nothing has changed. After `threw`
+   * and `differs`, the next try waits until a member has restarted.
+   */
+  MigrationFailed: {
+    readonly version: number;
+    readonly reason: "threw" | "differs" | "timedOut";
+    /** Names the members, and the error or the path. */
+    readonly message: string;
+  };
+  /** This node's option `initial` is not the one that the cluster began with, and no migration explains that. */
+  InitialIgnored: { readonly message: string };
+
   // — Storage, network and reporter —
   /** A write has been waiting for the disk for `ms`, which is at least `storageStallMs`. */
   StorageStalled: { readonly ms: number };
@@ -462,6 +489,34 @@ export interface EventBodies {
   SubscriberFailed: { readonly error: string; readonly count: number };
 }
 
+/** What the members have found out about their states. */
+export interface Comparison {
+  /** `equal`: the latest check has covered all members and all pages. A difference stands until its members are equal. */
+  readonly verdict: "equal" | "differ" | "unchecked";
+  /** When this node has learned of the verdict, in ms since 1970. */
+  readonly time: number;
+  /** All members were equal at this entry; 0 if none is known. */
+  readonly equalIndex: LogIndex;
+  /** Null unless members differ from each other. */
+  readonly difference: Difference | null;
+  /** The members against which a majority of the voters has agreed twice running. */
+  readonly outvoted: readonly NodeId[];
+  /** The members whose log has led to another state than before their restart. */
+  readonly changedReplays: readonly NodeId[];
+  /** The members that the latest check has not covered, each with the reason. */
+  readonly unchecked: Readonly<Record<NodeId, string>>;
+}
+
+/** Where members differ. It has no values. */
+export interface Difference {
+  /** The entry after which the states were compared. */
+  readonly index: LogIndex;
+  /** The first place that differs, such as `state.users.ann.seenAt`. */
+  readonly path: string;
+  /** The members with equal states, the largest group first. */
+  readonly groups: readonly (readonly NodeId[])[];
+}
+
 /** Why a server entered another role. */
 export type RoleChangeReason =
   | "electionTimeout"
@@ -485,6 +540,7 @@ export type RoleChangeReason =
  *
  * - `outdated`: the log needs a newer version of the state machine.
  * - `storageFull`: the disk is full.
+ * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state.
  * - `storageStalled`: a write has been waiting for `storageStallMs`.
  * - `applicationHung`: the application's thread has stopped answering.
  * - `applicationBehind`: so much waits for the application's thread that the node takes no more entries.
@@ -495,6 +551,7 @@ export type RoleChangeReason =
 export type UnfitReason =
   | "outdated"
   | "storageFull"
+  | "outvoted"
   | "storageStalled"
   | "applicationHung"
   | "applicationBehind"

@@ -157,6 +157,11 @@ export class RaftCore {
     return this.#raft.following.round;
   }
 
+  /** The last entry of the log, durable or not. */
+  get lastIndex(): number {
+    return this.#raft.log.last.index;
+  }
+
   get commitIndex(): number {
     return this.#raft.commitIndex;
   }
@@ -335,6 +340,9 @@ function step(raft: RaftState, input: Input): void {
       return handleSnapshotSendEnded(raft, input);
     case "compact":
       return handleCompact(raft, input.through);
+    case "emptyPeers":
+      raft.doEmptyPeersNeedSnapshots = input.needSnapshots;
+      return;
     case "changeMembership":
       return handleChangeMembership(raft, input);
     case "withdrawChange":

@@ -188,19 +188,20 @@ function tellCommit(raft: RaftState, leadership: LeaderState, peer: PeerProgress
 
 /**
  * True if the log no longer knows the term of the entry before `next`. Every append must contain this term, so the
- * leader must send a snapshot instead.
+ * leader must send a snapshot instead. The node may also ask for that if the peer has nothing.
  */
 function needsSnapshot(raft: RaftState, peer: PeerProgress): boolean {
+  if (peer.next === 1 && raft.doEmptyPeersNeedSnapshots) return raft.appliedIndex > 0;
   return raft.log.termAt(peer.next - 1) === undefined;
 }
 
 /** Sends the latest snapshot, because the next entry that the peer needs is compacted away (§7). */
 function sendSnapshot(raft: RaftState, peer: PeerProgress): void {
-  if (raft.snapshot === null) return;
+  if (raft.snapshot === null && !raft.doEmptyPeersNeedSnapshots) return;
   // A database must be copied first. That is only worth it for a peer that has just answered, and so said who it is.
   if (raft.options.isStateOnDisk === true && peer.lastContactAt !== raft.now)
     return probe(raft, peer, peer.next, "contact");
-  peer.sentSnapshot = raft.snapshot.last.index;
+  peer.sentSnapshot = raft.snapshot?.last.index ?? raft.appliedIndex;
   enterState(raft, peer, { type: "snapshot", through: peer.sentSnapshot });
   raft.outbox.snapshotSends.push({ peer: peer.id });
 }

@@ -96,6 +96,8 @@ export class RaftState {
   electionsPaused = false;
   /** True while the disk has no space for the log to grow. */
   isStorageFull = false;
+  /** See `EmptyPeersInput`. */
+  doEmptyPeersNeedSnapshots = false;
   readonly fitness = new Fitness();
   /** Counts election timeouts while elections are paused. Reset when this server hears from a leader. */
   pausedTimeouts = 0;

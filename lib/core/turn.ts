@@ -24,6 +24,7 @@ export type Input =
   | SnapshotInstalledInput
   | SnapshotSendEndedInput
   | CompactInput
+  | EmptyPeersInput
   | ChangeMembershipInput
   | WithdrawChangeInput
   | VersionReportInput
@@ -91,7 +92,7 @@ export interface StorageSpaceInput {
 export interface HealthInput {
   readonly type: "health";
   /** Null once the node has no such trouble. */
-  readonly trouble: "outdated" | "storageStalled" | "applicationHung" | "applicationBehind" | null;
+  readonly trouble: "outdated" | "outvoted" | "storageStalled" | "applicationHung" | "applicationBehind" | null;
 }
 
 /** The state machine has applied every entry through `through`. */
@@ -162,6 +163,12 @@ export interface SnapshotSendEndedInput {
 export interface CompactInput {
   readonly type: "compact";
   readonly through: LogIndex;
+}
+
+/** Says whether a peer with an empty log gets a snapshot, although the log is whole. The node takes one if it has none. */
+export interface EmptyPeersInput {
+  readonly type: "emptyPeers";
+  readonly needSnapshots: boolean;
 }
 
 /** Changes the cluster's membership. This turn or a later one answers with a `MembershipOutcome`. */

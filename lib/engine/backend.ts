@@ -9,6 +9,7 @@ import type { CommandBatch } from "./calls/command-batch.js";
 import type { FoundRequest } from "./calls/found-calls.js";
 import type { PendingRead } from "./calls/reads.js";
 import type { UpgradeRequest } from "./calls/upgrades.js";
+import type { ComparisonOrder } from "./comparison/port.js";
 import type { ExportStep } from "./snapshots/exports.js";
 
 /**
@@ -30,6 +31,8 @@ export interface Backend {
   /** Resolves with the result of `changeMembership`, `transferLeadership`, `found`, `upgrade` or `takeSnapshot`. */
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown>;
   tell(order: Order): void;
+  /** Does nothing once the engine has ended. */
+  compare(order: ComparisonOrder): void;
 
   readonly log: AppliedLog;
   /** See `RaftNode.stalenessMs`. */

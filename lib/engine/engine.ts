@@ -15,6 +15,10 @@ import { ClientCalls } from "./calls/client-calls.js";
 import { FoundCalls } from "./calls/found-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
 import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
+import { ComparisonLink, isAboutComparison } from "./comparison/link.js";
+import type { Note } from "./comparison/note.js";
+import type { Inspector } from "./comparison/port.js";
+import { SnapshotSources } from "./comparison/sources.js";
 import type { NodeContext } from "./context.js";
 import { Checkpoints } from "./disk/checkpoints.js";
 import { Copies } from "./disk/copies.js";
@@ -52,6 +56,9 @@ interface EngineOptions extends Omit<NodeContext, "limits" | "loop" | "fail" | "
   readonly founders: Configuration | null;
   /** What kind of snapshot the storage holds. Matters only if the state is in a database. */
   readonly base: Base;
+  readonly inspector?: Inspector | null | undefined;
+  /** What the previous run remembers of its checks. */
+  readonly note: Note;
   readonly publish: (turn: Turn) => void;
   readonly turnObserver?: TurnObserver | undefined;
   readonly resolved: ResolvedOptions;
@@ -74,6 +81,7 @@ export class Engine {
   readonly foundCalls: FoundCalls;
   readonly repairs: Repairs;
   readonly exports: SnapshotExports;
+  readonly comparison: ComparisonLink;
   /** Null unless the state is in a database. */
   readonly copies: Copies | null;
   /**
@@ -91,6 +99,7 @@ export class Engine {
   private readonly writes: WriteWatch;
   private readonly snapshots: SnapshotKeeper;
   private readonly sender: SnapshotSender;
+  private readonly sources: SnapshotSources;
   private readonly receiver: SnapshotReceiver;
   private readonly subscriptions = new Subscription();
   private knownConfiguration = NO_CONFIGURATION;
@@ -162,6 +171,19 @@ export class Engine {
     this.exports = new SnapshotExports(node, this.snapshots, this.repairs, this.copies);
     this.sender = new SnapshotSender(node, this.repairs, electionTimeoutMaxMs, this.copies);
     this.receiver = new SnapshotReceiver(node, this.applier, this.snapshots, (copy) => this.copies?.noteReceived(copy));
+    this.sources = new SnapshotSources(node, resolved, this.snapshots, this.sender, this.admin);
+    const { applier, calls, snapshots: keeper, sources } = this;
+    const { inspector = null, note } = options;
+    const isStrict = resolved.compare?.strict === true;
+    const onNote = (): void => {
+      this.saveCommit(false);
+      this.reportHealth();
+    };
+    this.comparison = new ComparisonLink(
+      node,
+      { inspector, loop, applier, calls, keeper, sources, isStrict, onNote },
+      note,
+    );
   }
 
   /**
@@ -216,6 +238,7 @@ export class Engine {
       report({ type: "CorruptionDetected", term: core.term, where: discarded, action: "discarded" });
     if (repaired !== undefined) report({ type: "DataRepaired", term: core.term, ...repaired });
     if (outdated !== null) this.stopApplying(outdated);
+    this.reportHealth();
     this.loop.run();
     this.copies?.dropSpare();
     if (damage !== null)
@@ -267,6 +290,13 @@ export class Engine {
     }
   }
 
+  /** @param isFinal true if the node has stopped cleanly. */
+  saveCommit(isFinal: boolean): void {
+    const { core, storage } = this.options;
+    this.savedCommit = core.commitIndex;
+    if (core.commitIndex > 0) storage.saveCommit?.(core.committed, isFinal, this.comparison.noteText);
+  }
+
   /** Runs turns until no input is queued. Called before the node stops. Returns false if the node has failed. */
   finishTurns(): boolean {
     this.loop.finish();
@@ -281,6 +311,8 @@ export class Engine {
     this.applier.close();
     this.subscriptions.unsubscribe();
     this.cancelDisconnect();
+    this.sources.cancelAll();
+    this.comparison.close();
     this.sender.cancelAll();
     const now = clock.now();
     this.answerApplied(now);
@@ -312,10 +344,8 @@ export class Engine {
     // `calls.settle` replies to followers that have forwarded proposals. Flush after it, so that these replies go out
     // together with the appends.
     if (output.messages.length > 0) transport.flush();
-    if (core.commitIndex > this.savedCommit) {
-      this.savedCommit = core.commitIndex;
-      this.options.storage.saveCommit?.(core.committed, false);
-    }
+    if (core.commitIndex > this.savedCommit) this.saveCommit(false);
+    this.comparison.settle();
     this.admin.settle(output);
     this.foundCalls.settle(output);
     for (const read of output.logReads) this.readLog(read);
@@ -376,8 +406,11 @@ export class Engine {
 
   private transferSnapshots(output: TurnOutput, now: number): void {
     const { core } = this.options;
-    if (!core.isLeader) this.sender.cancelAll();
-    for (const { peer } of output.snapshotSends) this.sender.send(peer);
+    if (!core.isLeader) {
+      this.sources.cancelAll();
+      this.sender.cancelAll();
+    }
+    for (const { peer } of output.snapshotSends) this.sources.send(peer);
     for (const chunk of output.snapshotChunks) this.receiver.handleChunk(chunk);
     this.receiver.afterTurn();
     this.calls.setInstalling(now - this.receiver.startedAt > PATIENCE_MS);
@@ -415,6 +448,7 @@ export class Engine {
   private receive({ from, message }: Inbound): void {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
       if (isAboutVersions(message)) return this.upgrades.handle(from, message);
+      if (isAboutComparison(message)) return this.comparison.handle(from, message);
       this.calls.handleForwarded(from, message);
       this.progressed.next();
     } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {
@@ -447,7 +481,8 @@ export class Engine {
   /** Tells the core of the gravest trouble that it can't see itself. The core decides what follows (`fitness.ts`). */
   private reportHealth(): void {
     const stall = this.writes.isStalled ? "storageStalled" : null;
-    const trouble = this.isOutdated ? "outdated" : (stall ?? APPLICATION_TROUBLES[this.application]);
+    const wrongState = this.isOutdated ? "outdated" : this.comparison.isUnfit ? "outvoted" : null;
+    const trouble = wrongState ?? stall ?? APPLICATION_TROUBLES[this.application];
     if (trouble === this.trouble || this.hasEnded) return;
     this.trouble = trouble;
     this.enqueue({ type: "health", trouble });

@@ -20,6 +20,7 @@ export async function leave(engine: Engine, clock: Clock, timeoutMs: number): Pr
   const isDrained = (): boolean => calls.isDrained() && isReleased();
   const leadsAChange = core.isLeader && !isReleased();
   calls.refuseForwarded();
+  engine.comparison.release(null);
   if (!isDrained()) await waitUntil(isDrained, engine, clock, deadline);
   if (leadsAChange && !core.isLeader)
     await waitUntil(() => false, engine, clock, Math.min(deadline, clock.now() + LINGER_MS));

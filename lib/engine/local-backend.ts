@@ -9,6 +9,7 @@ import type { Backend, BackendRequest, Order, TurnSink } from "./backend.js";
 import type { CommandBatch } from "./calls/command-batch.js";
 import { Proposal } from "./calls/proposal.js";
 import type { PendingRead } from "./calls/reads.js";
+import type { ComparisonOrder, Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { Engine } from "./engine.js";
 import { checkFounders, foundersOf } from "./founders.js";
@@ -29,6 +30,8 @@ export interface LocalBackendParts extends Pick<
   readonly migrate?: (directory: string) => Promise<void>;
   /** Missing if `start` must finish the replay, as for a store. */
   readonly starter?: Starter | undefined;
+  /** Missing if the state machine can't be compared. */
+  readonly inspector?: Inspector | null;
   readonly resolved: ResolvedOptions;
   readonly clock: Clock;
 }
@@ -73,6 +76,7 @@ export class LocalBackend implements Backend {
         ...parts,
         founders,
         base: replay.base,
+        note: replay.note,
         core: new RaftCore(resolved.core, { ...state, replayed: replay }, clock.now()),
         publish: (turn) => this.sink.publish(turn),
         onFault: (operation, error) => this.fail(operation, error),
@@ -103,7 +107,7 @@ export class LocalBackend implements Backend {
     try {
       await transport.stop();
     } finally {
-      if (engine !== null && engine.core.commitIndex > 0) storage.saveCommit?.(engine.core.committed, true);
+      engine?.saveCommit(true);
       if (this.replay.database !== null) await this.closeDatabase().finally(() => storage.close());
       else if (state !== "initial") await storage.close();
     }
@@ -140,6 +144,10 @@ export class LocalBackend implements Backend {
 
   tell(order: Order): void {
     this.engine?.enqueue(order);
+  }
+
+  compare(order: ComparisonOrder): void {
+    if (this.engine?.hasEnded === false) this.engine.comparison.carryOut(order);
   }
 
   /** After the node has stopped, only entries in memory can be read. */

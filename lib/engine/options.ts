@@ -9,6 +9,7 @@ import type { NewNode } from "../core/membership.js";
 import { type CoreOptions, DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import { FORMAT } from "../core/versions.js";
 import type { Reporter } from "../events/reporter.js";
+import { type CompareOptions, compareOptionsOf } from "./comparison/options.js";
 import type { TurnObserver } from "./turn-loop.js";
 
 /** The options of a node. Numeric options must be in the ranges that `RANGES` lists. */
@@ -51,6 +52,11 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
    * By default, the data directory holds at most three times the state plus 192 MiB.
    */
   readonly snapshotPolicy?: Partial<SnapshotPolicy> | null;
+  /**
+   * The members compare their states in the background: those of stores, and of state machines that have `comparable`.
+   * `false` turns that off on this node.
+   */
+  readonly compare?: boolean | Partial<CompareOptions>;
   /**
    * The name of the cluster. Transports refuse nodes of another cluster, and storage refuses data of another cluster.
    * Default `rxraft`.
@@ -139,6 +145,8 @@ export interface ResolvedOptions {
   readonly limits: NodeLimits;
   /** Only what the user has set, because the defaults depend on the size of the state. */
   readonly snapshotPolicy: Partial<SnapshotPolicy> | null;
+  /** Null if this node doesn't compare its state. */
+  readonly compare: CompareOptions | null;
   readonly founding: "auto" | "manual";
   readonly clusterId: string;
   readonly runId: string;
@@ -213,6 +221,7 @@ export const NODE_OPTIONS: readonly string[] = Object.keys({
   commandCodec: true,
   valueCodec: true,
   snapshotPolicy: true,
+  compare: true,
   clusterId: true,
   reporter: true,
   onUnhandledError: true,
@@ -245,6 +254,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   fitToTransport(options, numbers, problems);
   checkPolicy(options.snapshotPolicy ?? {}, problems);
   checkIdentity(options, problems);
+  const compare = compareOptionsOf(options, problems);
   if (problems.length > 0) throw new ConfigError(problems);
   const versions = { machine: options.stateMachine?.versioning?.version ?? 0, format: FORMAT };
   const seed = options.seed ?? Math.floor(Math.random() * 2 ** 32);
@@ -253,6 +263,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
     core: { ...numbers, id: options.id, seed, versions, ...state },
     limits: numbers,
     snapshotPolicy: options.snapshotPolicy === null ? null : { ...options.snapshotPolicy },
+    compare,
     founding: options.founding ?? "auto",
     clusterId: options.clusterId ?? "rxraft",
     runId: options.runId ?? randomUuid(),

@@ -10,6 +10,8 @@ import type { LogIndex } from "../core/entry.js";
 import { dueJump } from "../core/index-jump.js";
 import type { Recall } from "../events/internals.js";
 import { Applier, type PendingSlice, restoreMachine } from "./applier.js";
+import { type Note, parseNote } from "./comparison/note.js";
+import type { Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
 import { checkpointOf, neededResultsAfter } from "./disk/checkpoints.js";
 import { type Base, judgeStart, needsDatabase, type Start } from "./disk/start.js";
@@ -48,11 +50,18 @@ export class Replay {
   /** True if the engine must begin the replay anew. */
   hasThrown = false;
 
+  /** What the previous run remembers of its checks. */
+  note: Note = { digest: null, isOutvoted: false };
+
+  /** Null until the comparison has got `note`. Rejects if it refuses the start. */
+  private resuming: Promise<void> | null = null;
   private isInterrupted = false;
   private endApplying = (): void => undefined;
 
   constructor(
-    private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "stateMachine" | "storage">,
+    private readonly node: Pick<NodeContext, "clock" | "commandCodec" | "stateMachine" | "storage"> & {
+      readonly inspector?: Inspector | null;
+    },
     private readonly maxApplyBytes: number,
     private readonly starter: Starter | null = null,
   ) {}
@@ -61,6 +70,7 @@ export class Replay {
   async run(state: RecoveredState, identity: StorageIdentity): Promise<Recall> {
     const { stateMachine, storage } = this.node;
     requireCommittedEntry(state);
+    this.note = parseNote(state.commit?.note) ?? this.note;
     this.applied = Math.max(state.snapshot?.last.index ?? 0, state.compacted.index);
     const known = dueJump(state) === null ? state.commit?.last : state.lastLog;
     this.committed = Math.max(this.applied, known?.index ?? 0);
@@ -75,6 +85,8 @@ export class Replay {
       if (this.isInterrupted) return "interrupted";
     }
     if (this.damage !== null && this.outdated !== null) throw this.damage;
+    if (this.note.isOutvoted) this.resuming ??= this.resumeComparison({ ...this.note, digest: null });
+    if (this.resuming !== null) await this.resuming;
     if (isRebuilt && state.snapshot !== null) {
       if (this.outdated !== null) throw this.outdated;
       await database.sync(state.snapshot.last, 0); // makes the stored checkpoint true again
@@ -186,6 +198,12 @@ export class Replay {
         else reject(error as Error);
       };
       const applier = new Applier({ ...this.node, fail }, this.maxApplyBytes, ({ entries }) => this.count(entries));
+      // A database is not replayed, and is ahead of the entries that rebuild its wrappers.
+      if (this.note.digest !== null && this.database === null)
+        applier.stop = {
+          index: this.note.digest.index,
+          onReached: () => void (this.resuming ??= this.resumeComparison(this.note)),
+        };
       let stopWatching = (): void => undefined;
       this.endApplying = () => {
         stopWatching();
@@ -202,6 +220,12 @@ export class Replay {
       applier.apply({ from: this.applied + 1, to: this.committed, entries: null });
       applier.whenIdle().then(resolve, reject);
     });
+  }
+
+  private resumeComparison(note: Note): Promise<void> {
+    const resuming = this.node.inspector?.resume(note) ?? Promise.resolve();
+    resuming.catch(() => undefined); // `run` awaits it, after the rest of the log
+    return resuming;
   }
 
   private leave({ entries, results }: PendingSlice): void {

@@ -2,6 +2,8 @@ import type { Observable } from "rxjs";
 import type { Applied } from "../base/call.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal, Clock } from "../base/ports.js";
+import type { NodeId } from "../core/entry.js";
+import type { Comparison } from "../core/events.js";
 import type { ListenerFailures } from "./failures.js";
 import { guarded } from "./guard.js";
 import type { LeaseWatch } from "./leadership.js";
@@ -16,15 +18,27 @@ export interface NodeInternals {
   readonly failures: ListenerFailures;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
-  /** Waits until the cluster has agreed on the version that a command needs. Returns null if it has already. */
+  /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */
   readonly whenAgreed?: (command: unknown, limits: Limits) => Promise<unknown> | null;
   /** Waits until the cluster has agreed on a format of rxraft. Returns null if it has already. */
   readonly whenFormat?: (format: number, limits: Limits) => Promise<unknown> | null;
+  /** The same for a version of the application. */
+  readonly whenVersion?: (version: number, limits: Limits) => Promise<unknown> | null;
+  /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
+  readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
+  readonly maxPendingProposals?: number;
   /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
   readonly ended?: Observable<never>;
   readonly encoded?: EncodedProposals;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
+}
+
+/** The result of `compareNow`. */
+export interface Compared {
+  readonly comparison: Comparison;
+  /** The beginning of the value at the difference, for the first member of each group. */
+  readonly values: Readonly<Record<NodeId, string>>;
 }
 
 /** `propose` in two steps, for a caller that encodes the command itself and needs no promise. */

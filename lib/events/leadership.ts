@@ -120,8 +120,11 @@ function recordedLeadership({ events, metrics }: ObservedNode): Observable<Leade
  * Returns the leadership if it is established and has a lease, and the state machine has applied all entries of earlier
  * terms. A job that started sooner would see stale state, and could repeat finished work.
  */
-function readyLeadership(metrics: Pick<RaftMetrics, "leadership" | "applied" | "isOutdated">): Leadership | null {
-  const { leadership, applied, isOutdated } = metrics;
+function readyLeadership(
+  metrics: Pick<RaftMetrics, "leadership" | "applied" | "isOutdated" | "unfitReason">,
+): Leadership | null {
+  const { leadership, applied, isOutdated, unfitReason } = metrics;
   if (leadership === null || !leadership.established || !leadership.leaseValid) return null;
+  if (unfitReason === "outvoted") return null;
   return !isOutdated && applied.index >= leadership.noopIndex - 1 ? leadership : null;
 }

@@ -85,6 +85,15 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   CorruptionDetected: changesNothing,
   DataRepaired: changesNothing,
 
+  ComparisonChanged(draft, event) {
+    draft.comparison = deepFrozen(event.comparison);
+  },
+  /** `ComparisonChanged` has the difference, too. */
+  StatesDiffer: changesNothing,
+  StateMigrated: changesNothing,
+  MigrationFailed: changesNothing,
+  InitialIgnored: changesNothing,
+
   MembershipAppended(draft, event) {
     draft.membership = deepFrozen({ ...draft.membership, effective: event.configuration, effectiveIndex: event.index });
     forgetRemovedPeers(draft);

@@ -1,7 +1,7 @@
 import type { Observable } from "rxjs";
 import { type Configuration, NO_CONFIGURATION, type Versions } from "../core/configuration.js";
 import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../core/entry.js";
-import type { EventBodies, ReplicationState, Role, UnfitReason } from "../core/events.js";
+import type { Comparison, EventBodies, ReplicationState, Role, UnfitReason } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
 
 /**
@@ -45,6 +45,11 @@ export interface RaftMetrics {
    * version of rxraft has produced.
    */
   readonly unfitReason?: UnfitReason | null;
+  /**
+   * Whether the members have equal states. Null if this node compares nothing. Missing only in metrics that an older
+   * version of rxraft has produced.
+   */
+  readonly comparison?: Comparison | null;
   /** This node's leadership; null if this node is not the leader. */
   readonly leadership: Leadership | null;
   readonly lastLog: LogId;
@@ -205,6 +210,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     isStorageFull: false,
     storage: null,
     unfitReason: null,
+    comparison: null,
     leadership: null,
     lastLog: ORIGIN,
     persisted: ORIGIN,

@@ -2,6 +2,7 @@ import { refuseWithout } from "../base/check.js";
 import { printable } from "../base/printable.js";
 import { type Configuration, isJoint } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
+import { describeComparison, describeDifference } from "./comparison-text.js";
 
 /**
  * How much an event matters. Each severity is also the name of a method of `console` and of `pino`.
@@ -258,6 +259,13 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   ],
   SessionClosed: ["debug", (e) => `session ${e.session} was closed by its client`],
 
+  // — Comparison of the members' states —
+  ComparisonChanged: ["debug", (e) => describeComparison(e.comparison)],
+  StatesDiffer: ["error", (e, node) => describeDifference(e, node)],
+  StateMigrated: ["info", (e, node) => `${node} migrated its state to version ${e.version} at entry ${e.index}`],
+  MigrationFailed: [(e) => (e.reason === "timedOut" ? "warn" : "error"), (e) => e.message],
+  InitialIgnored: ["warn", (e) => e.message],
+
   // — Storage, network and reporter —
   StorageStalled: ["warn", (e, node) => `${node} has been waiting ${ms(e.ms)} for a write to its disk`],
   StorageFull: [
@@ -334,6 +342,7 @@ const ROLES: Readonly<Record<Role, string>> = {
 
 const UNFIT: Readonly<Record<UnfitReason, string>> = {
   outdated: "it needs a newer version",
+  outvoted: "a majority has another state",
   storageFull: "its disk is full",
   storageStalled: "its disk is stalled",
   applicationHung: "its application hangs",

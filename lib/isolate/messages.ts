@@ -4,6 +4,8 @@ import type { MachineNotice } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { BackendRequest, Order } from "../engine/backend.js";
 import type { CommandRun } from "../engine/command-runs.js";
+import type { Note } from "../engine/comparison/note.js";
+import type { ComparisonOrder, Delivery } from "../engine/comparison/port.js";
 import type { LocalBackendParts } from "../engine/local-backend.js";
 import type { NodeLimits, ResolvedOptions } from "../engine/options.js";
 import type { Recall } from "../events/internals.js";
@@ -38,6 +40,7 @@ export type ToWorker =
     }
   | { readonly type: "ask"; readonly id: number; readonly request: BackendRequest; readonly isAbortable: boolean }
   | { readonly type: "tell"; readonly order: Order }
+  | { readonly type: "compare"; readonly order: ComparisonOrder }
   | { readonly type: "abort"; readonly id: number }
   /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
@@ -83,6 +86,9 @@ export type ToApplication =
   | { readonly type: "machine"; readonly request: number; readonly operation: "reset" | "snapshot" | "restore" }
   /** Calls the database of a state machine on disk. The answer is `machineDone`. */
   | { readonly type: "database"; readonly request: number; readonly method: keyof Database; readonly args: unknown[] }
+  /** The calls of an `Inspector`. They keep their places between the batches. The answer to `resume` is `machineDone`. */
+  | { readonly type: "deliver"; readonly delivery: Delivery }
+  | { readonly type: "resume"; readonly request: number; readonly note: Note }
   | { readonly type: "entries"; readonly entries: readonly Entry[] }
   | { readonly type: "readFailed"; readonly error: EncodedError }
   /** Asks for a `pong`, which proves that the application has handled all earlier messages. */

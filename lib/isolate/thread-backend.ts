@@ -7,6 +7,7 @@ import type { Backend, BackendRequest, Order } from "../engine/backend.js";
 import { ANSWER_DELAY_MS } from "../engine/calls/admin-calls.js";
 import type { CommandBatch } from "../engine/calls/command-batch.js";
 import type { PendingRead } from "../engine/calls/reads.js";
+import type { ComparisonOrder, Inspector } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
 import type { Recall } from "../events/internals.js";
 import { FairPace } from "../events/pace.js";
@@ -47,7 +48,8 @@ export function createThreadedNode<C, R, Q, A>(
 ): RaftNode<C, R, Q, A> {
   const { resolved, clock } = parts;
   const turns = new IncomingTurns(clock);
-  const backendFor = (stream: EventStream): Backend => new ThreadBackend({ ...options, ...parts }, stream, turns);
+  const backendFor = (stream: EventStream, inspector: Inspector | null): Backend =>
+    new ThreadBackend({ ...options, ...parts, inspector }, stream, turns);
   return new Node(options, { resolved, clock, pace: turns.pace, backendFor });
 }
 
@@ -107,7 +109,9 @@ class ThreadBackend implements Backend {
 
   constructor(
     private readonly parts: ThreadParts &
-      Pick<FrontOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec">,
+      Pick<FrontOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec"> & {
+        readonly inspector: Inspector | null;
+      },
     private readonly stream: EventStream,
     private readonly turns: IncomingTurns,
   ) {
@@ -119,6 +123,7 @@ class ThreadBackend implements Backend {
     this.applied = new AppliedEvents(stream);
     this.host = new MachineHost({
       machine,
+      inspector: parts.inspector,
       commandCodec,
       clock,
       calls: this.calls,
@@ -198,6 +203,10 @@ class ThreadBackend implements Backend {
     this.post({ type: "tell", order });
   }
 
+  compare(order: ComparisonOrder): void {
+    this.post({ type: "compare", order });
+  }
+
   get stalenessMs(): number {
     const { clock } = this.parts;
     return Math.max(clock.now() - this.fresh.at, clock.wallTime() - this.fresh.wallTime);
@@ -215,6 +224,8 @@ class ThreadBackend implements Backend {
       case "apply":
       case "machine":
       case "database":
+      case "deliver":
+      case "resume":
         return this.host.handle(message);
       case "readable":
         return this.query(message.id, message.freshAt);

@@ -14,6 +14,8 @@ import { entriesOf } from "../core/entries.js";
 import type { NodeId } from "../core/entry.js";
 import { SeenRequests } from "../engine/calls/forwarding.js";
 import type { CommandRun } from "../engine/command-runs.js";
+import type { Note } from "../engine/comparison/note.js";
+import type { Delivery, Inspector } from "../engine/comparison/port.js";
 import { APPLY_RUNS, type RemoteMachine } from "../engine/context.js";
 import type { ByteStreams } from "./byte-streams.js";
 import type { ErrorCodec } from "./error-codec.js";
@@ -38,7 +40,7 @@ interface PendingRequest {
  * batch at a time, and passes snapshots in both directions. It has no `query`: once the node allows a read, the
  * application's thread queries the state machine itself. The results of commands stay in the application's thread, too.
  */
-export class MachineProxy implements RemoteMachine {
+export class MachineProxy implements RemoteMachine, Inspector {
   blockedMs = 0;
   readonly #noticed = new Subject<MachineNotice>();
   readonly notices = this.#noticed.asObservable();
@@ -75,6 +77,16 @@ export class MachineProxy implements RemoteMachine {
     return this.#ask("reset", () => undefined);
   }
 
+  deliver(delivery: Delivery): void {
+    this.options.post({ type: "deliver", delivery });
+  }
+
+  resume(note: Note): Promise<void> {
+    const request = this.#nextRequest++;
+    this.options.post({ type: "resume", request, note });
+    return this.#whenDone(request);
+  }
+
   /** Handles a message from the state machine. */
   handle(message: Extract<ToWorker, { type: "applied" | "machineDone" | "notice" }>): void {
     if (message.type === "notice") return this.#noticed.next(message.notice);
@@ -99,6 +111,10 @@ export class MachineProxy implements RemoteMachine {
     const request = this.#nextRequest++;
     this.options.post({ type: "machine", request, operation });
     begin(request);
+    return this.#whenDone(request);
+  }
+
+  #whenDone(request: number): Promise<void> {
     return new Promise((resolve, reject) => this.#waiting.set(request, { resolve: () => resolve(), reject }));
   }
 

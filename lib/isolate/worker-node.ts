@@ -105,6 +105,7 @@ export class WorkerNode {
         transport,
         turnObserver,
         stateMachine: this.#machine,
+        inspector: this.#machine,
         commandCodec: bytesCodec,
         starter: mayReplayLater === true ? { clock, whenInformed: () => this.#application.whenAnswered() } : undefined,
       },
@@ -131,6 +132,8 @@ export class WorkerNode {
         return void this.#ask(message);
       case "tell":
         return this.#backend.tell(message.order);
+      case "compare":
+        return this.#backend.compare(message.order);
       case "abort":
         return this.#aborters.get(message.id)?.abort(ABORTED);
       case "applied":

@@ -9,27 +9,30 @@ import {
 } from "../base/call.js";
 import { refuseWithout } from "../base/check.js";
 import { closeChunks } from "../base/chunks.js";
-import { type CommandView, companionOf } from "../base/companion.js";
+import { type CommandGate, type CommandView, companionOf } from "../base/companion.js";
+import { comparableOf } from "../base/comparable.js";
 import { ConfigError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
 import { type Clock, type Committed, type ExportedSnapshot, prepareCommand, systemClock } from "../base/ports.js";
 import { encodeCommand } from "../codec/index.js";
+import { Comparer } from "../comparison/comparer.js";
 import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import type { MembershipChange } from "../core/membership.js";
 import type { SnapshotMeta } from "../core/messages.js";
-import { FORMAT } from "../core/versions.js";
+import { covers, FORMAT } from "../core/versions.js";
 import type { Backend } from "../engine/backend.js";
 import { type CommittedMembership, MEMBERSHIP_OPTIONS } from "../engine/calls/admin-calls.js";
 import type { Caller } from "../engine/calls/command-batch.js";
 import { NO_QUERY, READ_OPTIONS, readTimeoutOf } from "../engine/calls/reads.js";
+import type { ComparisonOrder, Inspector } from "../engine/comparison/port.js";
 import { LocalBackend, type LocalBackendParts } from "../engine/local-backend.js";
 import { type NodeOptions, type ResolvedOptions, resolveOptions } from "../engine/options.js";
 import { openExport } from "../engine/snapshots/exports.js";
 import { committedEntries } from "../events/committed.js";
 import { guarded } from "../events/guard.js";
-import { attachInternals, type EncodedProposals, type Restart } from "../events/internals.js";
+import { attachInternals, type EncodedProposals, type NodeInternals, type Restart } from "../events/internals.js";
 import { LeaseWatch } from "../events/leadership.js";
 import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMetrics } from "../events/metrics.js";
 import { type Pace, UNPACED } from "../events/pace.js";
@@ -59,7 +62,7 @@ export interface Placement {
   readonly resolved: ResolvedOptions;
   readonly clock: Clock;
   readonly pace: Pace;
-  backendFor(stream: EventStream): Backend;
+  backendFor(stream: EventStream, inspector: Inspector | null): Backend;
 }
 
 /**
@@ -72,7 +75,8 @@ export function createNode<C, R, Q = never, A = never>(
 ): RaftNode<C, R, Q, A> {
   const resolved = resolveOptions(options);
   const { clock = defaultClock() } = options;
-  const backendFor = (stream: EventStream): Backend => new LocalBackend({ ...options, resolved, clock }, stream);
+  const backendFor = (stream: EventStream, inspector: Inspector | null): Backend =>
+    new LocalBackend({ ...options, resolved, clock, inspector }, stream);
   return new Node(options, { resolved, clock, pace: UNPACED, backendFor });
 }
 
@@ -90,6 +94,8 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   readonly serverMetrics: Observable<ServerMetrics>;
   readonly dataMetrics: Observable<DataMetrics>;
   readonly replicationMetrics: Observable<ReplicationMetrics>;
+  /** Null unless the state machine has `comparable`. */
+  readonly comparer: Comparer | null;
 
   private readonly resolved: ResolvedOptions;
   private readonly clock: Clock;
@@ -98,6 +104,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   private readonly pending: PendingCalls;
   private readonly reader: RaftNode<C, R, Q, A>["read"];
   private readonly commandView: CommandView<C>;
+  private readonly gate: CommandGate | null;
   private starting: Promise<void> | null = null;
   private stopping: Promise<void> | null = null;
 
@@ -113,23 +120,23 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     this.pending = new PendingCalls(resolved.limits, clock, (batch) => this.checked().propose(batch));
 
     const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
-    const backend = placement.backendFor(stream);
+    const comparable = comparableOf(options.stateMachine);
+    const order = (given: ComparisonOrder): void => this.backend.compare(given);
+    const comparer = comparable && new Comparer({ resolved, clock, comparable, order }, stream);
+    const backend = placement.backendFor(stream, comparer);
     const lease = new LeaseWatch(stream, clock, (term) => backend.leaseDeadline(term));
     const hasSessions = options.stateMachine.notices !== undefined;
     const views = viewsOf(stream);
-    const whenAgreed = (command: unknown, limits: Limits): Promise<Versions> | null => {
-      const needed = this.unagreedVersions(command as C);
-      return needed && this.agreeOn(needed, limits);
-    };
-    const whenFormat = (format: number, limits: Limits): Promise<Versions> | null =>
-      format > stream.fold.current.versions.agreed.format ? this.agreeOn({ machine: 0, format }, limits) : null;
     const ended = stream.folds.pipe(ignoreElements());
     const { electionTimeoutMaxMs } = resolved.core;
     const restart = (): Restart => ({ recall: backend.recall, electionTimeoutMaxMs });
     const { failures } = stream;
     const encoded = this.encodedProposals();
-    const waits = { whenAgreed, whenFormat, ended };
-    attachInternals(stream.metrics, { clock, lease, failures, hasSessions, encoded, restart, ...waits });
+    const { maxPendingProposals } = resolved.limits;
+    const compareNow = comparer?.compareNow.bind(comparer);
+    const others = { ...this.waits(), ended, compareNow, maxPendingProposals };
+    attachInternals(stream.metrics, { clock, lease, failures, hasSessions, encoded, restart, ...others });
+    this.comparer = comparer;
     this.stream = stream;
     this.backend = backend;
     this.events = stream.events;
@@ -140,7 +147,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
     const read = this.readOnce.bind(this);
     this.reader = wrapRead?.(this, read) ?? read;
-    this.commandView = (companionOf(options.stateMachine)?.(this, options) ?? identity) as CommandView<C>;
+    const companion = companionOf(options.stateMachine)?.(this, options);
+    this.commandView = (companion?.commandView ?? identity) as CommandView<C>;
+    this.gate = companion?.gate ?? null;
   }
 
   start(): Promise<void> {
@@ -175,11 +184,10 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
       const decoded = commandCodec.decode(payload);
       this.checked(options);
-      const needed = this.unagreedVersions(command);
-      if (needed === null) return this.submit(payload, decoded, timeoutMs, options);
+      if (!this.mustWait(command)) return this.submit(payload, decoded, timeoutMs, options);
       const call = limitsOf("propose", options, timeoutMs, this.clock);
       const release = this.pending.reserve(payload.length);
-      return this.agreeOn(needed, call)
+      return this.whenAllowed(command, call)
         .finally(release)
         .then(() => this.submit(payload, decoded, Math.max(1, call.deadline - this.clock.now()), options));
     } catch (error) {
@@ -304,6 +312,27 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
         this.pending.propose(payload, command, listener, timeoutMs, signal, null);
       },
     };
+  }
+
+  private waits(): Pick<NodeInternals, "whenAgreed" | "whenFormat" | "whenVersion"> {
+    const whenCovered = (needed: Versions, limits: Limits): Promise<Versions> | null =>
+      covers(this.stream.fold.current.versions.agreed, needed) ? null : this.agreeOn(needed, limits);
+    return {
+      whenAgreed: (command, limits) => (this.mustWait(command as C) ? this.whenAllowed(command as C, limits) : null),
+      whenFormat: (format, limits) => whenCovered({ machine: 0, format }, limits),
+      whenVersion: (machine, limits) => whenCovered({ machine, format: 0 }, limits),
+    };
+  }
+
+  private mustWait(command: C): boolean {
+    return this.gate?.holds(command) === true || this.unagreedVersions(command) !== null;
+  }
+
+  private async whenAllowed(command: C, limits: Limits): Promise<void> {
+    this.checked();
+    if (this.gate?.holds(command) === true) await this.gate.whenOpen(command, limits);
+    const needed = this.unagreedVersions(command);
+    if (needed !== null) await this.agreeOn(needed, limits);
   }
 
   /** The versions that a command needs; null if the cluster has agreed on them. */

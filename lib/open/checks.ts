@@ -8,6 +8,7 @@ import { isRecord } from "../core/membership.js";
 import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../engine/options.js";
 import { isReporter } from "../events/reporter.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
+import { migrationProblems } from "../store/evolution/migrations.js";
 import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-machine.js";
 import type { TcpTransportOptions } from "../transport/tcp/options.js";
 
@@ -30,6 +31,8 @@ const STORE_OPTIONS = Object.keys({
   result: true,
   version: true,
   versionOf: true,
+  migrations: true,
+  comparable: true,
   stateCodec: true,
   sessions: true,
   onCreated: true,
@@ -45,7 +48,7 @@ const METHODS = {
   clock: ["now", "wallTime", "schedule", "yield"],
 };
 
-const CALLBACKS = ["result", "onCreated", "onUnhandledError", "turnObserver"];
+const CALLBACKS = ["result", "comparable", "onCreated", "onUnhandledError", "turnObserver"];
 
 /** Checks the options of `createRaftNode`. */
 export function checkCreateOptions(options: unknown): void {
@@ -108,6 +111,7 @@ export function checkStoreOptions(options: unknown): void {
     problems.push({ option: "reducer", value: reducer, allowed: "a function (state, action) => nextState" });
   if (initial === undefined)
     problems.push({ option: "initial", value: initial, allowed: "the state before the first action, or null" });
+  problems.push(...migrationProblems(options["migrations"], options["version"]));
   problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
   refuse([...problems, ...typeProblems(options)]);
 }

@@ -3,6 +3,7 @@ import type { ReadOptions } from "../base/call.js";
 import {
   AccessError,
   CommandTooLargeError,
+  DivergedError,
   NotLeaderError,
   OutdatedError,
   OverloadedError,
@@ -338,5 +339,6 @@ export function problemOf(error: unknown): HttpProblem {
   if (error instanceof TimeoutError) return new HttpProblem(504, "timeout", error.message, RETRY_SOON);
   if (error instanceof StoppedError) return new HttpProblem(503, "not_running", error.message, RETRY_SOON);
   if (error instanceof OutdatedError) return new HttpProblem(503, "outdated", error.message);
+  if (error instanceof DivergedError) return new HttpProblem(503, "diverged", error.message);
   return new HttpProblem(500, "internal", "the node failed to answer; its log has the reason");
 }

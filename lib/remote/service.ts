@@ -215,8 +215,9 @@ export class StoreService {
   /** A member that is cut off doesn't know how old its state is. Its clients should try another one. */
   private problem(): string | null {
     const { metrics } = this.desk.node;
-    const { leaderId, isOutdated } = metrics.value;
+    const { leaderId, isOutdated, unfitReason } = metrics.value;
     if (isOutdated) return "the member needs a newer version of the application";
+    if (unfitReason === "outvoted") return "the member's state differs from the majority's";
     if (leaderId !== null) {
       this.leaderless.to = -Infinity;
       return null;

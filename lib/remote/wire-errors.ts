@@ -2,6 +2,7 @@ import {
   AccessError,
   CommandTooLargeError,
   ConfigError,
+  DivergedError,
   EncodingError,
   OutdatedError,
   OverloadedError,
@@ -32,7 +33,7 @@ function refusals(): Readonly<Record<string, abstract new (...args: never[]) => 
 
 /** Returns null for an error that a client must not see, because it may tell of the member's own code. */
 export function toWire(error: unknown): WireError | null {
-  if (isPassing(error)) return unavailable(diagnosisOf(error) ?? "");
+  if (isPassing(error) || error instanceof DivergedError) return unavailable(diagnosisOf(error) ?? "");
   if (!(error instanceof RaftError && Object.hasOwn(refusals(), error.name))) return null;
   const fields = Object.entries(error).filter(([, value]) => value === null || typeof value !== "object");
   return { ...Object.fromEntries(fields), name: error.name, message: error.message };

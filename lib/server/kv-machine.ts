@@ -2,6 +2,7 @@ import { OWN_MACHINE } from "../base/companion.js";
 import { createHash } from "node:crypto";
 import { setImmediate as yieldToEventLoop } from "node:timers/promises";
 import { Subject } from "rxjs";
+import { type Page, StablePage } from "../base/comparable.js";
 import { checkCommandFormat } from "../base/formats.js";
 import type { Committed, StateMachine } from "../base/ports.js";
 import type { CoordinatedMachine } from "../coordination/desk.js";
@@ -97,6 +98,8 @@ export const KV_LIMITS = Object.freeze({
 /** The memory that the store needs for a key, beyond the bytes of key and value. Measured: 400 to 570 bytes. */
 const KEY_OVERHEAD_BYTES = 512;
 
+const COMPARED_PAGE_BYTES = 4 << 20;
+
 /** `#stats` lets the event loop run each time it has hashed this many bytes. */
 const DIGEST_SLICE_BYTES = 1024 * 1024;
 
@@ -165,6 +168,19 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
       case "stats":
         return this.#stats();
     }
+  }
+
+  /** The values are never changed in place, so the page needs no copy. A path is `state.<key>.value`. */
+  comparable(from: unknown = ""): Page {
+    const data = Object.create(null) as Record<string, Stored>; // a key may be `__proto__`
+    let [count, bytes] = [0, 0];
+    for (const [key, stored] of this.#entries.entriesFrom(String(from))) {
+      if (count === KV_LIMITS.maxPageEntries || bytes >= COMPARED_PAGE_BYTES) return new StablePage(data, key);
+      data[key] = stored;
+      count += 1;
+      bytes += stored.value.length;
+    }
+    return new StablePage(data);
   }
 
   snapshot(): AsyncIterable<Uint8Array> {

@@ -144,8 +144,8 @@ export class FileStorage implements Storage {
     return this.#state.store.writer.submit({ type: "append", hardState, truncateAfter, entries: entriesOf(write) });
   }
 
-  saveCommit(last: LogId, isFinal: boolean): void {
-    if (this.#state.type === "open") this.#state.commits.save({ last, isFinal });
+  saveCommit(last: LogId, isFinal: boolean, note?: string): void {
+    if (this.#state.type === "open") this.#state.commits.save({ last, isFinal, ...(note !== undefined && { note }) });
   }
 
   async read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

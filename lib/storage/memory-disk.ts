@@ -312,7 +312,7 @@ class MemoryImage {
     const summary = new LogSummary();
     for (const { index } of this.entries) summary.add(this.read(index));
     const { commit } = this;
-    if (commit !== null) this.commit = { last: commit.last, isFinal: false };
+    if (commit !== null) this.commit = { ...commit, isFinal: false };
     return {
       incarnation: this.incarnation,
       hardState: this.hardState,

@@ -46,8 +46,9 @@ export class MemoryStorage implements Storage {
     return this.#submit({ type: "append", write });
   }
 
-  saveCommit(last: LogId, isFinal: boolean): void {
-    if (this.#state === "open" && this.disk.isHeldBy(this)) this.disk.saveCommit({ last, isFinal });
+  saveCommit(last: LogId, isFinal: boolean, note?: string): void {
+    if (this.#state === "open" && this.disk.isHeldBy(this))
+      this.disk.saveCommit({ last, isFinal, ...(note !== undefined && { note }) });
   }
 
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

@@ -1,10 +1,17 @@
-import { BehaviorSubject } from "rxjs";
+import type { BehaviorSubject } from "rxjs";
 import { ByteReader, concatBytes } from "../base/chunks.js";
+import type { Comparable, Page } from "../base/comparable.js";
 import { messageOf } from "../base/errors.js";
-import { type Codec, type Committed, encodeToBytes, type StateMachine } from "../base/ports.js";
+import type { Codec, Committed, StateMachine } from "../base/ports.js";
 import { decodeFrozen, encodeInSlices, msgpackCodec } from "../codec/index.js";
 import { freezeState } from "../codec/plain-data.js";
 import type { LogIndex } from "../core/entry.js";
+import { checkedState, synchronous } from "./checked-state.js";
+import type { StateChange } from "./evolution/changes.js";
+import { Evolution, type Program } from "./evolution/evolution.js";
+import { ShownState } from "./evolution/shown-state.js";
+import { CodedForm, frozenForm } from "./evolution/state-form.js";
+import { readHead, withHead } from "./snapshot-head.js";
 import { StateGuard } from "./unchecked-state.js";
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
@@ -43,11 +50,29 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
   return storeMachine({ reducer, initial, stateCodec: codec });
 }
 
-interface StoreMachineOptions<S, A> {
-  readonly reducer: Reducer<S, A>;
-  readonly initial: S;
+interface StoreMachineOptions<S, A> extends Program<S, A> {
   readonly stateCodec?: Codec<S> | undefined;
   readonly result?: ((state: S, action: A, previous: S) => unknown) | undefined;
+  readonly comparable?: ((state: S, from?: unknown) => Page) | undefined;
+  /** True if the node writes `initial` and the migrations into the log. No code of the application may see its commands. */
+  readonly logsInitial?: boolean;
+  readonly probe?: Probe | undefined;
+}
+
+/** Lets a test watch each action. It must call `apply` once, and return its result. */
+export type Probe = <T>(action: Committed<unknown>, apply: () => T, machine: { comparable: Comparable }) => T;
+
+/** What `withSessions` passes to the machine of a store: an action, or a change with no `command`. */
+export type StoreEntry<A> = Committed<A> & { readonly change?: StateChange };
+
+/** What a `StoreSteward` needs of the machine of a store. */
+export interface Evolving<S = unknown, A = unknown> extends Pick<ReplicatedMachine<S, A>, "current"> {
+  readonly evolution: Evolution<S, A>;
+  /** The state in the shape that the log has given it. */
+  stored(): { readonly state: S; readonly index: LogIndex };
+  comparable: Comparable;
+  /** See `Steward.tryOut`. */
+  comparableAfter(migration: number): Comparable;
 }
 
 /** What a dispatch needs besides the replicated outcome of its action. */
@@ -79,96 +104,139 @@ const KEPT_MESSAGE = 1_000;
 /** A batch begins by dropping the oldest exceptions beyond this number. A retry may still ask for the others. */
 const KEPT_EXCEPTIONS = 1_000;
 
-/** Like `replicatedMachine`, with a result for each action. */
-export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): ReplicatedMachine<S, A> & LocalOutcomes {
-  const { reducer, initial, stateCodec: codec, result } = options;
-  if (codec === undefined) freezeState(initial);
-  const current = new BehaviorSubject({ state: initial, index: 0 });
+/** Like `replicatedMachine`, with a result for each action, and with migrations. */
+export function storeMachine<S, A>(
+  options: StoreMachineOptions<S, A>,
+): ReplicatedMachine<S, A> & LocalOutcomes & Evolving<S, A> {
+  const { initial, stateCodec, result, comparable, probe } = options;
+  if (stateCodec === undefined) freezeState(initial);
+  const coded = stateCodec === undefined ? null : new CodedForm(stateCodec);
+  const guard = coded === null ? new StateGuard() : null;
+  const evolution = new Evolution(options, coded ?? frozenForm<S>(), options.logsInitial === true);
+  const shown = new ShownState(evolution);
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new Map<LogIndex, unknown>();
-  const guard = codec === undefined ? new StateGuard() : null;
+  /** The state in the shape that the log has given it, and the entry that has changed it last. */
+  let state = initial;
+  let index = 0;
 
-  const checked = (state: S, previous: S, { format = 0 }: Committed<A>): S =>
-    guard === null ? checkedState(state) : guard.checked(checkedState(state), previous, format >= BUFFER_FORMAT);
+  const checked = (next: S, previous: S, { format = 0 }: Committed<A>): S => {
+    checkedState(next, "a reducer");
+    return guard === null ? next : guard.checked(next, previous, format >= BUFFER_FORMAT);
+  };
 
   /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
-  const accepted = (state: S, { index, command }: Committed<A>, previous: S): Reduced => {
+  const accepted = (action: Committed<A>, previous: S, previousVersion: number): Reduced => {
     if (result === undefined) return ACCEPTED;
     try {
-      return { ok: true, result: resultCodec.encode(synchronous(result(state, command, previous), "`result`")) };
+      const before = evolution.upToDate(previous, previousVersion);
+      const value = result(evolution.upToDate(state), action.command, before);
+      return { ok: true, result: resultCodec.encode(synchronous(value, "`result`")) };
     } catch (error) {
       exceptions.set(index, error);
       return ACCEPTED;
     }
   };
 
-  return {
-    current,
+  const reduce = (action: Committed<A>): Reduced => {
+    const { version = 0 } = action;
+    if (action.isUnchecked !== true) guard?.freeze(state);
+    else if (guard !== null) state = guard.thawed(state);
+    if (guard === null) evolution.forgetTrial();
+    const reducer = evolution.reducerFor(version);
+    const previous = state;
+    const previousVersion = Math.max(evolution.version, version);
+    index = action.index;
+    try {
+      const next = reducer(previous, action.command);
+      state = action.isUnchecked === true ? next : checked(next, previous, action);
+    } catch (error) {
+      exceptions.set(index, error);
+      return { ok: false, message: messageOf(error) };
+    }
+    evolution.noteAccepted(version);
+    return accepted(action, previous, previousVersion);
+  };
+
+  const change = (entry: StateChange, at: LogIndex): Reduced => {
+    const changed = evolution.apply(entry, stored().state, index, at);
+    if (changed === null) return ACCEPTED;
+    if (changed.state !== state) guard?.reset();
+    [state, index] = [changed.state, at];
+    return ACCEPTED;
+  };
+
+  const stored = (): { readonly state: S; readonly index: LogIndex } => {
+    guard?.freeze(state);
+    return { state, index };
+  };
+
+  /** The option `comparable` is of this program, so it gets the state in this program's shape. */
+  const pageOf = (of: S, version: number, from: unknown): Page =>
+    comparable === undefined ? evolution.form.pageOf(of) : comparable(evolution.upToDate(of, version), from);
+
+  const machine: ReturnType<typeof storeMachine<S, A>> = {
+    current: shown.current,
+    evolution,
+    stored,
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
-    format: codec === undefined ? BUFFER_FORMAT : 0,
-    isFrozen: codec === undefined,
+    format: coded === null ? BUFFER_FORMAT : 0,
+    isFrozen: coded === null,
     shortenedForKey: (outcome) =>
       outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) },
-    apply(batch: readonly Committed<A>[]): Reduced[] {
+    apply(batch: readonly StoreEntry<A>[]): Reduced[] {
       dropOldest(exceptions, KEPT_EXCEPTIONS);
-      let { state, index } = current.value;
-      const outcomes = batch.map((action): Reduced => {
-        if (action.isUnchecked !== true) guard?.freeze(state);
-        else if (guard !== null) state = guard.thawed(state);
-        const previous = state;
-        index = action.index;
-        try {
-          const next = reducer(previous, action.command);
-          state = action.isUnchecked === true ? next : checked(next, previous, action);
-        } catch (error) {
-          exceptions.set(index, error);
-          return { ok: false, message: messageOf(error) };
-        }
-        return accepted(state, action, previous);
+      const outcomes = batch.map((entry): Reduced => {
+        if (entry.change !== undefined) return change(entry.change, entry.index);
+        return probe === undefined ? reduce(entry) : probe(entry, () => reduce(entry), machine);
       });
-      current.next({ state, index });
+      shown.show(
+        state,
+        index,
+        batch.every((entry) => entry.change !== undefined),
+      );
       return outcomes;
     },
-    query: () => current.value.state,
-    snapshot() {
-      const { state, index } = current.value;
-      guard?.freeze(state);
-      // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
-      return withIndex(index, codec === undefined ? encodeInSlices(state, true) : [encodeToBytes(codec, state)]);
+    query: () => evolution.upToDate(state),
+    comparable(from) {
+      if (evolution.isLogged && index === 0) throw new RangeError("it has applied no action yet");
+      return pageOf(stored().state, evolution.version, from);
     },
+    comparableAfter(migration) {
+      if (migration !== 0 && migration !== evolution.pending)
+        throw new RangeError(`migration ${migration} is not the next one`);
+      const tried = migration === 0 ? stored().state : evolution.tryNext(stored().state);
+      return (from) => pageOf(tried, migration === 0 ? evolution.version : migration, from);
+    },
+    // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
+    snapshot: () =>
+      withHead(
+        { index, lineage: evolution.lineage },
+        coded === null ? encodeInSlices(stored().state, true) : [coded.encodeWhole(state)],
+      ),
     async restore(chunks: AsyncIterable<Uint8Array>) {
       const reader = new ByteReader(chunks);
       try {
-        await reader.need(8);
-        const index = reader.count();
-        const rest = reader.rest();
-        const state = codec === undefined ? ((await decodeFrozen(rest)) as S) : codec.decode(await allBytes(rest));
+        const head = await readHead(reader);
+        state =
+          coded === null ? ((await decodeFrozen(reader.rest())) as S) : coded.decodeOwn(await allBytes(reader.rest()));
+        ({ index } = head);
         guard?.reset();
-        current.next({ state, index });
+        evolution.restore(head.lineage);
+        shown.show(state, index, false);
       } finally {
         await reader.close();
       }
     },
     reset() {
+      [state, index] = [initial, 0];
       guard?.reset();
-      current.next({ state: initial, index: 0 });
+      evolution.reset();
+      shown.show(state, index, false);
     },
   };
-}
-
-/** @throws {TypeError} if the reducer returned `undefined` or a promise. */
-function checkedState<S>(state: S): S {
-  if (state === undefined)
-    throw new TypeError("it returned undefined; return a state for every action, and null for an empty state");
-  return synchronous(state, "a reducer");
-}
-
-/** @throws {TypeError} if `value` is a promise. */
-function synchronous<T>(value: T, returnedBy: string): T {
-  if (typeof (value as Partial<PromiseLike<unknown>> | null | undefined)?.then !== "function") return value;
-  Promise.resolve(value).catch(() => undefined); // an unhandled rejection would end the process of every node
-  throw new TypeError(`it returned a promise; ${returnedBy} must not be async`);
+  return machine;
 }
 
 function dropOldest<K>(map: Map<K, unknown>, keep: number): void {
@@ -176,14 +244,6 @@ function dropOldest<K>(map: Map<K, unknown>, keep: number): void {
     if (map.size <= keep) return;
     map.delete(key);
   }
-}
-
-/** A snapshot consists of the index of the last action, as a float64, and the encoded state. */
-async function* withIndex(index: LogIndex, state: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  const bytes = new Uint8Array(8);
-  new DataView(bytes.buffer).setFloat64(0, index);
-  yield bytes;
-  yield* state;
 }
 
 async function allBytes(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {

@@ -13,11 +13,13 @@ import {
 import type { Applied, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
+import { limitsOf } from "../base/limits.js";
 import { type Clock, type Codec, systemClock } from "../base/ports.js";
 import { requireDesk } from "../coordination/desk.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
 import { Locker } from "../coordination/locker.js";
 import { secureRandom, type Surroundings } from "../coordination/persist.js";
+import { membersOf } from "../core/configuration.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
@@ -25,6 +27,7 @@ import { CurrentValue } from "../events/guard.js";
 import { guardedLike, internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
+import type { Shown } from "./evolution/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store } from "./interface.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./replicated-machine.js";
 import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
@@ -157,7 +160,8 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     this.connection = connectionOf(node.metrics);
     const states = new Observable<S>((subscriber) => {
       // Subscribe to `shown` first, so that a subscriber gets the last state even after the node has ended.
-      subscriber.add(shown.subscribe(({ state }) => subscriber.next(state)));
+      const news = shown.pipe(filter((each: Shown<S>, position) => position === 0 || each.isRepeat !== true));
+      subscriber.add(news.subscribe(({ state }) => subscriber.next(state)));
       return node.serverMetrics.pipe(ignoreElements()).subscribe(subscriber);
     });
     this.state = new CurrentValue(states, () => shown.value.state, internalsOf(node.metrics)?.failures);
@@ -263,6 +267,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
       this.metrics.value.leaderId !== null && this.metrics.value.runningState === "running";
     if (this.madeLocker !== null) await this.madeLocker.stop(new StoppedError("stopping"), hasLeader());
     if (hasLeader()) await this.closeSession();
+    if (hasLeader() && membersOf(this.metrics.value.membership.effective).length === 1) await this.checkLastActions();
     await this.node.stop();
   }
 
@@ -272,6 +277,16 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
    */
   closeSession(): Promise<void> {
     return this.session.close(CLOSE_TIMEOUT_MS).catch(() => undefined);
+  }
+
+  /** A lone node is often a developer's. The replay of its next start should cover all its actions. */
+  private async checkLastActions(): Promise<void> {
+    const { comparison, applied } = this.metrics.value;
+    if ((comparison?.equalIndex ?? Infinity) >= applied.index) return;
+    const limits = limitsOf("compare", {}, CLOSE_TIMEOUT_MS, this.surroundings.clock);
+    await internalsOf(this.metrics)
+      ?.compareNow?.(limits)
+      .catch(() => undefined); // the replay then checks an earlier state
   }
 
   /** Calls `stop()` at the end of the block of an `await using`. */

@@ -94,6 +94,8 @@ export function inputText(input: Input): string {
       return `found ${membersText(input.configuration)}`;
     case "versionReport":
       return `${input.from} reads ${JSON.stringify(input.own)} and wants ${JSON.stringify(input.wanted)}`;
+    case "emptyPeers":
+      return `empty peers get ${input.needSnapshots ? "a snapshot" : "the log"}`;
     case "halt":
       return `halt (${input.reason})`;
     default:

@@ -1,6 +1,7 @@
 import { Subject } from "rxjs";
 import { type ClientCall, Deadlines, type InterruptReason } from "../../base/call.js";
 import {
+  type DivergedError,
   NotLeaderError,
   type OutdatedError,
   OverloadedError,
@@ -54,6 +55,10 @@ export class ClientCalls {
   private readonly deadlines: Deadlines;
   private isStopping = false;
   private outdated: OutdatedError | null = null;
+  /** Null unless this node refuses its own callers, because a majority has another state. */
+  private diverged: DivergedError | null = null;
+  /** The proposals that wait for `release`; null unless this leader holds them back. */
+  private held: Proposal[] | null = null;
   private wasRestoring = false;
   private isInstalling = false;
   private knownHistory = 0;
@@ -121,11 +126,26 @@ export class ClientCalls {
         proposal.isRemote ? new ProposalRejectedError("the leader has an older version") : outdated,
       );
     if (this.isInstalling) return proposal.reject(this.installingError());
-    const refusal = proposal.isRemote ? null : (this.diskRefusal() ?? this.backlogRefusal(proposal));
+    const refusal = proposal.isRemote ? null : (this.diverged ?? this.diskRefusal() ?? this.backlogRefusal(proposal));
     if (refusal !== null) return proposal.reject(refusal);
     if (proposal.signal !== undefined) this.abortOn(proposal.signal, proposal);
-    this.proposals.add(proposal);
+    if (this.held === null) this.proposals.add(proposal);
+    else this.held.push(proposal);
     this.deadlines.watch(proposal.deadline);
+  }
+
+  /** Keeps later proposals out of the log. They stay within the limits of their nodes, and keep their deadlines. */
+  hold(): void {
+    this.held ??= [];
+  }
+
+  /** @param command enters the log first. Nobody waits for its result. */
+  release(command: Uint8Array | null): void {
+    const held = this.held ?? [];
+    this.held = null;
+    if (command !== null)
+      this.proposals.add(new RemoteProposal(command, this.node.clock.now(), Infinity, () => undefined));
+    for (const proposal of held) if (!proposal.isDone) this.proposals.add(proposal);
   }
 
   /** See `ProposalTable.sealGroup`. */
@@ -145,6 +165,7 @@ export class ClientCalls {
    */
   read(read: PendingRead, maxStalenessMs = Infinity): void {
     if (this.outdated !== null && !read.isRemote) return read.reject(this.outdated);
+    if (this.diverged !== null && !read.isRemote) return read.reject(this.diverged);
     if (read.consistency === "stale") {
       const isFresh = this.stalenessMs <= maxStalenessMs && this.node.core.restoring === null;
       if (!isFresh) read.consistency = "linearizable";
@@ -261,6 +282,11 @@ export class ClientCalls {
   refuseOutdated(error: OutdatedError): void {
     this.outdated = error;
     for (const call of [...this.values()]) if (call instanceof PendingRead && !call.isRemote) call.reject(error);
+  }
+
+  /** Refuses this node's later proposals and reads with `error`; null ends that. Other nodes are still served. */
+  refuseDiverged(error: DivergedError | null): void {
+    this.diverged = error;
   }
 
   /** Rejects all pending calls, because the node is stopping or has failed. */
@@ -480,6 +506,7 @@ export class ClientCalls {
   }
 
   private *values(): Generator<ClientCall<unknown>> {
+    yield* this.held ?? [];
     yield* this.proposals.values();
     yield* this.reads.values();
     yield* this.forwarder.values();

@@ -1,3 +1,4 @@
+import { passComparable } from "../../base/comparable.js";
 import { DATABASE, type LocalDatabase, type Mark, type Owner, type SnapshotKind } from "../../base/database.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import { ConfigError, messageOf, OutdatedError, StoppedError, StorageError } from "../../base/errors.js";
@@ -37,6 +38,7 @@ export function onDisk<C, R, Q = never, A = never>(machine: DiskMachine<C, R, Q,
     ...(machine.prepare && { prepare: machine.prepare.bind(machine) }),
     ...(machine.query && { query: machine.query.bind(machine) }),
   };
+  passComparable(machine, stateMachine);
   return Object.assign(stateMachine, { [DATABASE]: database });
 }
 

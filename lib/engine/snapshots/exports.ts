@@ -1,12 +1,12 @@
 import { closeChunks, pacedSnapshot } from "../../base/chunks.js";
 import { CorruptLogError, StoppedError, StorageError, StorageFullError } from "../../base/errors.js";
 import type { Clock, ExportedSnapshot } from "../../base/ports.js";
+import type { Waits } from "../../base/waits.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { NodeContext } from "../context.js";
 import type { Copies } from "../disk/copies.js";
 import type { SnapshotKeeper } from "./keeper.js";
 import type { Repairs } from "./repairs.js";
-import type { Waits } from "./waits.js";
 
 const MAX_UNREAD_MS = 60_000;
 

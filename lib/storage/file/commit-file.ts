@@ -57,10 +57,11 @@ export class CommitFile {
     const files = this.disk.thread("log");
     const stored = await read(join(this.directory, COMMIT_FILE), files);
     if (stored?.incarnation !== this.incarnation) return null;
-    const { last, isFinal, currentTerm, logEnd } = stored;
+    const { last, isFinal, currentTerm, logEnd, note } = stored;
     if (found.hardState.term > currentTerm && !holdsEntry(found, last)) return null;
     if (isFinal) await this.#overwrite({ ...stored, isFinal: false }, files, true);
-    return { last, isFinal: isFinal && found.hardState.term === currentTerm && found.lastLog.index === logEnd };
+    const isUntouched = found.hardState.term === currentTerm && found.lastLog.index === logEnd;
+    return { last, isFinal: isFinal && isUntouched, ...(note !== undefined && { note }) };
   }
 
   save(commit: StoredCommit): void {
@@ -143,7 +144,10 @@ function pauseInRealTime(ms: number, signal: AbortSignal): Promise<unknown> {
  * ```
  * u32 CRC-32 of the next 52 bytes · u32 magic number · u32 version · u32 1 if final, otherwise 0
  * f64 incarnation · f64 index and f64 term of the committed entry · f64 current term · f64 last index of the log
+ * u32 CRC-32 of the note · u8 length of the note · the note, in ASCII
  * ```
+ *
+ * Older releases neither read nor keep the note.
  */
 interface Content extends StoredCommit {
   readonly incarnation: Incarnation;
@@ -154,13 +158,18 @@ interface Content extends StoredCommit {
 const MAGIC = 0x6d637872;
 const VERSION = 1;
 const CONTENT_BYTES = 56;
+const NOTE_START = CONTENT_BYTES + 5;
+const MAX_NOTE_BYTES = 255;
 
-function encode({ isFinal, incarnation, last, currentTerm, logEnd }: Content): Uint8Array {
+function encode({ isFinal, incarnation, last, currentTerm, logEnd, note = "" }: Content): Uint8Array {
   const bytes = new Uint8Array(SECTOR_BYTES);
   const view = new DataView(bytes.buffer);
   [MAGIC, VERSION, Number(isFinal)].forEach((value, i) => view.setUint32(4 + 4 * i, value));
   [incarnation, last.index, last.term, currentTerm, logEnd].forEach((value, i) => view.setFloat64(16 + 8 * i, value));
   view.setUint32(0, crc32(bytes.subarray(4, CONTENT_BYTES)));
+  const { written } = new TextEncoder().encodeInto(note, bytes.subarray(NOTE_START, NOTE_START + MAX_NOTE_BYTES));
+  view.setUint32(CONTENT_BYTES, crc32(bytes.subarray(NOTE_START, NOTE_START + written)));
+  view.setUint8(NOTE_START - 1, written);
   return bytes;
 }
 
@@ -171,15 +180,18 @@ async function read(file: string, files: Files): Promise<Content | null> {
     throw error;
   });
   if (handle === null) return null;
-  const bytes = await readPart(handle, 0, CONTENT_BYTES).finally(() => handle.close());
+  const bytes = await readPart(handle, 0, SECTOR_BYTES).finally(() => handle.close());
   const view = new DataView(bytes.buffer);
   const numbers = [0, 1, 2, 3, 4].map((i) => view.getFloat64(16 + 8 * i));
   const isValid =
-    view.getUint32(0) === crc32(bytes.subarray(4)) &&
+    view.getUint32(0) === crc32(bytes.subarray(4, CONTENT_BYTES)) &&
     view.getUint32(4) === MAGIC &&
     view.getUint32(8) === VERSION &&
     numbers.every((number) => Number.isSafeInteger(number) && number >= 0);
   if (!isValid) return null;
   const [incarnation = 0, index = 0, term = 0, currentTerm = 0, logEnd = 0] = numbers;
-  return { last: { index, term }, isFinal: view.getUint32(12) === 1, incarnation, currentTerm, logEnd };
+  const text = bytes.subarray(NOTE_START, NOTE_START + view.getUint8(NOTE_START - 1));
+  const note = text.length > 0 &&
+    view.getUint32(CONTENT_BYTES) === crc32(text) && { note: new TextDecoder().decode(text) };
+  return { last: { index, term }, isFinal: view.getUint32(12) === 1, incarnation, currentTerm, logEnd, ...note };
 }

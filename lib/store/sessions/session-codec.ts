@@ -3,6 +3,7 @@ import type { Codec } from "../../base/ports.js";
 import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../codec/index.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { FORMAT } from "../../core/versions.js";
+import { isStateChange } from "../evolution/changes.js";
 import { isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } from "./session-command.js";
 
 /*
@@ -19,8 +20,9 @@ import { isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } fro
  *   finishSlot    8  slot  name…
  *   command       9  like 2, with `format` 1
  *   any other    10  length u32  all fields but `command`, as MessagePack  command…
+ *   StateChange  11  like 10
  *
- * Type 10 is for the commands that only format 2 has: those of locks and of expiry, and all with `terms`. The types 1 to
+ * A build that doesn't know a type stops applying. Type 10 is for the commands that only format 2 has: those of locks and of expiry, and all with `terms`. The types 1 to
  * 4 add 64 to their first byte if they have `format` 2.
  *
  * A `command` or `plain` with `isUnchecked` (see `Committed`) adds 128 to its first byte. A build that doesn't know the
@@ -40,6 +42,7 @@ const KINDS = [
 ] as const;
 const COMMAND_OF_FORMAT_1 = 9;
 const GENERAL = 10;
+const STATE_CHANGE = 11;
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -89,7 +92,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     }),
     decode(bytes) {
       const first = bytes[0] ?? 0;
-      if (first === GENERAL) return decoded(decodeGeneral(bytes));
+      if (first === GENERAL || first === STATE_CHANGE) return decoded(decodeGeneral(bytes));
       const type = typeOf(first);
       const headBytes = headBytesOf(type);
       const hasPayload = type === "command" || type === "plain";
@@ -113,6 +116,7 @@ function decoded<C>(command: Record<string, unknown>): SessionCommand<C> {
 }
 
 function isGeneral(command: LoggedCommand<unknown>): boolean {
+  if (command.type === "initial" || command.type === "migrate") return true;
   return (
     "format" in command && command.format === COORDINATION_FORMAT && ("terms" in command || !(command.type in FIELDS))
   );
@@ -130,7 +134,7 @@ function encodeGeneral<C>(
   const headBytes = freeBytes + GENERAL_HEAD_BYTES + fields.length;
   const bytes =
     logged.type === "command" ? encodeCommand(inner, command, maxBytes, headBytes) : new Uint8Array(headBytes);
-  bytes[freeBytes] = GENERAL;
+  bytes[freeBytes] = isStateChange(logged) ? STATE_CHANGE : GENERAL;
   new DataView(bytes.buffer, bytes.byteOffset, bytes.length).setUint32(freeBytes + 1, fields.length);
   bytes.set(fields, freeBytes + GENERAL_HEAD_BYTES);
   return bytes;

@@ -2,6 +2,7 @@ import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount } from "../../c
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../../coordination/schedule-table.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../../coordination/tables.js";
 import type { LogIndex, Term } from "../../core/entry.js";
+import { isStateChange, type StateChange } from "../evolution/changes.js";
 import type { SessionLimits } from "./session-table.js";
 import { isTerms, type Terms, type TermsRefusal } from "./terms.js";
 
@@ -70,7 +71,7 @@ export interface ExpiryCommand {
 }
 
 /** Every command in the log of a state machine with sessions. */
-export type LoggedCommand<C> = SessionCommand<C> | CoordinationCommand | ExpiryCommand;
+export type LoggedCommand<C> = SessionCommand<C> | CoordinationCommand | ExpiryCommand | StateChange;
 
 /** The result of a `LoggedCommand`. */
 export type LoggedResult<R> =
@@ -151,6 +152,9 @@ export function isSessionCommand(value: unknown): value is LoggedCommand<unknown
       return isCoordinationCommand(command);
     case "expire":
       return isCurrent && isListOfPairs(command["sessions"]) && isOptionalCount(command["minute"]);
+    case "initial":
+    case "migrate":
+      return isStateChange(command);
     default:
       return false;
   }

@@ -1,7 +1,8 @@
 import { type Observable, Subject } from "rxjs";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
-import { attachCompanion, type CommandPath, OWN_MACHINE } from "../../base/companion.js";
+import { attachCompanion, type CommandGate, type CommandPath, OWN_MACHINE } from "../../base/companion.js";
+import { passComparable } from "../../base/comparable.js";
 import { passDatabase } from "../../base/database.js";
 import { lendPrepare } from "../../base/deprecated.js";
 import { ConfigError, type ConfigProblem, EncodingError, OutdatedError } from "../../base/errors.js";
@@ -19,6 +20,10 @@ import { isOwnCodec } from "../../codec/index.js";
 import type { DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT, isCount } from "../../coordination/fields.js";
 import type { LogIndex } from "../../core/entry.js";
+import { EVOLUTION_FORMAT, type StateChange } from "../evolution/changes.js";
+import { Evolution } from "../evolution/evolution.js";
+import { type StewardedNode, StoreSteward } from "../evolution/steward.js";
+import type { Evolving, StoreEntry } from "../replicated-machine.js";
 import { asProposed } from "./command-view.js";
 import { commandVersions } from "./command-versions.js";
 import { ResultEncoder } from "./result-encoder.js";
@@ -117,6 +122,7 @@ export function withSessions<C, R, Q = never, A = never>(
   const stampOf = commandVersions(version, options.versionOf);
   const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf);
   passDatabase(machine, wrapped);
+  passComparable(machine, wrapped);
   // If `machine` has no `query` method, the new state machine must have no `query` method either.
   return machine.query === undefined ? wrapped : Object.assign(wrapped, { query: machine.query.bind(machine) });
 }
@@ -147,6 +153,8 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   private readonly resultEncoder: ResultEncoder<R>;
   private readonly watch = new TableWatch(() => this.table);
   private table: SessionTable;
+  /** The inner machine, if it is that of a store. */
+  private readonly store: Evolving | null;
 
   constructor(
     private readonly machine: StateMachine<C, R, Q, A>,
@@ -155,15 +163,17 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     private readonly version: number,
     private readonly stampOf: ((command: C) => number) | null,
   ) {
+    this.store =
+      (machine as Partial<Evolving>).evolution instanceof Evolution ? (machine as unknown as Evolving) : null;
     this.versioning = { version, neededFor: (command) => this.neededFor(command) };
     this.resultEncoder = new ResultEncoder(resultCodec);
     this.notices = this.noticed.asObservable();
     lendPrepare<SessionCommand<C>>(this.notices, (command) =>
       isSessionCommand(command) && command.type === "openSession" ? this.prepare(command) : command,
     );
-    attachCompanion(this.notices, (node: DeskNode, path) => {
+    attachCompanion(this.notices, (node: DeskNode & StewardedNode, path) => {
       this.watch.openDesk(node, this.isWrappedIn(path));
-      return asProposed;
+      return { commandView: asProposed, gate: this.gateOf(node, path) };
     });
     this.table = this.emptyTable();
   }
@@ -227,6 +237,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     try {
       const view = await decodeTable(reader);
       if (view.neededVersion > this.version) throw new OutdatedError(this.version, view.neededVersion, null);
+      this.store?.evolution.expectSnapshot(view.neededVersion);
       await this.machine.restore(reader.rest());
       this.table = new SessionTable((notice) => this.noticed.next(notice), view);
       this.watch.publishAll();
@@ -244,6 +255,24 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   private isWrappedIn({ stateMachine, commandCodec }: CommandPath): boolean {
     const isBare = stateMachine === this && !Object.hasOwn(this, "apply") && !Object.hasOwn(this, "prepare");
     return !(isBare || OWN_MACHINE in stateMachine) || !isOwnCodec(commandCodec);
+  }
+
+  /** Gives the node of a store its steward. Sessions wait for `initial` too, so that their actions keep their order. */
+  private gateOf(node: StewardedNode, { commandCodec }: CommandPath): CommandGate | null {
+    if (this.store?.evolution.isLogged !== true) return null;
+    const steward = new StoreSteward(node, this.store, commandCodec);
+    const neededBy = (command: unknown): number | null => {
+      if (!isSessionCommand(command)) return null;
+      if (!("command" in command)) return command.type === "openSession" ? 0 : null;
+      return this.stampOf?.(command.command as C) ?? this.version;
+    };
+    return {
+      holds(command) {
+        const version = steward.mayHold ? neededBy(command) : null;
+        return version !== null && steward.holds(version);
+      },
+      whenOpen: (command, limits) => steward.whenAllowed(neededBy(command) ?? 0, limits),
+    };
   }
 
   /** A version that an applied command has used needs no agreement: an older member has stopped at that command. */
@@ -295,6 +324,9 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
       case "startSlot":
       case "finishSlot":
         return { type: "schedule", ...table.coordination.applyOfLeader(command, term) };
+      case "initial":
+      case "migrate":
+        return this.passChange(entry, command, inner);
       default:
         return command satisfies never;
     }
@@ -342,15 +374,24 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 
   private pass(
     { index, term }: Committed<unknown>,
-    { command, isUnchecked }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+    { command, isUnchecked, version = 0 }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
     record: CachedResult | null,
     inner: InnerBatch<C>,
   ): typeof FIRST {
     // Only the machine of a store has rules that depend on the format.
     const format = "format" in this.machine ? this.table.format : 0;
     const entry = format === 0 ? { index, term, command } : { index, term, command, format };
-    inner.entries.push(isUnchecked === true ? { ...entry, isUnchecked } : entry);
+    const versioned = version === 0 || this.store === null ? entry : { index, term, command, format, version };
+    inner.entries.push(isUnchecked === true ? { ...versioned, isUnchecked } : versioned);
     inner.records.push(record);
+    return FIRST;
+  }
+
+  private passChange({ index, term }: Committed<unknown>, change: StateChange, inner: InnerBatch<C>): Verdict<R> {
+    if (this.store === null) return this.refuse(index, "malformed");
+    const entry: StoreEntry<C> = { index, term, command: undefined as C, change };
+    inner.entries.push(entry);
+    inner.records.push(null);
     return FIRST;
   }
 
@@ -419,6 +460,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 /** Format 1 only has a rule for `command`s. */
 function formatOf(command: LoggedCommand<unknown>): number {
   const format = "format" in command ? command.format : 0;
+  if (command.type === "initial" || command.type === "migrate") return EVOLUTION_FORMAT;
   return format === COORDINATION_FORMAT || (format === 1 && command.type === "command") ? format : 0;
 }
 
@@ -430,7 +472,8 @@ function hasTime<C>(command: LoggedCommand<C>): command is Extract<SessionComman
 /** The version that a command claims to need. The command may be malformed. */
 function versionOf(command: unknown): number {
   const { type, version } = (command ?? {}) as { readonly type?: unknown; readonly version?: unknown };
-  return typeof version === "number" && (type === "command" || type === "plain") ? version : 0;
+  const hasVersion = type === "command" || type === "plain" || type === "initial" || type === "migrate";
+  return typeof version === "number" && hasVersion ? version : 0;
 }
 
 function checkedLimits(options: Partial<SessionLimits>): SessionLimits {

@@ -4,6 +4,7 @@ import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import type { ScheduleProgress } from "../../coordination/schedule-table.js";
 import { decodeSection, encodeSection } from "../../coordination/section.js";
 import type { CoordinationView } from "../../coordination/tables.js";
+import { EVOLUTION_FORMAT } from "../evolution/changes.js";
 import type { KeysView } from "./key-table.js";
 import type { CachedResult, Session, TableView } from "./session-table.js";
 import { TERMS_REFUSALS } from "./terms.js";
@@ -28,12 +29,15 @@ import { TERMS_REFUSALS } from "./terms.js";
  *
  * Version 5 says that a command has used format 2. In place of the schedules, it has a `Section` (see `encodeSection`).
  *
+ * Version 6 has the layout of version 5, and says that a command has used format 3.
+ *
  * In a `result` row, a length of 2^32 − 1 means that the result could not be encoded. The lengths just below it stand for
  * the `TERMS_REFUSALS`. The table has no checksum, because the storage adds one. Two nodes in the same state write the
  * same bytes.
  */
 const MAGIC = 0x52585345;
-const VERSION = 5;
+const VERSION = 6;
+const VERSION_OF_FORMAT_2 = 5;
 const VERSION_OF_FORMAT_1 = 4;
 const VERSION_OF_FORMAT_0 = 3;
 const VERSION_WITHOUT_SCHEDULES = 2;
@@ -94,7 +98,7 @@ export function* encodeTable({
     }
   }
   yield chunk.take();
-  if (version === VERSION) {
+  if (version >= VERSION_OF_FORMAT_2) {
     const activities = sessions.map(({ activeIndex, remote }) => [activeIndex, remote] as const);
     yield* encodeSection({ coordination: { claims, schedules }, keys, sessions: activities } satisfies Section);
   } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
@@ -102,7 +106,8 @@ export function* encodeTable({
 
 /** The oldest version that can hold the table, so that older builds read it for as long as possible. */
 function versionFor(format: number, hasSchedules: boolean): number {
-  if (format >= COORDINATION_FORMAT) return VERSION;
+  if (format >= EVOLUTION_FORMAT) return VERSION;
+  if (format === COORDINATION_FORMAT) return VERSION_OF_FORMAT_2;
   if (format === 1) return VERSION_OF_FORMAT_1;
   return hasSchedules ? VERSION_OF_FORMAT_0 : VERSION_WITHOUT_SCHEDULES;
 }
@@ -145,7 +150,8 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
   const sessions: Session[] = [];
   for (let i = 0; i < sessionCount; i += 1) sessions.push(await decodeSession(reader));
   const table = { neededVersion, time, skippedFrom, entriesWithoutEffect: skipped };
-  if (version === VERSION) return { ...table, format: COORDINATION_FORMAT, ...(await readSection(reader, sessions)) };
+  const format = version === VERSION ? EVOLUTION_FORMAT : COORDINATION_FORMAT;
+  if (version >= VERSION_OF_FORMAT_2) return { ...table, format, ...(await readSection(reader, sessions)) };
   const schedules = version > VERSION_WITHOUT_SCHEDULES ? await decodeSchedules(reader) : [];
   return { ...table, format: version === VERSION_OF_FORMAT_1 ? 1 : 0, sessions, schedules };
 }

@@ -194,8 +194,8 @@ export class ProcessStorage implements Storage {
     return this.process.promise(this.storage.append(write));
   }
 
-  saveCommit(last: LogId, isFinal: boolean): void {
-    if (isFinal || !this.skipsCommit()) this.storage.saveCommit?.(last, isFinal);
+  saveCommit(last: LogId, isFinal: boolean, note?: string): void {
+    if (isFinal || !this.skipsCommit()) this.storage.saveCommit?.(last, isFinal, note);
   }
 
   read(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {

@@ -1,6 +1,6 @@
-import type { Clock } from "../../base/ports.js";
+import type { Clock } from "./ports.js";
 
-/** Waits that all reject as soon as the node ends. */
+/** Waits that all reject as soon as their owner ends. */
 export class Waits {
   private readonly pending = new Set<(error: Error) => void>();
   private error: Error | null = null;
@@ -18,7 +18,7 @@ export class Waits {
     return this.unlessEnded(elapsed).finally(cancelTimer);
   }
 
-  /** Settles like `work`, which itself goes on if the node ends. */
+  /** Settles like `work`, which itself goes on if the owner ends. */
   unlessEnded<T>(work: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       if (this.error === null) this.pending.add(reject);

@@ -1,0 +1,32 @@
+/** How a state machine shows its state, so that the members can compare it (`lib/comparison`). */
+
+/** What `StateMachine.comparable` returns. */
+export interface Page {
+  readonly data: unknown;
+  /** The `from` of the next page; undefined on the last page. */
+  readonly next?: unknown;
+}
+
+export type Comparable = (from?: unknown) => Page;
+
+/** A page whose data never changes, so that it needs no copy, however large it is. */
+export class StablePage implements Page {
+  /** @param isOfAnyVersion true if the data is the state itself, which no `version` of the application shows otherwise. */
+  constructor(
+    readonly data: unknown,
+    readonly next?: unknown,
+    readonly isOfAnyVersion = false,
+  ) {}
+}
+
+/** Returns the bound method; null if the machine has none. An earlier program may have a field of that name. */
+export function comparableOf(machine: object | undefined): Comparable | null {
+  const method = (machine as { readonly comparable?: unknown } | undefined)?.comparable;
+  return typeof method === "function" ? (method as Comparable).bind(machine) : null;
+}
+
+/** Gives a wrapper the `comparable` of the machine that it wraps, if there is one. */
+export function passComparable(machine: object, wrapper: object): void {
+  const comparable = comparableOf(machine);
+  if (comparable !== null) Object.assign(wrapper, { comparable });
+}

@@ -1,0 +1,9 @@
+import { printable } from "./printable.js";
+
+/** Tells the developer of something that must not go unseen, even if nobody listens to the events. */
+export function warn(code: `RXRAFT_${string}`, message: string): void {
+  const { process } = globalThis as { readonly process?: Partial<NodeJS.Process> };
+  if (process?.emitWarning !== undefined) process.emitWarning(printable(message), { code });
+  // eslint-disable-next-line no-console -- a browser has no process warnings
+  else console.warn(`[${code}] ${printable(message)}`);
+}

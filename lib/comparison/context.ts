@@ -1,0 +1,62 @@
+import type { Comparable } from "../base/comparable.js";
+import type { Clock } from "../base/ports.js";
+import type { NodeId } from "../core/entry.js";
+import type { Comparison } from "../core/events.js";
+import type { ComparisonOrder } from "../engine/comparison/port.js";
+import type { ResolvedOptions } from "../engine/options.js";
+import type { MetricsFold } from "../events/metrics-fold.js";
+import type { Delay, MessageCodec } from "./messages.js";
+
+/** What the parts of a node's comparison share. */
+export interface Context {
+  readonly resolved: ResolvedOptions;
+  readonly clock: Clock;
+  readonly fold: Pick<MetricsFold, "current">;
+  readonly codec: MessageCodec;
+  readonly comparable: Comparable;
+  readonly order: (order: ComparisonOrder) => void;
+  /** Gets an exception that no part expects. */
+  readonly onError: (error: unknown) => void;
+  /** Null unless the node runs a store. */
+  steward: Steward | null;
+}
+
+/** Changes the state of a store other than by actions. It depends on the members being equal, so it acts after checks. */
+export interface Steward {
+  /** See `CheckAnswer.migration`. */
+  readonly newestMigration: number;
+  /** True if it needs checks, even on a node that compares nothing. */
+  readonly hasWork: boolean;
+  /** See `Standing.needsSnapshot`. */
+  readonly needsSnapshot: boolean;
+  /** Shows the state after a migration; 0 leaves it as it is. @throws if the migration does. */
+  tryOut(migration: number): Comparable;
+  /** Called on the leader after all pages are checked. Resolves with the reason why a migration waits, if one does. */
+  act(lead: Lead): Promise<Delay | null>;
+}
+
+/** What a leader knows after it has checked all pages, and what it can do. */
+export interface Lead {
+  readonly comparison: Omit<Comparison, "time">;
+  /** The members that have not answered. */
+  readonly silent: readonly NodeId[];
+  /** True if a member can't show its state, or has `compare: false`. */
+  readonly isIncomparable: boolean;
+  /** The newest migration of each member that has answered. */
+  readonly migrations: ReadonlyMap<NodeId, number>;
+  /** Stands for the runs of all members, so it changes when one restarts. */
+  readonly runs: string;
+  /** The previous result of `act`, maybe on an earlier leader. */
+  readonly delay: Delay | null;
+  /**
+   * Holds back all commands while every member tries the migration. If no results differ, the command is the next entry.
+   */
+  tryAndAppend(migration: number, commandOf: () => Uint8Array): Promise<TrialFailure | null>;
+  /** Checks again after a rest, even if the log has not grown. */
+  checkAgain(): void;
+}
+
+export interface TrialFailure {
+  readonly reason: "threw" | "differs" | "timedOut";
+  readonly detail: string;
+}

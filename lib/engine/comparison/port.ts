@@ -1,0 +1,53 @@
+/**
+ * What the engine and the comparison of states (`lib/comparison`) say to each other. The comparison runs beside the state
+ * machine, which may be in another thread. So both directions are plain data.
+ */
+import type { LogIndex, NodeId } from "../../core/entry.js";
+import type { EventBodies } from "../../core/events.js";
+import type { Note, SharedDigest } from "./note.js";
+
+/** The comparison, as the engine sees it. */
+export interface Inspector {
+  deliver(delivery: Delivery): void;
+  /**
+   * Called during the start, if an earlier run has left a note. If the note has a digest, the state machine stands at its
+   * index during the call. A rejection refuses the start.
+   */
+  resume(note: Note): Promise<void>;
+}
+
+/** A message of a member's comparison, which may be this node's own. */
+export interface Delivery {
+  readonly from: NodeId;
+  readonly payload: Uint8Array;
+  /** The index of a check, at which the state machine stands during the call. Null if it has missed it, or for no check. */
+  readonly index: LogIndex | null;
+}
+
+type ReportedKind = "ComparisonChanged" | "StatesDiffer" | "StateMigrated" | "MigrationFailed" | "InitialIgnored";
+
+/** An event without the term, which the engine adds. */
+export type Report = { [K in ReportedKind]: { readonly type: K } & EventBodies[K] }[ReportedKind];
+
+export type ComparisonOrder =
+  | { readonly type: "send"; readonly to: readonly NodeId[]; readonly payload: Uint8Array }
+  /**
+   * Like `send`, but each member gets the message when it has applied the entry that is now the last of this leader's log.
+   * If `holdMs` is above 0, the leader first stops taking commands, until `release` or for that long.
+   */
+  | { readonly type: "check"; readonly to: readonly NodeId[]; readonly payload: Uint8Array; readonly holdMs: number }
+  /** Ends the hold. If it has lasted until now, `command` enters the log before the commands that have waited. */
+  | { readonly type: "release"; readonly command: Uint8Array | null }
+  | { readonly type: "remember"; readonly digest: SharedDigest }
+  | { readonly type: "standing"; readonly standing: Standing }
+  | { readonly type: "report"; readonly event: Report };
+
+/** What the engine must know of the latest verdict. */
+export interface Standing {
+  readonly isOutvoted: boolean;
+  /** The members that have outvoted this one. */
+  readonly majority: readonly NodeId[];
+  readonly doStatesDiffer: boolean;
+  /** True if `initial` is not in the log, so that only snapshots keep it from mattering. */
+  readonly needsSnapshot: boolean;
+}

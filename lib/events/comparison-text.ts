@@ -1,0 +1,37 @@
+import type { NodeId } from "../core/entry.js";
+import type { Comparison, Difference, EventBodies } from "../core/events.js";
+
+/** One sentence, such as "the states differ at state.total: a, b against c; outvoted: c". */
+export function describeComparison(comparison: Comparison): string {
+  const { verdict, equalIndex, difference, outvoted, changedReplays, unchecked } = comparison;
+  if (verdict === "equal") return `the states are equal at entry ${equalIndex}`;
+  const reasons = [...new Set(Object.values(unchecked))];
+  const membersWith = (reason: string): string =>
+    listed(Object.keys(unchecked).filter((id) => unchecked[id] === reason));
+  const findings = [
+    ...(difference === null ? [] : [`the states differ ${placeOf(difference)}`]),
+    ...(changedReplays.length === 0 ? [] : [`the replay has changed on ${listed(changedReplays)}`]),
+    ...(outvoted.length === 0 ? [] : [`outvoted: ${listed(outvoted)}`]),
+    ...reasons.map((reason) => `not compared: ${membersWith(reason)} (${reason})`),
+  ];
+  return findings.length === 0 ? "the states are not compared yet" : findings.join("; ");
+}
+
+export function describeDifference(event: EventBodies["StatesDiffer"], node: NodeId): string {
+  const { index, equalIndex, isReplay } = event;
+  if (isReplay)
+    return (
+      `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ` +
+      "Put the code back; to keep the new state, take a snapshot, or delete the data while you develop"
+    );
+  const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
+  return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic; \`rxraft compare\` shows the values`;
+}
+
+export function placeOf({ path, groups }: Pick<Difference, "path" | "groups">): string {
+  return `at ${path}: ${groups.map(listed).join(" against ")}`;
+}
+
+function listed(ids: readonly NodeId[]): string {
+  return ids.join(", ");
+}

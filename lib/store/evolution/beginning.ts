@@ -1,0 +1,90 @@
+import { distinctUntilChanged, map, takeWhile, tap } from "rxjs";
+import { RaftError } from "../../base/errors.js";
+import { type Limits, limitsOf } from "../../base/limits.js";
+import type { Clock } from "../../base/ports.js";
+import { versionsOf } from "../../core/versions.js";
+import type { LiveValue, RaftMetrics } from "../../events/metrics.js";
+import { EVOLUTION_FORMAT } from "./changes.js";
+
+/** A follower logs its `initial` if the leader has not done so within this time. The leader may have a higher version. */
+const FOLLOWER_WAIT_MS = 1_000;
+const ATTEMPT_MS = 3_000;
+
+interface BeginningParts {
+  readonly metrics: LiveValue<RaftMetrics>;
+  readonly clock: Clock;
+  /** True if no action may come before `initial`, because the state's version would be unknown. */
+  readonly isRequired: boolean;
+  /** Proposes this node's `initial`. */
+  readonly propose: (limits: Limits, isLeader: boolean) => Promise<void>;
+  /** Called when `holdsActions` may have changed. */
+  readonly onChange: () => void;
+  readonly onError: (error: unknown) => void;
+}
+
+/**
+ * Gets `initial` into the log of a new cluster, before its first action. If that fails, the actions go first, and the
+ * cluster logs its state later, as an older one does.
+ */
+export class Beginning {
+  /** True once an action or `initial` has been applied, or the node has ended. */
+  private isOver = false;
+  private hasFailed = false;
+  private isAttempting = false;
+  private cancelTimer = (): void => undefined;
+
+  constructor(private readonly parts: BeginningParts) {
+    parts.metrics
+      .pipe(
+        takeWhile(() => !this.isOver),
+        tap(parts.onChange),
+        map((metrics) => this.roleIn(metrics)),
+        distinctUntilChanged(),
+      )
+      .subscribe({ next: (role) => this.plan(role), error: () => this.end(), complete: () => this.end() });
+  }
+
+  /** Without a leader, a call should get its usual error. */
+  get holdsActions(): boolean {
+    if (this.isOver) return false;
+    const { leaderId, membership } = this.parts.metrics.value;
+    if (this.parts.isRequired) return true;
+    const mayHaveFormat =
+      membership.effectiveIndex === 0 || versionsOf(membership.effective).format >= EVOLUTION_FORMAT;
+    return leaderId !== null && mayHaveFormat && !this.hasFailed;
+  }
+
+  end(): void {
+    this.isOver = true;
+    this.cancelTimer();
+  }
+
+  private roleIn({ leaderId, leadership, applied, versions }: RaftMetrics): "leader" | "follower" | null {
+    if (leaderId === null || !(this.parts.isRequired || (versions?.agreed.format ?? 0) >= EVOLUTION_FORMAT))
+      return null;
+    return leadership !== null && applied.index >= leadership.noopIndex ? "leader" : "follower";
+  }
+
+  private plan(role: "leader" | "follower" | null, delayMs = role === "leader" ? 0 : FOLLOWER_WAIT_MS): void {
+    this.cancelTimer();
+    if (role === null || this.isOver) return;
+    if (delayMs === 0) void this.attempt(true);
+    else this.cancelTimer = this.parts.clock.schedule(delayMs, () => void this.attempt(role === "leader"));
+  }
+
+  private async attempt(isLeader: boolean): Promise<void> {
+    const { clock, metrics, onChange, onError, propose } = this.parts;
+    if (this.isAttempting) return;
+    this.isAttempting = true;
+    try {
+      await propose(limitsOf("propose", {}, ATTEMPT_MS, clock), isLeader);
+    } catch (error) {
+      // The node's events and the first action tell what is wrong.
+      if (!(error instanceof RaftError)) onError(error);
+      this.hasFailed = true;
+      onChange();
+    }
+    this.isAttempting = false;
+    this.plan(this.roleIn(metrics.value), FOLLOWER_WAIT_MS);
+  }
+}

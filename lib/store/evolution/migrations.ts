@@ -1,0 +1,38 @@
+import { unknownOptions } from "../../base/check.js";
+import type { ConfigProblem } from "../../base/errors.js";
+import { isRecord } from "../../core/membership.js";
+
+/** Changes the shape of a state once, at the same entry on all members. */
+export interface Migration {
+  /** The reducer of the version before. It applies all actions until the migration, and again in a replay. */
+  readonly before: (state: never, action: never) => unknown;
+  /** Returns the state in the new shape. Like a reducer, it must be deterministic and leave its argument as it is. */
+  readonly up: (old: never) => unknown;
+}
+
+/** The migrations by the `version` that each leads to. */
+export type Migrations = Readonly<Record<number, Migration>>;
+
+/** Checks the option `migrations`. */
+export function migrationProblems(migrations: unknown, version: unknown = 0): ConfigProblem[] {
+  if (migrations === undefined) return [];
+  if (!isRecord(migrations))
+    return [{ option: "migrations", value: migrations, allowed: "an object such as { 1: { before, up } }" }];
+  const keys = Object.keys(migrations);
+  return keys.flatMap((key, at) => {
+    const option = `migrations.${key}`;
+    const migration = migrations[key];
+    const refuse = (allowed: string): ConfigProblem[] => [{ option, value: migration, allowed }];
+    const expected = Number(keys[0]) + at;
+    if (!/^[1-9]\d{0,8}$/.test(key)) return refuse("only under the version that it leads to, a whole number from 1");
+    if (Number(key) > Number(version)) return refuse(`only with a \`version\` of at least ${key}`);
+    if (Number(key) !== expected) return refuse(`only after migrations.${expected}. ${fillTheGap(expected)}`);
+    if (!isRecord(migration) || typeof migration["before"] !== "function" || typeof migration["up"] !== "function")
+      return refuse("{ before: the previous reducer, up: (old) => the state in the new shape }");
+    return unknownOptions(migration, ["before", "up"], option);
+  });
+}
+
+export function fillTheGap(version: number): string {
+  return `If version ${version} left the shape as it was, add ${version}: { before: the reducer of version ${version - 1}, up: (state) => state }`;
+}

@@ -1,0 +1,97 @@
+import { type Page, StablePage } from "../../base/comparable.js";
+import { concatBytes } from "../../base/chunks.js";
+import { type Codec, encodeToBytes } from "../../base/ports.js";
+import { digestOf } from "../../codec/digest.js";
+import { decodeFrozenAtOnce, encodeInSlices } from "../../codec/index.js";
+import { freezeState, isBuffer } from "../../codec/plain-data.js";
+import { MAX_WHOLE_STATE_BYTES } from "./changes.js";
+
+/** The two kinds of state: frozen plain data, and anything that a `stateCodec` encodes. */
+export interface StateForm<S> {
+  /** Returns null if the bytes would exceed the limit. */
+  encode(state: S, maxBytes: number): Uint8Array | null;
+  decode(bytes: Uint8Array): S;
+  /** Returns a state that shares nothing changeable with the given one. @throws if it is no valid state. */
+  detached(state: S): S;
+  /** Stands for the value of a state. */
+  digestOf(state: S): string;
+  /** @throws if the state can't be compared. */
+  pageOf(state: S): Page;
+}
+
+export function frozenForm<S>(): StateForm<S> {
+  return {
+    encode(state, maxBytes) {
+      const slices: Uint8Array[] = [];
+      let bytes = 0;
+      for (const slice of encodeInSlices(state, true)) {
+        bytes += slice.length;
+        if (bytes > maxBytes) return null;
+        slices.push(slice);
+      }
+      return concatBytes(slices);
+    },
+    decode: (bytes) => decodeFrozenAtOnce(bytes) as S,
+    detached: (state) => freezeState(state, undefined, { has: isBuffer }),
+    digestOf: (state) => digestOf(state).text,
+    pageOf: (state) => new StablePage(state, undefined, true),
+  };
+}
+
+/** The codec's functions block the thread. So this form remembers if the state is too large to be worth a try. */
+export class CodedForm<S> implements StateForm<S> {
+  /** The size of the latest encoding, for any purpose. */
+  private knownBytes = 0;
+
+  constructor(private readonly codec: Codec<S>) {}
+
+  encode(state: S, maxBytes: number): Uint8Array | null {
+    if (this.knownBytes > maxBytes) return null;
+    const bytes = this.encodeWhole(state);
+    return bytes.length > maxBytes ? null : bytes;
+  }
+
+  encodeWhole(state: S): Uint8Array {
+    const bytes = encodeToBytes(this.codec, state);
+    this.knownBytes = bytes.length;
+    return bytes;
+  }
+
+  decode(bytes: Uint8Array): S {
+    return this.decodeOwn(Uint8Array.prototype.slice.call(bytes)); // the state may keep them, and change them
+  }
+
+  /** Like `decode`, for bytes that nobody else has. */
+  decodeOwn(bytes: Uint8Array): S {
+    this.knownBytes = bytes.length;
+    return this.codec.decode(bytes);
+  }
+
+  detached(state: S): S {
+    return this.decode(this.encodeWhole(state));
+  }
+
+  digestOf(state: S): string {
+    for (const valueOf of [() => state, () => encodeToBytes(this.codec, state)])
+      try {
+        return digestOf(valueOf()).text;
+      } catch {
+        continue; // it is not plain data, or the codec serves only to keep the state from being frozen
+      }
+    return "";
+  }
+
+  pageOf(state: S): Page {
+    const advice = "give the store the option `comparable`";
+    const bytes = this.encode(state, MAX_WHOLE_STATE_BYTES);
+    if (bytes === null)
+      throw new RangeError(`its stateCodec writes more than ${MAX_WHOLE_STATE_BYTES} bytes; ${advice}`);
+    const copy = this.decode(bytes);
+    try {
+      digestOf(copy);
+    } catch (cause) {
+      throw new TypeError(`its state is not plain data; ${advice}`, { cause });
+    }
+    return new StablePage(copy);
+  }
+}

@@ -1,0 +1,239 @@
+import type { Comparable } from "../../base/comparable.js";
+import { RaftError } from "../../base/errors.js";
+import { type Limits, limitsOf } from "../../base/limits.js";
+import type { Codec } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
+import { encodeCommand } from "../../codec/index.js";
+import type { Comparer } from "../../comparison/comparer.js";
+import type { Lead, Steward } from "../../comparison/context.js";
+import type { Delay } from "../../comparison/messages.js";
+import { NO_QUERY } from "../../engine/calls/reads.js";
+import { diagnoseMetrics } from "../../events/diagnosis.js";
+import { internalsOf, type NodeInternals } from "../../events/internals.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import type { Evolving } from "../replicated-machine.js";
+import { Beginning } from "./beginning.js";
+import { EVOLUTION_FORMAT, MAX_WHOLE_STATE_BYTES, type StateChange } from "./changes.js";
+import type { Origin } from "./evolution.js";
+import { Gate } from "./gate.js";
+
+/** More than the fields of a `StateChange` take beside its state. */
+const FIELD_BYTES = 160;
+const CALL_MS = 3_000;
+
+/** The node of a store. Its state machine has `comparable`, so it has a comparer. */
+export type StewardedNode = Pick<RaftNode<never, unknown, unknown, unknown>, "metrics" | "read"> & {
+  readonly comparer: Comparer;
+};
+
+interface StewardParts {
+  readonly node: StewardedNode;
+  readonly internals: Required<NodeInternals>;
+  readonly comparer: Comparer;
+  readonly machine: Evolving;
+  readonly codec: Codec<unknown>;
+}
+
+/**
+ * Writes the entries that change a store's state other than by actions, and holds back the actions that must follow them.
+ * A migration is logged only after all members have tried it on the very state that it will change, with equal results.
+ * So the log never has one that throws or differs, and a corrected `up` has no past to contradict.
+ */
+export class StoreSteward implements Steward {
+  private readonly parts: StewardParts;
+  private readonly beginning: Beginning;
+  private readonly gate: Gate;
+  /** The version of the state; null before its first change. Unlike the machine's, it outlasts a `reset`. */
+  private version: number | null = null;
+  private judged: Origin | null = null;
+  private hasWarned = false;
+
+  constructor(node: StewardedNode, machine: Evolving, codec: Codec<unknown>) {
+    const { comparer } = node;
+    const internals = internalsOf(node.metrics) as Required<NodeInternals>;
+    this.parts = { node, internals, comparer, machine, codec };
+    const { clock, failures, ended, maxPendingProposals } = internals;
+    this.gate = new Gate(clock, maxPendingProposals);
+    this.beginning = new Beginning({
+      metrics: node.metrics,
+      clock,
+      isRequired: this.newestMigration > 0,
+      propose: (limits, isLeader) => this.proposeInitial(limits, isLeader),
+      onChange: () => this.gate.review(),
+      onError: failures.ofListener(),
+    });
+    const lifetime = machine.current.subscribe(({ index }) => index > 0 && this.noteState());
+    lifetime.add(
+      machine.evolution.changes.subscribe(({ change: { type, version }, index }) => {
+        if (type === "migrate" && comparer.isRunning) comparer.report({ type: "StateMigrated", version, index });
+      }),
+    );
+    lifetime.add(() => this.gate.close(node.metrics.value.runningState));
+    ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
+    comparer.employ(this);
+  }
+
+  get newestMigration(): number {
+    return this.parts.machine.evolution.newest;
+  }
+
+  get hasWork(): boolean {
+    const { origin, pending, newest } = this.parts.machine.evolution;
+    const { machine, format } = this.parts.comparer.agreed;
+    return (
+      this.version !== null && (pending !== null || machine < newest || (origin === null && format >= EVOLUTION_FORMAT))
+    );
+  }
+
+  get needsSnapshot(): boolean {
+    return this.judged?.hasState === false;
+  }
+
+  /** False once no command can be held back any more. */
+  get mayHold(): boolean {
+    return this.version === null || this.version < this.newestMigration;
+  }
+
+  /** True if a command of this version must wait for `initial` or for a migration. */
+  holds(commandVersion: number): boolean {
+    if (this.parts.node.metrics.value.isOutdated) return false; // the node refuses it
+    if (this.version === null) return this.beginning.holdsActions;
+    return this.version < Math.min(commandVersion, this.newestMigration);
+  }
+
+  whenAllowed(commandVersion: number, limits: Limits): Promise<void> {
+    return this.gate.pass(
+      () => this.holds(commandVersion),
+      limits,
+      () => this.diagnose(),
+    );
+  }
+
+  tryOut(migration: number): Comparable {
+    return this.parts.machine.comparableAfter(migration);
+  }
+
+  async act(lead: Lead): Promise<Delay | null> {
+    const { comparer, internals, machine } = this.parts;
+    const { origin, pending, newest } = machine.evolution;
+    if (lead.delay?.runs === lead.runs) return lead.delay;
+    const waitFor = (reason: string | null): Delay | null =>
+      pending === null || reason === null ? null : { reason, runs: null };
+    const lacking = [...lead.migrations].flatMap(([id, known]) => (known < (pending ?? 0) ? [id] : []));
+    const limits = limitsOf("upgrade", {}, CALL_MS, internals.clock);
+    const obstacle = obstacleIn(lead);
+    if (obstacle !== null) return waitFor(obstacle);
+    try {
+      if (origin === null && comparer.agreed.format >= EVOLUTION_FORMAT) await this.logState(lead, limits);
+      else if (pending === null) await internals.whenVersion(newest, limits);
+      else if (lacking.length > 0) return waitFor(`${lacking.join(", ")} did not report it; upgrade each of them`);
+      else if (comparer.agreed.format < EVOLUTION_FORMAT) await internals.whenFormat(EVOLUTION_FORMAT, limits);
+      else return await this.migrate(lead, pending);
+      return null;
+    } catch (error) {
+      if (!(error instanceof RaftError)) throw error;
+      lead.checkAgain();
+      return waitFor(error.message);
+    }
+  }
+
+  private noteState(): void {
+    const { evolution } = this.parts.machine;
+    if (evolution.version === this.version && evolution.origin === this.judged) return;
+    this.version = evolution.version;
+    this.judged = evolution.origin;
+    this.beginning.end();
+    this.gate.review();
+    if (evolution.pending === null && (evolution.origin?.initial ?? evolution.initial) !== evolution.initial)
+      this.warnOfInitial();
+  }
+
+  private warnOfInitial(): void {
+    if (this.hasWarned) return;
+    this.hasWarned = true;
+    const { comparer, node } = this.parts;
+    const message = `${node.metrics.value.nodeId} ignores its option \`initial\`, because the cluster began with another. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration`;
+    comparer.report({ type: "InitialIgnored", message });
+    warn("RXRAFT_INITIAL_IGNORED", message);
+  }
+
+  /** Only a member of the lowest version gets past the wait for its version, so every member can use its `initial`. */
+  private async proposeInitial(limits: Limits, isLeader: boolean): Promise<void> {
+    const { internals, machine, node } = this.parts;
+    const { program, newest } = machine.evolution;
+    const { version: stateVersion = 0 } = program;
+    if (!isLeader) await node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
+    if (this.version === null) await internals.whenFormat(EVOLUTION_FORMAT, limits);
+    if (this.version === null) await internals.whenVersion(stateVersion, limits);
+    if (this.version !== null) return;
+    const state = this.encoded(program.initial);
+    await this.propose({ ...this.fieldsOf(newest, 0), type: "initial", stateVersion, state }, limits);
+  }
+
+  /** Logs the state of a cluster whose log doesn't begin with `initial`. */
+  private async logState(lead: Lead, limits: Limits): Promise<void> {
+    const { codec, machine } = this.parts;
+    const changeOf = (state: Uint8Array | null): StateChange => {
+      const fields = this.fieldsOf(0, state === null ? null : machine.stored().index);
+      return { ...fields, type: "initial", stateVersion: machine.evolution.version, state };
+    };
+    const encodedState = (): Uint8Array | null => this.encoded(machine.stored().state);
+    if (lead.isIncomparable || encodedState() === null) return this.propose(changeOf(null), limits);
+    if (lead.comparison.verdict === "equal") await lead.tryAndAppend(0, () => codec.encode(changeOf(encodedState())));
+  }
+
+  private async migrate(lead: Lead, version: number): Promise<Delay | null> {
+    const { codec, comparer, machine } = this.parts;
+    const commandOf = (): Uint8Array =>
+      codec.encode({ ...this.fieldsOf(version, machine.stored().index), type: "migrate" });
+    const failure = await lead.tryAndAppend(version, commandOf);
+    if (failure === null) return null;
+    const { reason, detail } = failure;
+    const next = reason === "timedOut" ? "It will be tried again" : "Correct it and restart the members, or go back";
+    const message = `migration ${version} has changed nothing: ${detail}. ${next}`;
+    comparer.report({ type: "MigrationFailed", version, reason, message });
+    warn("RXRAFT_MIGRATION_FAILED", message);
+    return { reason: message, runs: reason === "timedOut" ? null : lead.runs };
+  }
+
+  private fieldsOf(version: number, after: number | null): Omit<StateChange, "type"> {
+    return { format: EVOLUTION_FORMAT, version, after, initial: this.parts.machine.evolution.initial };
+  }
+
+  /** Null if the state doesn't fit into an entry, or can't be encoded. A snapshot then fails too, and says why. */
+  private encoded(state: unknown): Uint8Array | null {
+    const { internals, machine } = this.parts;
+    try {
+      return machine.evolution.form.encode(
+        state,
+        Math.min(MAX_WHOLE_STATE_BYTES, internals.encoded.maxCommandBytes - FIELD_BYTES),
+      );
+    } catch {
+      return null;
+    }
+  }
+
+  /** Bypasses `node.propose`, which the application may have wrapped. */
+  private propose(change: StateChange, { timeoutMs }: Limits): Promise<void> {
+    const { codec, internals } = this.parts;
+    return new Promise((resolve, reject) => {
+      const payload = encodeCommand(codec, change, internals.encoded.maxCommandBytes);
+      internals.encoded.propose(payload, change, timeoutMs, undefined, { resolve: () => resolve(), reject });
+    });
+  }
+
+  private diagnose(): string {
+    const { comparer, node } = this.parts;
+    const metrics = node.metrics.value;
+    if (this.version === null) return `the cluster has not logged \`initial\` yet; ${diagnoseMetrics(metrics)}`;
+    const need = `the call needs migration ${this.version + 1}`;
+    if (metrics.leaderId === null) return `${need}; ${diagnoseMetrics(metrics)}`;
+    return `${need}, but ${comparer.delay?.reason ?? `the leader ${metrics.leaderId} has not logged it; it must have the migration, too`}`;
+  }
+}
+
+function obstacleIn({ comparison, silent }: Lead): string | null {
+  if (comparison.verdict === "differ") return "the members' states differ; see `rxraft compare`";
+  if (silent.length === 0) return null;
+  return `${silent.join(", ")} did not report it; upgrade or start each of them, or remove a member that is gone for good`;
+}
