@@ -154,7 +154,10 @@ export interface EventBodies {
   TermAdvanced: { readonly from: Term; readonly to: Term; readonly cause: "election" | "message" };
   /** Term and vote are on disk. */
   HardStatePersisted: { readonly persistedTerm: Term; readonly votedFor: NodeId | null };
-  /** This node has learned who leads. The leader may be this node. */
+  /**
+   * This node has learned who leads. The leader may be this node. `previousLeaderId` is the last leader that this node
+   * knew, and null for the first one after its start. It equals `leaderId` if that leader is back.
+   */
   NewLeader: { readonly leaderId: NodeId; readonly previousLeaderId: NodeId | null };
   /** This node no longer knows a leader. */
   LeaderLost: { readonly previousLeaderId: NodeId };

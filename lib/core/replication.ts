@@ -336,7 +336,7 @@ function reportConnection(raft: RaftState, id: NodeId, up: boolean, error: strin
     if (raft.unreachable.delete(id)) raft.emit({ type: "PeerRecovered", term: raft.term, peer: id });
   } else if (!raft.unreachable.has(id) && membersOf(raft.configuration).includes(id)) {
     raft.unreachable.set(id, error);
-    raft.emit({ type: "PeerUnreachable", term: raft.term, peer: id, error, atStart: !raft.hasKnownLeader });
+    raft.emit({ type: "PeerUnreachable", term: raft.term, peer: id, error, atStart: raft.lastLeaderId === null });
   }
 }
 

@@ -53,8 +53,9 @@ export function setLeader(raft: RaftState, leaderId: NodeId | null): void {
   raft.leaderId = leaderId;
   if (leaderId !== null) {
     raft.termsWithoutLeader = 0;
-    raft.hasKnownLeader = true;
-    raft.emit({ type: "NewLeader", term: raft.term, leaderId, previousLeaderId });
+    const { lastLeaderId } = raft;
+    raft.lastLeaderId = leaderId;
+    raft.emit({ type: "NewLeader", term: raft.term, leaderId, previousLeaderId: lastLeaderId });
     concludeTransfer(raft, leaderId);
   } else if (previousLeaderId !== null) {
     raft.emit({ type: "LeaderLost", term: raft.term, previousLeaderId });

@@ -113,8 +113,8 @@ export class RaftState {
    * becomes leader. The wait before the next attempt grows with this number.
    */
   successorAttempts = 0;
-  /** True once this server has known a leader since its start. */
-  hasKnownLeader = false;
+  /** The leader that this server has known last; null until it knows one after its start. */
+  lastLeaderId: NodeId | null = null;
   /** Members that the transport can't reach, each with the error that `PeerUnreachable` reported. */
   readonly unreachable = new Map<NodeId, string>();
   readonly versions = new VersionState();

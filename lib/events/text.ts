@@ -126,7 +126,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   NewLeader: [
     "info",
     ({ leaderId, previousLeaderId: previous }) =>
-      `${leaderId} leads${previous === null ? "" : ` in place of ${previous}`}`,
+      `${leaderId} leads${previous === null ? "" : previous === leaderId ? " again" : ` in place of ${previous}`}`,
   ],
   LeaderLost: ["info", (e, node) => `${node} knows no leader now; the last leader was node ${e.previousLeaderId}`],
   LeadershipAcquired: ["debug", (_, node) => `${node} begins to lead, and waits for a majority to confirm this`],

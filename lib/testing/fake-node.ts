@@ -48,6 +48,7 @@ export class FakeNode {
   /** The steps that wait for their turn, and the exceptions of handlers so far. Null between turns. */
   #running: { readonly steps: (() => void)[]; readonly errors: unknown[] } | null = null;
   #hasEnded = false;
+  #lastLeaderId: NodeId | null = null;
 
   /** @throws {ConfigError} if an option is wrong. */
   constructor(options: FakeNodeOptions = {}) {
@@ -77,6 +78,7 @@ export class FakeNode {
   emit<K extends EventType>(type: K, fields: Partial<Omit<BodyOf<K>, "type">> = {}): void {
     this.#inTurn(({ term }) => {
       const defaults = type === "TermAdvanced" ? { term: term + 1, from: term, to: term + 1 } : { term };
+      if (type === "NewLeader") Object.assign(defaults, { previousLeaderId: this.#lastLeaderId });
       this.#publish([testBody(type, fields, defaults) as RaftEventBody]);
     });
   }
@@ -88,7 +90,7 @@ export class FakeNode {
   becomeLeader(): void {
     this.#inTurn((metrics) => {
       if (metrics.leadership !== null) throw new Error("the fake node leads already; call loseLeadership() first");
-      this.#publish(election(metrics));
+      this.#publish(election(metrics, this.#lastLeaderId));
     });
   }
 
@@ -149,6 +151,7 @@ export class FakeNode {
   }
 
   #publish(events: readonly RaftEventBody[]): void {
+    for (const event of events) if (event.type === "NewLeader") this.#lastLeaderId = event.leaderId;
     const at = 10 * (this.#stream.fold.current.seq + 1);
     this.#stream.publish({ events, at, wallTime: TEST_EPOCH_MS + at });
   }
@@ -167,7 +170,10 @@ export class FakeNode {
 }
 
 /** The events from a campaign to a valid lease. */
-function election({ nodeId, term: from, role, leaderId, lastLog, committed, applied }: RaftMetrics): RaftEventBody[] {
+function election(
+  { nodeId, term: from, role, leaderId, lastLog, committed, applied }: RaftMetrics,
+  previousLeaderId: NodeId | null,
+): RaftEventBody[] {
   const term = from + 1;
   const noop = { index: lastLog.index + 1, term };
   return [
@@ -178,7 +184,7 @@ function election({ nodeId, term: from, role, leaderId, lastLog, committed, appl
     testBody("HardStatePersisted", { term, persistedTerm: term, votedFor: nodeId }),
     testBody("ElectionWon", { term }),
     testBody("RoleChanged", { term, from: "candidate", to: "leader", reason: "electionWon" }),
-    testBody("NewLeader", { term, leaderId: nodeId, previousLeaderId: leaderId }),
+    testBody("NewLeader", { term, leaderId: nodeId, previousLeaderId }),
     testBody("LeadershipAcquired", { term, noopIndex: noop.index }),
     testBody("LatestLog", { term, logId: noop, first: noop.index, origin: "noop" }),
     testBody("EntriesPersisted", { term, through: noop }),

@@ -25,6 +25,7 @@ describe("the sentence and the severity of an event", () => {
     ],
     ["info", "a stopped, because it was asked to", body("NodeStopped", { reason: "requested" })],
     ["error", "a stopped, because it had a fatal error", body("NodeStopped", { reason: "fatalError" })],
+    ["info", "b leads again", body("NewLeader", { leaderId: "b", previousLeaderId: "b" })],
     ["info", "b leads in place of a", body("NewLeader", { leaderId: "b", previousLeaderId: "a" })],
     ["info", "a won the election after 3.1 ms", body("ElectionWon", { durationMs: 3.14 })],
     ["warn", "a can't reach c: ECONNREFUSED", body("PeerUnreachable", { peer: "c", error: "ECONNREFUSED" })],

@@ -307,7 +307,7 @@ async function unknownServer(cluster: MemoryCluster, id: string): Promise<Memory
 }
 
 /** Stops the cluster and returns all its events. */
-async function stopAndCollect(cluster: MemoryCluster): Promise<RaftEvent[]> {
+export async function stopAndCollect(cluster: MemoryCluster): Promise<RaftEvent[]> {
   await cluster.stop();
   return cluster.runs.flatMap(({ events }) => events);
 }

@@ -10,19 +10,19 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "6beab931da3e322a", committed: 107 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "1cc66dddd5854d96", committed: 107 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "c6cc8057b685403e",
+    digest: "b2c138f593e1459e",
     committed: 73,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "b9d368e6fb8847ed",
+    digest: "a312b46aecaa4bd5",
     committed: 41,
   },
   { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "5cc4956642723f41", committed: 78 },

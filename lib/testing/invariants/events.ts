@@ -192,6 +192,7 @@ export class ReportedState {
   #role: Role = "follower";
   #term: Term = 0;
   #leaderId: NodeId | null = null;
+  #lastLeaderId: NodeId | null = null;
   #last: LogIndex = 0;
   #committed: LogIndex = 0;
   #applied: LogIndex = 0;
@@ -231,9 +232,12 @@ export class ReportedState {
         this.#term = event.to;
         break;
       case "NewLeader":
+        follows("last leader", this.#lastLeaderId, event.previousLeaderId);
+        this.#leaderId = this.#lastLeaderId = event.leaderId;
+        break;
       case "LeaderLost":
         follows("leader", this.#leaderId, event.previousLeaderId);
-        this.#leaderId = event.type === "NewLeader" ? event.leaderId : null;
+        this.#leaderId = null;
         break;
       case "LatestLog":
         follows("first index", this.#last + 1, event.first);
