@@ -31,8 +31,8 @@ export interface ProcessContext {
   readonly terminal: Terminal;
   /** Writes progress and remarks to standard error, so that they don't mix with results that are piped to a program. */
   readonly notes: Terminal;
-  /** Reads standard input to its end. */
-  readInput(): Promise<Uint8Array>;
+  /** Reads standard input to its end. Resolves with null as soon as it has more than `maxBytes`. */
+  readInput(maxBytes: number): Promise<Uint8Array | null>;
   /** Asks a question, and reads one line of standard input. Resolves with null if the input ends first. */
   ask(question: string): Promise<string | null>;
   /** Returns a signal that aborts on Ctrl-C. If a command never calls this, Ctrl-C ends the process at once. */

@@ -25,7 +25,13 @@ export const putCommand: ClientCommand = {
   ],
   run: async (context) => {
     const [key = "", text = "-"] = context.args;
-    const body = text === "-" ? await context.readInput() : text;
+    const { maxValueBytes } = KV_LIMITS;
+    const body = text === "-" ? await context.readInput(maxValueBytes) : text;
+    if (body === null)
+      throw new CliError(
+        `the input is larger than a value may be, ${maxValueBytes} bytes; nothing was written`,
+        EXIT.failed,
+      );
     const headers = preconditionOf(context.flags);
     const reply = await context.cluster.anyNode("PUT", kvPath(key), { body, headers });
     const { revision } = jsonOf(reply) as { revision: number };

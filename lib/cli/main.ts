@@ -1,6 +1,5 @@
 #!/usr/bin/env node
 import { createRequire } from "node:module";
-import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
@@ -9,6 +8,7 @@ import { printableLines } from "../base/printable.js";
 import { runCheck } from "./check/command.js";
 import type { ProcessContext } from "./client-command.js";
 import { type CommandContext, runCluster } from "./cluster-command.js";
+import { readInput, readLine } from "./input.js";
 import { type Actions, runClient, runProgram } from "./program.js";
 import { recover, restore } from "./recovery-commands.js";
 import { createLog } from "./serve-log.js";
@@ -62,7 +62,7 @@ function processContext(): ProcessContext {
     write: (data) => void process.stdout.write(data),
     terminal: createTerminal(process.stdout, process.env),
     notes: createTerminal(process.stderr, process.env),
-    readInput,
+    readInput: (maxBytes) => readInput(process.stdin, maxBytes),
     ask,
     interrupt: interruptSignal,
     pause,
@@ -104,15 +104,9 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
 
 async function ask(question: string): Promise<string | null> {
   process.stderr.write(question);
-  const line = await createInterface({ input: process.stdin })[Symbol.asyncIterator]().next();
-  if (line.done === true || !process.stdin.isTTY) process.stderr.write("\n");
-  return line.done === true ? null : line.value;
-}
-
-async function readInput(): Promise<Uint8Array> {
-  const chunks: Buffer[] = [];
-  for await (const chunk of process.stdin) chunks.push(chunk as Buffer);
-  return Buffer.concat(chunks);
+  const line = await readLine(process.stdin);
+  if (line === null || !process.stdin.isTTY) process.stderr.write("\n");
+  return line;
 }
 
 /**

@@ -1,5 +1,7 @@
+import { Readable } from "node:stream";
 import { ClusterClient } from "../../lib/cli/cluster-client.js";
 import { type ClientCredentials, HttpClient } from "../../lib/cli/http-client.js";
+import { readInput } from "../../lib/cli/input.js";
 import { CLIENT_COMMANDS } from "../../lib/cli/program.js";
 import { type ClientContext, type ClientFlags } from "../../lib/cli/client-command.js";
 import { CliError, createTerminal } from "../../lib/cli/terminal.js";
@@ -63,7 +65,7 @@ export class ClientFixture {
       terminal,
       notes: { ...terminal, line: note, progress: note },
       now: () => this.now(),
-      readInput: () => Promise.resolve(this.input),
+      readInput: (maxBytes) => readInput(Readable.from([this.input]), maxBytes),
       ask: () => Promise.resolve(this.input.length === 0 ? null : Buffer.from(this.input).toString()),
       interrupt: () => this.interrupt.signal,
       pause: (ms) => {
