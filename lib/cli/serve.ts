@@ -150,6 +150,7 @@ async function open(
     dataDir: data,
     stopTimeoutMs: flags.stopTimeoutMs,
     onCreated,
+    onQuotaWarning: (message: string) => log.warn(message, { node: id }),
     ...(peers === undefined ? {} : { peers: nodesOf(peers) }),
     ...(flags.founding === undefined ? {} : { founding: flags.founding }),
     ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),

@@ -1,7 +1,9 @@
+import { catchError, EMPTY, filter, type Observable, retry, switchMap, take, timer } from "rxjs";
 import type { StateMachine } from "../base/ports.js";
 import { Desk } from "../coordination/desk.js";
 import type { NodeId } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
+import { NO_QUERY } from "../engine/calls/reads.js";
 import type { SnapshotPolicy } from "../engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { type OpenNodeOptions, openRaftNode } from "../open.js";
@@ -45,6 +47,8 @@ interface KvServerOptions {
   readonly stopTimeoutMs?: number;
   /** The size of the store at which this node refuses puts. Default: a share of the memory. */
   readonly quotaBytes?: number;
+  /** Called at most once, when the node has caught up and finds the store near or above its quota. */
+  readonly onQuotaWarning?: (message: string) => void;
   /** Default: a new `KvMachine`. A wrapper has no quota, and has locks only if it is made by `withSessions`. */
   readonly stateMachine?: KvStateMachine;
   /** Called with the node before it starts, so that subscribers get every event. */
@@ -73,7 +77,7 @@ const STOP_SHARES = { requests: 0.3, node: 0.4, eventStreams: 0.1 } as const;
  */
 export async function openKvServer(options: KvServerOptions, httpOptions: HttpServiceOptions = {}): Promise<KvServer> {
   const { http: address, electionTimeoutMs, electionTimeoutMaxMs, onCreated, stopTimeoutMs = 5000, ...more } = options;
-  const { quotaBytes, stateMachine = new KvMachine(), ...rest } = more;
+  const { quotaBytes, onQuotaWarning, stateMachine = new KvMachine(), ...rest } = more;
   const quota = stateMachine instanceof KvMachine ? { quota: new Quota(stateMachine, quotaBytes) } : {};
   const drainTimeoutMs = Math.floor(stopTimeoutMs * STOP_SHARES.node);
   const services: HttpService[] = [];
@@ -98,7 +102,12 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
       await node.stop();
       throw error;
     });
+    const settling = caughtUp(node).subscribe(() => {
+      const warning = service.quota?.settle() ?? null;
+      if (warning !== null) onQuotaWarning?.(warning);
+    });
     const stop = async (): Promise<void> => {
+      settling.unsubscribe();
       await service.drain(stopTimeoutMs * STOP_SHARES.requests);
       await node.stop().finally(() => service.close(stopTimeoutMs * STOP_SHARES.eventStreams));
     };
@@ -107,6 +116,17 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
     await Promise.all(services.map((service) => service.close(0)));
     throw error;
   }
+}
+
+/** Emits once, when the node has all that the cluster had at its start. Emits nothing if the node ends before. */
+function caughtUp(node: KvNode): Observable<unknown> {
+  return node.serverMetrics.pipe(
+    catchError(() => EMPTY), // the node's events report its failure
+    filter(({ leaderId }) => leaderId !== null),
+    take(1),
+    switchMap(() => node.read(NO_QUERY as never)),
+    retry({ delay: () => (node.metrics.value.runningState === "running" ? timer(1_000) : EMPTY) }),
+  );
 }
 
 function timing(

@@ -35,10 +35,38 @@ export class Quota {
     },
   ];
 
+  /** Null while the default still follows the size of the store. */
+  #bytes: number | null;
+
+  /** @param givenBytes is followed exactly. */
   constructor(
     private readonly machine: KvMachine,
-    readonly bytes = defaultQuotaBytes(),
-  ) {}
+    givenBytes?: number,
+    private readonly defaultBytes = givenBytes ?? defaultQuotaBytes(),
+  ) {
+    this.#bytes = givenBytes ?? null;
+  }
+
+  /**
+   * The default grows in fixed steps until it holds the store that the node has found. With a share of that store on top
+   * instead, every restart of a full node would raise its quota.
+   */
+  get bytes(): number {
+    if (this.#bytes !== null) return this.#bytes;
+    let bytes = this.defaultBytes;
+    while (bytes < this.machine.footprint) bytes = Math.ceil(bytes * STEP);
+    return bytes;
+  }
+
+  /** Fixes the quota. Call it once the node has caught up after its start. Returns a warning, or null. */
+  settle(): string | null {
+    const bytes = (this.#bytes = this.bytes);
+    const { footprint } = this.machine;
+    if (bytes > this.defaultBytes)
+      return `the store uses ${footprint} bytes, more than the default quota of ${this.defaultBytes} that suits this node's memory, so its quota is ${bytes}; give the node more memory, or set --quota-mib`;
+    if (footprint < NEARLY_FULL * bytes) return null;
+    return `the store uses ${footprint} bytes of its quota of ${bytes}, beyond which puts are refused; delete keys, or restart the nodes with a higher --quota-mib`;
+  }
 
   /**
    * Reserves room for a put. Pass the result to `release` when the put has ended. A put that does not enlarge the store
@@ -72,6 +100,9 @@ export class Quota {
     );
   }
 }
+
+const STEP = 1.5;
+const NEARLY_FULL = 0.8;
 
 const MIB = 2 ** 20;
 /** The heap that a node needs besides its store: 11 MiB when idle, plus its events, log entries and requests. */

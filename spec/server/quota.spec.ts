@@ -1,5 +1,6 @@
 import { ProposalRejectedError } from "../../lib/base/errors.js";
-import { defaultQuotaBytes } from "../../lib/server/quota.js";
+import { KvMachine } from "../../lib/server/kv-machine.js";
+import { defaultQuotaBytes, Quota } from "../../lib/server/quota.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { eventually, HttpFixture, refusal } from "../support/http-fixture.js";
 
@@ -69,6 +70,38 @@ describe("the quota", () => {
     await large.close();
     expect(result).toMatchObject({ code: 1, error: expect.stringContaining("quota") });
     expect(large.node.proposals).toEqual([]);
+  });
+});
+
+describe("the store that a node finds at its start", () => {
+  /** Each key takes 1,000 bytes. */
+  function storeOf(keys: string, machine = new KvMachine()): KvMachine {
+    for (const key of keys)
+      machine.apply([{ index: key.charCodeAt(0), term: 1, command: { type: "put", key, value: new Uint8Array(487) } }]);
+    return machine;
+  }
+
+  it("gets room above the default, with a warning, also if it arrives after the start", () => {
+    const machine = new KvMachine();
+    const quota = new Quota(machine, undefined, 4_000);
+    storeOf("abcde", machine);
+    expect(quota.settle()).toMatch(/uses 5000 bytes, more than the default quota of 4000 .* its quota is 6000/);
+    expect(quota.reserve("f", new Uint8Array(487))).toBe(1_000);
+    storeOf("fg", machine);
+    expect(quota.bytes).toBe(6_000);
+  });
+
+  it.each([
+    ["a full store", "abcd", undefined, 4_000],
+    ["a store that has filled its room", "abcdef", undefined, 6_000],
+    ["a quota that the operator has set", "abcde", 2_000, 2_000],
+  ])("%s gets a warning, and no more room by a restart", (_, keys, given, bytes) => {
+    const quota = new Quota(storeOf(keys), given, given ?? 4_000);
+    expect([quota.settle(), quota.bytes]).toEqual([expect.stringContaining("--quota-mib"), bytes]);
+  });
+
+  it("gets no warning while it has room", () => {
+    expect(new Quota(storeOf("abc"), undefined, 4_000).settle()).toBeNull();
   });
 });
 
