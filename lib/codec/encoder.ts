@@ -101,8 +101,10 @@ export class Encoder {
     switch (this.kindOfValue(value)) {
       case "primitive":
         return this.#writeBigint(value as bigint); // all other primitives were handled above
-      case "array":
-        return this.#open(value, null, (value as unknown[]).length);
+      case "array": {
+        const items = Array.isArray(value) ? value : [...(value as Iterable<unknown>)];
+        return this.#open(items, null, items.length);
+      }
       case "object": {
         const keys = Object.keys(value);
         if (keys.includes("__proto__")) throw this.#refusal(PROTO_KEY);

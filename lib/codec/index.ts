@@ -2,7 +2,7 @@ import { CommandTooLargeError } from "../base/errors.js";
 import { bytesCodec, type Codec, encodeToBytes } from "../base/ports.js";
 import { Decoder } from "./decoder.js";
 import { Encoder } from "./encoder.js";
-import { type kindOf, kindOfCopied } from "./plain-data.js";
+import { isSet, type kindOf, kindOfCopied } from "./plain-data.js";
 
 /** The most values and keys that a command may have. */
 const MAX_COMMAND_VALUES = 1_000_000;
@@ -36,10 +36,10 @@ export function msgpackCodec<T>(): Codec<T> {
 
 /**
  * The codec of a node without a `commandCodec`. Unlike `msgpackCodec`, it takes an instance of the application's own
- * class as its fields. That is safe for a command, because every node applies the decoded copy, even the proposer.
+ * class as its fields, and a `Set` as an array. That is safe for a command, because every node applies the decoded copy, even the proposer.
  */
 export function defaultCommandCodec<T>(): Codec<T> {
-  return codecOf((value) => kindOfCopied(value) ?? (hasOnlyFields(value) ? "object" : null));
+  return codecOf((value) => kindOfCopied(value) ?? (hasOnlyFields(value) ? "object" : isSet(value) ? "array" : null));
 }
 
 /** False for a `Map`, an `Error` and the like, and for an instance whose content is all private. */

@@ -67,6 +67,47 @@ describe("an instance in an action", () => {
   });
 });
 
+describe("an ordinary value", () => {
+  const open = () => openReplicated<unknown, unknown>({ node: parts(), reducer: (_, action) => action, initial: null });
+
+  it("a Set in an action arrives as an array", async () => {
+    await using store = await open();
+    await store.dispatch({ tags: new Set(["x", new Set([1])]) });
+    expect(store.state.value).toStrictEqual({ tags: ["x", [1]] });
+    await expect(store.dispatch(new Set([new Map()]))).rejects.toThrow("value.0 is an instance of Map");
+  });
+
+  it("a Date of a test's fixed clock is stored, and survives a snapshot after the test", async () => {
+    await using store = await open();
+    const RealDate = Date;
+    globalThis.Date = class FixedDate extends RealDate {} as DateConstructor;
+    try {
+      await store.dispatch({ at: new Date(86_400_000) });
+      expect((store.state.value as { at: Date }).at).toBeInstanceOf(Date);
+    } finally {
+      globalThis.Date = RealDate;
+    }
+    expect(JSON.stringify(store.state.value)).toBe('{"at":"1970-01-02T00:00:00.000Z"}');
+    await expect(store.node.takeSnapshot()).resolves.toMatchObject({ bytes: expect.any(Number) });
+  });
+
+  it("another subclass of Date stays refused where it would lose something", async () => {
+    class Day extends Date {}
+    class Zoned extends Date {
+      override getHours(): number {
+        return 0;
+      }
+    }
+    await using store = await openReplicated<unknown, unknown>({
+      node: parts(),
+      reducer: () => new Day(0),
+      initial: 0,
+    });
+    await expect(store.dispatch(new Zoned(0))).rejects.toThrow(EncodingError);
+    await expect(store.dispatch(1)).rejects.toThrow("state is an instance of Day");
+  });
+});
+
 test("a heartbeat that is too slow for the lease is lowered to two thirds of it", () => {
   const given = { ...parts(), stateMachine: replicatedMachine((sum: number) => sum, 0), commandCodec: msgpackCodec() };
   const times = { electionTimeoutMinMs: 500, heartbeatIntervalMs: 250 };
