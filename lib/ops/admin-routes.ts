@@ -14,7 +14,7 @@ import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
-import type { Handler, OpsNode, OpsService, Routes } from "./handler.js";
+import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
 import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
 
 /**
@@ -46,6 +46,7 @@ export const ADMIN_ROUTES: Routes = {
     help: "POST: this node founds the cluster of its peers, if the founding is manual; only the peer whose id sorts first can",
     POST: command(async (body, exchange, { node, limits }) => {
       checked(body, {});
+      if (node.found === undefined) throw lacking("found");
       // Use half of `callTimeoutMs`, so that the reason for a delay arrives before the client gives up.
       const options = { timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone };
       const founded = await node.found(options).catch((error: unknown) => {
@@ -68,6 +69,7 @@ export const ADMIN_ROUTES: Routes = {
     help: "POST: the cluster begins to use the newest format of rxraft, if every member reads it. After that, no node can go back to an older rxraft",
     POST: command(async (body, exchange, { node, limits }) => {
       checked(body, {});
+      if (node.upgrade === undefined) throw lacking("upgrade");
       try {
         // Use half of `callTimeoutMs`, so that the names of the older members arrive before the client gives up.
         exchange.json(await node.upgrade({ timeoutMs: limits.callTimeoutMs / 2, signal: exchange.gone }));
@@ -137,14 +139,18 @@ export const ADMIN_ROUTES: Routes = {
   },
 };
 
-function foundingProblemOf(error: unknown, node: OpsNode): unknown {
+function lacking(method: string): HttpProblem {
+  return new HttpProblem(404, "not_found", `the node of this handler has no method ${method}; pass a node of rxraft`);
+}
+
+function foundingProblemOf(error: unknown, node: ServedNode): unknown {
   if (error instanceof TimeoutError) return new HttpProblem(503, "founding_delayed", error.message);
   if (!(error instanceof ConfigError)) return error;
   const needs = error.problems.map(({ option, allowed }) => `${option} must be ${allowed}`).join("; ");
   return new HttpProblem(421, "not_founder", `node ${node.id} can't found a cluster: ${needs}`);
 }
 
-function requireApplied(node: OpsNode): void {
+function requireApplied(node: ServedNode): void {
   if (node.metrics.value.applied.index > 0) return;
   throw new HttpProblem(
     409,
@@ -175,7 +181,7 @@ function command(run: (body: Fields, exchange: Exchange, service: OpsService) =>
  * @returns the leader's id.
  * @throws {HttpProblem} 421, or 503 if no leader is known.
  */
-function referToLeader(node: OpsNode): string {
+function referToLeader(node: ServedNode): string {
   const { leaderId, membership } = node.metrics.value;
   if (leaderId !== null && httpOf(membership.effective.nodes[leaderId]) === null) return leaderId;
   requireLeader(node);
@@ -186,12 +192,12 @@ function referToLeader(node: OpsNode): string {
  * Guards calls that only a leader can carry out. Without this check, a follower would silently ignore `stepDown()`.
  * @throws {HttpProblem} when this node is not the leader.
  */
-function requireLeader(node: OpsNode): void {
+function requireLeader(node: ServedNode): void {
   const { role, leaderId } = node.metrics.value;
   if (role !== "leader") throw notLeader(node, leaderId);
 }
 
-function adminProblemOf(error: unknown, node: OpsNode): unknown {
+function adminProblemOf(error: unknown, node: ServedNode): unknown {
   if (error instanceof NotLeaderError) return notLeader(node, error.leaderId);
   if (error instanceof TransferError) {
     const { outcome, reason } = error;
@@ -207,7 +213,7 @@ function adminProblemOf(error: unknown, node: OpsNode): unknown {
   return error;
 }
 
-function notLeader(node: OpsNode, leaderId: string | null): HttpProblem {
+function notLeader(node: ServedNode, leaderId: string | null): HttpProblem {
   if (leaderId === null || leaderId === node.id)
     return new HttpProblem(
       503,

@@ -1,5 +1,6 @@
 import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
 import { ConfigError, textOf } from "../base/errors.js";
+import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { Reading } from "../telemetry/instruments.js";
 import { METRICS_CONTENT_TYPE, metricsText } from "../telemetry/metrics-text.js";
@@ -15,6 +16,11 @@ import { Readiness, STATUS_ROUTES } from "./status-routes.js";
 
 /** Any node, whatever its commands and queries are. */
 export type OpsNode = Omit<RaftNode<never, unknown, never, unknown>, "propose" | "proposeBatch" | "committed">;
+
+/** What the handler needs of a node. A test's double may lack what only a few routes use. */
+export type ServedNode = Omit<OpsNode, "metrics" | "found" | "upgrade"> &
+  Pick<ObservedNode, "metrics"> &
+  Partial<Pick<OpsNode, "found" | "upgrade">>;
 
 export interface OpsOptions<Request extends OpsRequest = OpsRequest> {
   /**
@@ -74,7 +80,7 @@ export interface OpsHandler<Request extends OpsRequest = OpsRequest> {
  * createServer(ops).listen(8101);
  */
 export function opsHandler<Request extends OpsRequest = OpsRequest>(
-  node: NodeOrStore<OpsNode>,
+  node: NodeOrStore<ServedNode>,
   options: OpsOptions<Request> = {},
 ): OpsHandler<Request> {
   checkOptions(node, options);
@@ -86,7 +92,7 @@ export function opsHandler<Request extends OpsRequest = OpsRequest>(
   });
 }
 
-function checkOptions(node: NodeOrStore<OpsNode>, options: unknown): void {
+function checkOptions(node: NodeOrStore<ServedNode>, options: unknown): void {
   const problems = unknownOptions(options, [
     "authorize",
     "allowedHosts",
@@ -200,7 +206,7 @@ export class OpsService {
   readonly #closed = new AbortController();
 
   constructor(
-    readonly node: OpsNode,
+    readonly node: ServedNode,
     readonly limits: OpsLimits,
     { authorize, allowedHosts = [], basePath = "", registry, onError = warn, onAccess }: Omit<OpsOptions, "limits">,
     moreRoutes: Routes = {},

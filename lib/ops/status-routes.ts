@@ -6,7 +6,7 @@ import { NO_QUERY } from "../engine/calls/reads.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit } from "../events/text.js";
 import { paramsOf } from "./exchange.js";
-import type { OpsNode, Routes } from "./handler.js";
+import type { ServedNode, Routes } from "./handler.js";
 
 /**
  * The routes that report this node's state. The public routes never include error messages, because anybody may read
@@ -71,7 +71,7 @@ export class Readiness {
   #reading: Promise<string | null> | null = null;
 
   constructor(
-    private readonly node: OpsNode,
+    private readonly node: ServedNode,
     private readonly timeoutMs: number,
   ) {}
 

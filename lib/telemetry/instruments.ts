@@ -4,10 +4,14 @@ import { membersOf, type Versions } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
 import type { PeerMetrics, RaftCounters, RaftMetrics } from "../events/metrics.js";
+import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
 
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */
 export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "id" | "events" | "metrics">;
+
+/** What the instruments read. A test's double may have a plain `ObservableValue` as its `metrics`. */
+export type ReadNode = Pick<MeasuredNode, "id"> & ObservedNode;
 
 export type Instrument = Reading | Histogram;
 
@@ -160,7 +164,7 @@ export const BUCKET_SECONDS: readonly number[] = [
  * @param recorderOf called once for each histogram. Returns the function that records one duration.
  */
 export function recordDurations(
-  node: MeasuredNode,
+  node: ReadNode,
   recorderOf: (histogram: Histogram) => (seconds: number) => void,
 ): Subscription {
   const byKind = new Map(HISTOGRAMS.map((each) => [each.kind, { measure: each.measure, record: recorderOf(each) }]));
@@ -182,7 +186,7 @@ export function prometheusName({ name, unit, type }: Instrument): string {
 }
 
 /** Returns the Prometheus labels and the current value for each series of a gauge or counter. */
-export function prometheusSeries({ label, read }: Reading, node: MeasuredNode): [Record<string, string>, number][] {
+export function prometheusSeries({ label, read }: Reading, node: ReadNode): [Record<string, string>, number][] {
   return read(node.metrics.value).map(([value, labelValue = ""]) => [
     label === undefined ? { node_id: node.id } : { node_id: node.id, [label]: labelValue },
     value,

@@ -2,7 +2,7 @@ import {
   BUCKET_SECONDS,
   type Histogram,
   type Instrument,
-  type MeasuredNode,
+  type ReadNode,
   prometheusName,
   prometheusSeries,
   type Reading,
@@ -19,7 +19,7 @@ export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
  * @param until abort this signal to stop recording before the node stops.
  * @param more the gauges and counters of the service around the node.
  */
-export function metricsText(node: MeasuredNode, until?: AbortSignal, more: readonly Reading[] = []): () => string {
+export function metricsText(node: ReadNode, until?: AbortSignal, more: readonly Reading[] = []): () => string {
   const histograms: Buckets[] = [];
   const subscription = recordDurations(node, (histogram) => {
     const buckets = new Buckets(histogram);

@@ -26,7 +26,14 @@ import type { EventOf, RaftEvent } from "../core/events.js";
 import { Queue } from "../core/queue.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
-import { BUCKET_SECONDS, type MeasuredNode, type Reading, READINGS, recordDurations } from "./instruments.js";
+import {
+  BUCKET_SECONDS,
+  type MeasuredNode,
+  type Reading,
+  READINGS,
+  type ReadNode,
+  recordDurations,
+} from "./instruments.js";
 
 export type { MeasuredNode };
 
@@ -44,7 +51,7 @@ export interface RecordMetricsOptions {
  * @returns a subscription that ends the reports when you unsubscribe.
  * @throws {ConfigError} if an option is unknown.
  */
-export function recordMetrics(source: NodeOrStore<MeasuredNode>, options: RecordMetricsOptions = {}): Subscription {
+export function recordMetrics(source: NodeOrStore<ReadNode>, options: RecordMetricsOptions = {}): Subscription {
   const node = nodeOf(source, "events");
   refuseUnknownOptions(options, ["meterProvider", "attributes"]);
   const provider = options.meterProvider ?? metrics;
@@ -120,7 +127,7 @@ export type TracedNode<C, R> = Pick<RaftNode<C, R>, "id" | "events" | "metrics" 
  * @throws {ConfigError} if an option is unknown, or if the node is traced already.
  */
 export function traceProposals<C, R>(
-  source: NodeOrStore<TracedNode<C, R>>,
+  source: NodeOrStore<ReadNode & Pick<TracedNode<C, R>, "propose">>,
   options: TraceProposalsOptions = {},
 ): Subscription {
   const node = nodeOf(source, "propose");

@@ -11,6 +11,7 @@ import {
   BUCKET_SECONDS,
   HISTOGRAMS,
   type MeasuredNode,
+  type ReadNode,
   prometheusName,
   prometheusSeries,
   type Reading,
@@ -40,7 +41,7 @@ export interface PrometheusOptions {
  * @example
  * registerMetrics(store, { registry });
  */
-export function registerMetrics(source: NodeOrStore<MeasuredNode>, options: PrometheusOptions = {}): Subscription {
+export function registerMetrics(source: NodeOrStore<ReadNode>, options: PrometheusOptions = {}): Subscription {
   const node = nodeOf(source, "events");
   if ("registerMetric" in Object(options)) refuse("options", "a registry", "an object such as { registry }");
   refuseUnknownOptions(options, ["registry", "labels"]);
@@ -66,7 +67,7 @@ const OWN_LABELS = ["node_id", "peer", "role", "le"];
 const OWNER = Symbol.for("rxraft.sharedMetrics");
 
 interface Member {
-  readonly node: MeasuredNode;
+  readonly node: ReadNode;
   readonly labels: Record<string, string>;
 }
 
@@ -94,7 +95,7 @@ class SharedMetrics {
     for (const metric of this.metrics.values()) registry.registerMetric(Object.assign(metric, { [OWNER]: this }));
   }
 
-  add(node: MeasuredNode, labels: Record<string, string>): Subscription {
+  add(node: ReadNode, labels: Record<string, string>): Subscription {
     const key = JSON.stringify(this.labelNames.map((name) => labels[name]));
     const state = this.members.get(key)?.node.metrics.value.runningState;
     if (state === "initial" || state === "running")
