@@ -163,7 +163,7 @@ export interface Versioning<C> {
 
 /** Returns the command that the node should encode. See {@link StateMachine.prepare}. */
 export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare" | "notices">, command: C): C {
-  const prepared = machine.prepare === undefined ? lentPrepare(machine)?.(command) : machine.prepare(command);
+  const prepared = typeof machine.prepare === "function" ? machine.prepare(command) : lentPrepare(machine)?.(command);
   // Null is a valid command, so `??` would be wrong here.
   if (prepared === undefined) return command;
   return prepared;
@@ -299,8 +299,8 @@ export interface Storage {
   /**
    * Notes that the log is committed through `last`, so that the node can apply these entries at its next start. Never
    * throws. The store writes the value only after all earlier appends are durable, and no append waits for it. It may
-   * skip values, and a crash may lose the newest ones, but `close` makes the last one durable. Without this method, a
-   * restarted node has the state of its snapshot until a leader answers.
+   * skip values, and a crash may lose the newest ones, but `close` makes the last one durable. If it can't keep a final
+   * value, `close` rejects. Without this method, a restarted node has the state of its snapshot until a leader answers.
    * @param isFinal true if the node stops cleanly: `close` follows, and the node has applied nothing after `last`.
    */
   saveCommit?(last: LogId, isFinal: boolean): void;

@@ -1,4 +1,5 @@
 import { type Observable, skipWhile, Subject, Subscription } from "rxjs";
+import { exposureOf, fullOf, maxPayloadBytesOf, savesCommit, socketAddressesOf, spaceOf } from "../base/abilities.js";
 import { databaseOf } from "../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
@@ -8,6 +9,7 @@ import type { RaftEventBody } from "../core/events.js";
 import type { RaftCore } from "../core/raft.js";
 import type { DurableWrite, HealthInput, Input, LogRead, TurnOutput } from "../core/turn.js";
 import { NO_VERSIONS } from "../core/versions.js";
+import type { LogReader } from "../events/log-readers.js";
 import type { Turn } from "../events/stream.js";
 import { Applier, readEntries } from "./applier.js";
 import type { AdminCalls } from "./calls/admin-calls.js";
@@ -137,8 +139,8 @@ export class Engine {
     // messages. This wrapper adds it to the shell's messages: forwarded calls, snapshot chunks and their replies.
     const transport: NodeContext["transport"] = {
       send: (to, message) => options.transport.send(to, core.address(to, message)),
-      maxPayloadBytes: options.transport.maxPayloadBytes ?? Infinity,
-      socketAddresses: options.transport.socketAddresses,
+      maxPayloadBytes: maxPayloadBytesOf(options.transport),
+      socketAddresses: socketAddressesOf(options.transport),
       flush: () => options.transport.flush(),
     };
     const { loop } = this;
@@ -189,16 +191,16 @@ export class Engine {
       ),
     );
     this.subscriptions.add(
-      transport.exposure
+      exposureOf(transport)
         ?.pipe(skipWhile((address) => address === null))
         .subscribe((exposedAddress) => report({ type: "ExposureChanged", term: core.term, exposedAddress })),
     );
     this.snapshots.noteReplayed({ index: applied, term: core.termAt(applied) ?? 0 }, bytes);
     this.snapshots.isSnapshotDamaged = damage !== null;
     this.applier.inherited = unfinished;
-    this.subscriptions.add(storage.full?.subscribe((error) => this.handleSpace(error)));
+    this.subscriptions.add(fullOf(storage)?.subscribe((error) => this.handleSpace(error)));
     this.subscriptions.add(
-      storage.space?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),
+      spaceOf(storage)?.usage.subscribe((usage) => report({ type: "StorageMeasured", term: core.term, ...usage })),
     );
     if (stateMachine.notices !== undefined)
       this.subscriptions.add(stateMachine.notices.subscribe((notice) => report({ ...notice, term: core.term })));
@@ -211,7 +213,6 @@ export class Engine {
       });
       if (core.configuration === NO_CONFIGURATION) this.setPeers(founders);
     }
-    this.snapshots.dropLeftoverLog();
     if (discarded !== undefined)
       report({ type: "CorruptionDetected", term: core.term, where: discarded, action: "discarded" });
     if (repaired !== undefined) report({ type: "DataRepaired", term: core.term, ...repaired });
@@ -246,6 +247,12 @@ export class Engine {
 
   get requiredHistory(): number {
     return this.options.core.requiredHistory;
+  }
+
+  /** See `AppliedLog.hold`. */
+  hold(reader: LogReader): () => void {
+    this.snapshots.readers.add(reader);
+    return () => void this.snapshots.readers.delete(reader);
   }
 
   /** Reads applied entries from memory, or from storage if they are no longer in memory. */
@@ -314,7 +321,7 @@ export class Engine {
     if (output.messages.length > 0) transport.flush();
     if (core.commitIndex > this.savedCommit) {
       this.savedCommit = core.commitIndex;
-      this.options.storage.saveCommit?.(core.committed, false);
+      if (savesCommit(this.options.storage)) this.options.storage.saveCommit(core.committed, false);
     }
     this.admin.settle(output);
     this.foundCalls.settle(output);

@@ -1,3 +1,4 @@
+import { socketAddressesOf } from "../base/abilities.js";
 import { ConfigError } from "../base/errors.js";
 import type { Transport } from "../base/ports.js";
 import { type Configuration, NO_CONFIGURATION } from "../core/configuration.js";
@@ -14,7 +15,8 @@ export function foundersOf(peers: Readonly<Record<NodeId, NewNode>>): Configurat
  * Only for a node without data. A node with data ignores `peers`, and must start with what an earlier release accepted.
  * @throws {ConfigError} if a host is malformed, or if no node could receive the configuration.
  */
-export function checkFounders(founders: Configuration, { socketAddresses }: Transport): void {
+export function checkFounders(founders: Configuration, transport: Transport): void {
+  const socketAddresses = socketAddressesOf(transport);
   const sockets = Object.entries(founders.nodes)
     .map(([id, { address }]) => [id, address] as const)
     .filter(([, address]) => socketAddresses?.parseAddress(address) !== null); // a lone node needs no address

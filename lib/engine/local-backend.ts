@@ -1,3 +1,4 @@
+import { recoveredOf, savesCommit } from "../base/abilities.js";
 import { CorruptLogError, FatalError, messageOf, StoppedError, StorageError } from "../base/errors.js";
 import { type CallSignal, type Clock, withMigration } from "../base/ports.js";
 import type { Term } from "../core/entry.js";
@@ -60,7 +61,7 @@ export class LocalBackend implements Backend {
     this.state = "open";
     try {
       const identity = withMigration({ clusterId: resolved.clusterId, nodeId: resolved.core.id }, parts.migrate);
-      const stored = await parts.storage.open(identity);
+      const stored = recoveredOf(await parts.storage.open(identity));
       const founders = peers === undefined ? null : foundersOf(peers);
       if (founders !== null && stored.lastLog.index === 0) checkFounders(founders, parts.transport);
       this.recall = await replay.run(stored, identity);
@@ -103,7 +104,8 @@ export class LocalBackend implements Backend {
     try {
       await transport.stop();
     } finally {
-      if (engine !== null && engine.core.commitIndex > 0) storage.saveCommit?.(engine.core.committed, true);
+      if (engine !== null && engine.core.commitIndex > 0 && savesCommit(storage))
+        storage.saveCommit(engine.core.committed, true);
       if (this.replay.database !== null) await this.closeDatabase().finally(() => storage.close());
       else if (state !== "initial") await storage.close();
     }

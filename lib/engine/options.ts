@@ -1,3 +1,4 @@
+import { maxPayloadBytesOf, versioningOf } from "../base/abilities.js";
 import { MAX_TIMER_MS } from "../base/call.js";
 import { nearestName, unknownOptions } from "../base/check.js";
 import { databaseOf } from "../base/database.js";
@@ -246,7 +247,7 @@ export function resolveOptions<C, R, Q, A>(options: NodeOptions<C, R, Q, A>): Re
   checkPolicy(options.snapshotPolicy ?? {}, problems);
   checkIdentity(options, problems);
   if (problems.length > 0) throw new ConfigError(problems);
-  const versions = { machine: options.stateMachine?.versioning?.version ?? 0, format: FORMAT };
+  const versions = { machine: versioningOf(options.stateMachine ?? {})?.version ?? 0, format: FORMAT };
   const seed = options.seed ?? Math.floor(Math.random() * 2 ** 32);
   const state = databaseOf(options.stateMachine) === null ? {} : { isStateOnDisk: true };
   return {
@@ -317,7 +318,7 @@ function fitToTransport<C, R, Q, A>(
   problems: ConfigProblem[],
 ): void {
   const transport: Partial<Transport> | null | undefined = options.transport; // not checked yet
-  const most = transport?.maxPayloadBytes ?? Infinity;
+  const most = maxPayloadBytesOf(transport ?? {});
   for (const name of ["maxCommandBytes", "maxAppendBytes"] as const) {
     if (numbers[name] <= most) continue;
     if (options[name] === undefined) numbers[name] = most;

@@ -1,3 +1,4 @@
+import { savesCommit } from "../base/abilities.js";
 import { isCheckpoint, watchForCheckpoint } from "../base/checkpoint.js";
 import { closeChunks, MACHINE_PACE_BYTES, paced } from "../base/chunks.js";
 import { type Database, databaseOf } from "../base/database.js";
@@ -81,7 +82,7 @@ export class Replay {
     }
     // Entry 1 is the first configuration, which leaves the state as it is.
     const goesOn = state.lastLog.index > Math.max(1, this.committed);
-    return goesOn && storage.saveCommit !== undefined && state.commit?.isFinal !== true ? "uncertain" : "complete";
+    return goesOn && savesCommit(storage) && state.commit?.isFinal !== true ? "uncertain" : "complete";
   }
 
   /**

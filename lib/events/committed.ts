@@ -4,6 +4,7 @@ import { refuseUnknownOptions } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
 import type { Codec, Committed } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
+import type { LogReader } from "./log-readers.js";
 
 /** The applied part of a node's log. */
 export interface AppliedLog {
@@ -15,12 +16,19 @@ export interface AppliedLog {
    * first entry is larger.
    */
   readApplied(from: LogIndex, maxBytes: number): Promise<readonly Entry[]>;
+  /** Keeps compaction from taking the reader's entries, within a bound. Returns a function that ends this. */
+  hold(reader: LogReader): () => void;
   /** Called after each entry. Returns a promise if subscribers have held the thread so long that they should pause. */
   pause?(): Promise<void> | undefined;
 }
 
-/** The greatest size of one read from the log. A single entry may be larger. */
+/** The size of a read from the log. A single entry may be larger. */
 const CHUNK_BYTES = 256 * 1024;
+/**
+ * While the subscriber is behind, the reads double until they reach one of these limits. Reads of a few large entries
+ * would be slower than the writes of a burst.
+ */
+const MAX_CHUNK = { bytes: 4 << 20, entries: 1_000 };
 
 /**
  * Emits each applied command once, in log order, beginning at index `from`: first the existing commands, then each new
@@ -37,15 +45,17 @@ export function committedEntries<C>(
     checkSignal(signal);
     if (!Number.isInteger(from) || from < 1)
       throw new ConfigError([{ option: "from", value: from, allowed: "the index of an entry, at least 1" }]);
-    let next = from;
+    const reader = { next: from };
     let isReading = false;
     let hasStopped = false;
 
     const readOn = async (): Promise<void> => {
-      while (next <= log.appliedIndex) {
-        for (const { index, term, kind, payload } of await log.readApplied(next, CHUNK_BYTES)) {
+      for (let bytes = CHUNK_BYTES; reader.next <= log.appliedIndex;) {
+        const entries = await log.readApplied(reader.next, bytes);
+        bytes = entries.length < MAX_CHUNK.entries ? Math.min(2 * bytes, MAX_CHUNK.bytes) : CHUNK_BYTES;
+        for (const { index, term, kind, payload } of entries) {
           if (isClosed(subscriber)) return;
-          next = index + 1;
+          reader.next = index + 1;
           if (kind === "command") subscriber.next({ index, term, command: codec.decode(payload) });
           const pause = log.pause?.();
           if (pause !== undefined) await pause;
@@ -59,7 +69,7 @@ export function committedEntries<C>(
         () => {
           isReading = false;
           if (isClosed(subscriber)) return;
-          if (next <= log.appliedIndex) follow();
+          if (reader.next <= log.appliedIndex) follow();
           else if (hasStopped) subscriber.complete();
         },
         // A stopped node has closed its storage, so this read may fail. In that case, complete the stream normally.
@@ -70,6 +80,7 @@ export function committedEntries<C>(
     if (signal?.aborted === true) return complete();
     signal?.addEventListener("abort", complete, { once: true });
     subscriber.add(() => signal?.removeEventListener("abort", complete));
+    subscriber.add(log.hold(reader));
     subscriber.add(
       log.progress.subscribe({
         next: follow,

@@ -56,6 +56,8 @@ export type ToWorker =
   | { readonly type: "notice"; readonly notice: MachineNotice }
   /** Asks for applied entries. The answer is `entries` or `readFailed`. */
   | { readonly type: "readLog"; readonly from: LogIndex; readonly maxBytes: number }
+  /** The first entry that a subscriber of `committed()` has yet to get; Infinity without subscribers. */
+  | { readonly type: "holdLog"; readonly next: LogIndex }
   | { readonly type: "pong" }
   /** Asks for `probed`, which proves that the node's thread has handled all earlier messages. */
   | { readonly type: "probe" }

@@ -4,6 +4,7 @@ import { StorageError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import type { Entry, LogIndex } from "../core/entry.js";
 import type { AppliedLog } from "../events/committed.js";
+import { type LogReader, readThrough } from "../events/log-readers.js";
 import type { EventStream } from "../events/stream.js";
 import type { ErrorCodec } from "./error-codec.js";
 import type { ToApplication, ToWorker } from "./messages.js";
@@ -27,6 +28,9 @@ export class RemoteLog implements AppliedLog {
   /** The waiting reads. The first one was sent to the node's thread. */
   private requests: LogRequest[] = [];
   private answers = 0;
+  private readonly readers = new Set<LogReader>();
+  /** What the node's thread was last told to hold. It may be behind the readers, but never ahead. */
+  private heldFrom = Infinity;
 
   private endedWith: Error | null = null;
   /** When the subscribers got the thread; see `pause`. */
@@ -51,6 +55,15 @@ export class RemoteLog implements AppliedLog {
     const call = new PendingCall<readonly Entry[]>(0, Infinity);
     if (this.requests.push({ from, maxBytes, call }) === 1) this.sendFirst();
     return call.promise;
+  }
+
+  hold(reader: LogReader): () => void {
+    this.readers.add(reader);
+    if (reader.next < this.heldFrom) this.postHold(reader.next);
+    return () => {
+      this.readers.delete(reader);
+      if (this.readers.size === 0) this.postHold(Infinity);
+    };
   }
 
   /** Lets answers, commands and the end of a lease overtake a slow subscriber. */
@@ -108,6 +121,13 @@ export class RemoteLog implements AppliedLog {
    */
   private sendFirst(): void {
     const [first] = this.requests;
-    if (first !== undefined) this.post({ type: "readLog", from: first.from, maxBytes: 2 * first.maxBytes });
+    if (first === undefined) return;
+    this.postHold(readThrough(this.readers) + 1);
+    this.post({ type: "readLog", from: first.from, maxBytes: 2 * first.maxBytes });
+  }
+
+  private postHold(next: LogIndex): void {
+    if (next !== this.heldFrom) this.post({ type: "holdLog", next });
+    this.heldFrom = next;
   }
 }

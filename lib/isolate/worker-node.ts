@@ -46,6 +46,8 @@ export class WorkerNode {
       this.#refuse({ id, position, count }, error),
     forget: (id: number) => this.#removeCaller(id),
   };
+  /** Stands for all subscribers of `committed()`. */
+  readonly #reader = { next: Infinity };
   /** How many of the application's batches and reads are unanswered. */
   #callers = 0;
   /** The batch that waits for the end of the turn; see `#postBatch`. */
@@ -142,6 +144,9 @@ export class WorkerNode {
           (entries) => this.#post({ type: "entries", entries }),
           (error: unknown) => this.#post({ type: "readFailed", error: this.#errors.encode(error) }),
         );
+      case "holdLog":
+        this.#reader.next = message.next;
+        return void this.#backend.engine?.hold(this.#reader);
       case "pong":
         return this.#application.handlePong();
       case "probe":

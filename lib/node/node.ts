@@ -1,4 +1,5 @@
 import { defer, identity, ignoreElements, type Observable } from "rxjs";
+import { versioningOf } from "../base/abilities.js";
 import {
   type Applied,
   type CallOptions,
@@ -308,7 +309,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
   /** The versions that a command needs; null if the cluster has agreed on them. */
   private unagreedVersions(command: C): Versions | null {
-    const machine = this.options.stateMachine.versioning?.neededFor(command) ?? 0;
+    const machine = versioningOf(this.options.stateMachine)?.neededFor(command) ?? 0;
     return machine > this.stream.fold.current.versions.agreed.machine ? { machine, format: 0 } : null;
   }
 

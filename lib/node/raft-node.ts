@@ -58,6 +58,8 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * are still pending, publishes `NodeStopped`, completes its streams, and closes transport and storage. A second call
    * returns the same promise.
    * @throws the error of a transport or storage that fails to close. The node has stopped nevertheless.
+   * @throws {StorageFullError} if the disk could not keep all that the node had applied. The next start lacks that part
+   * until a leader answers.
    * @throws an Error if the node's thread (`isolate`) is silent for 10 s. The thread is terminated, and the node fails.
    */
   stop(): Promise<void>;
@@ -216,7 +218,7 @@ export interface RaftNode<C, R, Q = never, A = never> {
    * Emits each applied command once, in log order, beginning at `options.from`: first the existing commands, then each
    * new one. A cold Observable. Errors with StorageError if the next entry was already compacted, and with StoppedError
    * if the node is not running at the time of the subscription. Completes when the node stops, and errors if the node
-   * fails. Leaves out rxraft's own entries that expire sessions. Subscribers may share the bytes inside a command, so they must not change them.
+   * fails. Leaves out rxraft's own entries that expire sessions. Automatic compaction waits for a subscriber as for a follower that catches up (see `catchUpBytes`). Subscribers may share the bytes inside a command, so they must not change them.
    */
   committed(options?: CommittedOptions): Observable<Committed<C>>;
 }

@@ -290,6 +290,7 @@ export class FileStorage implements Storage {
       () => store.segments.close(),
       () => lock.release(),
     ]);
+    commits.requireFinal(store.snapshot?.last.index ?? 0);
   }
 
   /** Passes on a snapshot. If it is a checkpoint, holds it open until the directory has the format for that. */

@@ -165,7 +165,7 @@ export class MemoryDisk {
   saveCommit(commit: StoredCommit): void {
     if (this.#poison !== null) return;
     const last = this.#unsynced.at(-1);
-    if (last === undefined) this.image.commit = commit;
+    if (last === undefined) this.image.noteCommit(commit);
     else last.commit = commit;
   }
 
@@ -210,7 +210,7 @@ export class MemoryDisk {
           error instanceof StorageError ? error : new StorageError(operation.type, String(error), { cause: error }),
         );
       }
-      if (commit !== undefined) this.image.commit = commit;
+      if (commit !== undefined) this.image.noteCommit(commit);
       resolve();
     }
     this.#startSync();
@@ -279,6 +279,12 @@ class MemoryImage {
 
   get lastLog(): LogId {
     return this.entries.at(this.entries.next - 1) ?? this.compacted;
+  }
+
+  /** Skips a commit whose entry has not arrived, because a subclass of the storage delays `append`. */
+  noteCommit(commit: StoredCommit): void {
+    const { index, term } = commit.last;
+    if (index <= (this.snapshot?.meta.last.index ?? 0) || this.entries.at(index)?.term === term) this.commit = commit;
   }
 
   apply(operation: MemoryOperation): void {

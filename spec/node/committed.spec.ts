@@ -131,6 +131,7 @@ describe("node.committed", () => {
     let reads = 0;
     const log: AppliedLog = {
       appliedIndex: 3,
+      hold: () => () => undefined,
       progress: new Subject<void>(),
       readApplied: async () => {
         reads += 1;

@@ -38,6 +38,26 @@ const logFileBytes = (): number =>
     .filter((name) => /^log-\d+$/.test(name))
     .reduce((sum, name) => sum + statSync(join(path, name)).size, 0);
 
+it("a start deletes none of the log that an earlier run has kept behind its snapshot", async () => {
+  await node.stop();
+  const open = async (snapshotPolicy: { keepEntries?: number }): Promise<void> => {
+    const adapters = { storage: new FileStorage({ path }), transport: new MemoryNetwork().transport() };
+    const stateMachine = Object.assign(new ListMachine(), { apply: (batch: readonly unknown[]) => batch.map(() => 0) });
+    node = createRaftNode({ id: "a", peers: { a: "a:1" }, ...adapters, stateMachine, snapshotPolicy });
+    await node.start();
+    await waitFor(node, ({ leadership }) => leadership?.established === true);
+  };
+  await open({ keepEntries: 10_000 });
+  for (let i = 0; i < 10; i += 1) await node.propose("x".repeat(4 << 20), { timeoutMs: 600_000 });
+  await node.takeSnapshot();
+  await node.stop();
+  await open({});
+  await node.propose("after the start");
+  expect(node.metrics.value.compacted.index).toBe(0);
+  await node.takeSnapshot();
+  await waitFor(node, ({ compacted }) => compacted.index > 0);
+});
+
 it("the metrics have the sizes of the log, the snapshot and the state, also after a restart", async () => {
   expect(node.metrics.value.storage).toEqual({ logBytes: logFileBytes(), snapshotBytes: 0, stateBytes: 0 });
   for (const word of ["a", "b", "c"]) await node.propose(word.repeat(150_000));

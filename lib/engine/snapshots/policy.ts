@@ -96,24 +96,23 @@ export class Policy {
     return isLastChance && logBytes >= Math.max(MIN_GAIN_BYTES, stateBytes / 4);
   }
 
-  /** The index through which to compact the log after a snapshot at `last`. */
-  compactionIndex(last: LogIndex): LogIndex {
+  /**
+   * The index through which to compact the log after a snapshot at `last`.
+   * @param read the last entry that all subscribers have got.
+   */
+  compactionIndex(last: LogIndex, read: LogIndex = Infinity): LogIndex {
     const catchUpIndex = Math.min(this.core.catchUpIndex, this.lentIndex);
     // The entries that have arrived during the snapshot serve a lagging peer, too.
     const kept = this.keptAfter(last, Math.min(Math.max(0, MAX_KEPT_BYTES - this.growthBytes), this.freeBytes / 4));
-    return catchUpIndex < kept && this.mayCatchUp(catchUpIndex, last) ? catchUpIndex : kept;
+    const forPeers = catchUpIndex < kept && this.mayCatchUp(catchUpIndex, last) ? catchUpIndex : kept;
+    // If the slowest subscriber is beyond the bound, the others may not be. So keep as much as the bound allows.
+    return lowest(Math.min(read, forPeers), forPeers, (index) => this.mayCatchUp(index, last));
   }
 
   /** Like `compactionIndex`, for a full disk: only a `keepEntries` of the user counts. Null if it frees too little. */
   obsoleteIndex(last: LogIndex): LogIndex | null {
     const through = this.keptAfter(last, 0);
     return this.bytesBetween(this.core.compactedIndex, through) >= MIN_GAIN_BYTES ? through : null;
-  }
-
-  /** Null unless a run with other limits has left more log behind the snapshot than the defaults keep. */
-  leftoverIndex(last: LogIndex): LogIndex | null {
-    const isTooLong = this.bytesBetween(this.core.compactedIndex, last) > MAX_KEPT_BYTES + MIN_GAIN_BYTES;
-    return isTooLong && this.given.keepEntries === undefined ? this.compactionIndex(last) : null;
   }
 
   private get stateBytes(): number {
@@ -136,15 +135,10 @@ export class Policy {
   /** The entries after the returned index stay for peers that lag a little. */
   private keptAfter(last: LogIndex, maxBytes: number): LogIndex {
     const { keepEntries } = this.given;
-    let low = Math.max(0, last - (keepEntries ?? DEFAULT_SNAPSHOT_POLICY.keepEntries));
+    const low = Math.max(0, last - (keepEntries ?? DEFAULT_SNAPSHOT_POLICY.keepEntries));
     if (keepEntries !== undefined) return low;
     if (maxBytes === 0) return last;
-    for (let high = last; low < high;) {
-      const middle = Math.floor((low + high) / 2);
-      if (this.bytesBetween(middle, last) <= maxBytes) high = middle;
-      else low = middle + 1;
-    }
-    return low;
+    return lowest(low, last, (index) => this.bytesBetween(index, last) <= maxBytes);
   }
 
   private mayCatchUp(reached: LogIndex, last: LogIndex): boolean {
@@ -167,6 +161,16 @@ export class Policy {
     for (const span of this.earlier) bytes += shareOf(span, after, through);
     return bytes;
   }
+}
+
+/** The lowest index from `low` on that fits; `high` if none below it does. All above a fitting index must fit, too. */
+function lowest(low: LogIndex, high: LogIndex, fits: (index: LogIndex) => boolean): LogIndex {
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    if (fits(middle)) high = middle;
+    else low = middle + 1;
+  }
+  return low;
 }
 
 function emptySpan(after: LogIndex): Span {

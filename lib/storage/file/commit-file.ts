@@ -2,7 +2,7 @@ import { constants } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { crc32 } from "node:zlib";
-import { messageOf, StorageError } from "../../base/errors.js";
+import { messageOf, StorageError, StorageFullError } from "../../base/errors.js";
 import type { RecoveredState, StoredCommit } from "../../base/ports.js";
 import { holdsEntry } from "../../base/stored-commit.js";
 import type { Incarnation, LogIndex, Term } from "../../core/entry.js";
@@ -32,6 +32,10 @@ export class CommitFile {
   /** The value that is written, but not synced yet. */
   #unsynced: StoredCommit | null = null;
   #isNameDurable = false;
+  /** The index that the file has. */
+  #storedIndex: LogIndex = 0;
+  /** Why the latest value could not be written; null if it could. */
+  #obstacle: Error | null = null;
   /** Resolves when the newest value is synced; null if it is. Never rejects. */
   #run: Promise<void> | null = null;
   readonly #closing = new AbortController();
@@ -59,6 +63,7 @@ export class CommitFile {
     if (stored?.incarnation !== this.incarnation) return null;
     const { last, isFinal, currentTerm, logEnd } = stored;
     if (found.hardState.term > currentTerm && !holdsEntry(found, last)) return null;
+    this.#storedIndex = last.index;
     if (isFinal) await this.#overwrite({ ...stored, isFinal: false }, files, true);
     return { last, isFinal: isFinal && found.hardState.term === currentTerm && found.lastLog.index === logEnd };
   }
@@ -77,6 +82,21 @@ export class CommitFile {
     await this.#write(this.disk.thread("log"), true);
   }
 
+  /**
+   * Call it after `close`.
+   * @param snapshotIndex the next start has the entries through this index anyway.
+   * @throws {StorageFullError | StorageError} if the next start will have less than the final value says.
+   */
+  requireFinal(snapshotIndex: LogIndex): void {
+    const kept = Math.max(this.#storedIndex, snapshotIndex);
+    const cause = this.#obstacle;
+    if (cause === null || this.#waiting?.isFinal !== true || this.#waiting.last.index <= kept) return;
+    const isFull = [cause, cause.cause].some(isOutOfSpace);
+    const message = `the node has stopped, but ${this.directory} could keep its state only through entry ${kept} of ${this.#waiting.last.index}; after a start, it lacks the rest until a leader answers`;
+    if (isFull) throw new StorageFullError(message, { cause });
+    throw new StorageError("close", `${message} (${cause.message})`, { cause });
+  }
+
   async #writeInSteps(): Promise<void> {
     const { signal } = this.#closing;
     for (let step = 1; !signal.aborted && this.writer.failure === null; step++) {
@@ -93,24 +113,26 @@ export class CommitFile {
     const commit = this.#waiting ?? (sync ? this.#unsynced : null);
     if (commit === null) return;
     // The barrier rejects if an append has failed. The caller of that append has the error.
-    const isLogDurable = await this.writer.submit({ type: "barrier" }).then(
-      () => true,
-      () => false,
+    this.#obstacle = await this.writer.submit({ type: "barrier" }).then(
+      () => null,
+      (error: unknown) => error as Error,
     );
-    if (!isLogDurable) return;
+    if (this.#obstacle !== null) return;
     const { hardState, last } = this.writer.state;
+    if (last.index < commit.last.index || last.term < commit.last.term) return; // a subclass delays `append`
     const content = { ...commit, incarnation: this.incarnation, currentTerm: hardState.term, logEnd: last.index };
     try {
       await this.#overwrite(content, files, sync);
     } catch (error) {
-      // ENOENT: the directory was removed, so no start will miss the value.
-      if (isOutOfSpace(error) || hasCode(error, "EMFILE", "ENFILE", "ENOENT")) return;
+      if (hasCode(error, "ENOENT")) return; // the directory was removed, so no start will miss the value
+      if (isOutOfSpace(error) || hasCode(error, "EMFILE", "ENFILE")) return void (this.#obstacle = error as Error);
       throw new StorageError(
         "saveCommit",
         `${join(this.directory, COMMIT_FILE)} can't be written (${messageOf(error)}); nothing more is written: fix the cause and start the node again`,
         { cause: error },
       );
     }
+    this.#storedIndex = commit.last.index;
     if (this.#waiting === commit) this.#waiting = null;
     this.#unsynced = sync ? null : commit;
   }

@@ -1,4 +1,5 @@
 import { type Observable, Subject } from "rxjs";
+import { hasMethod } from "../../base/abilities.js";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
 import { attachCompanion, type CommandPath, OWN_MACHINE } from "../../base/companion.js";
@@ -347,7 +348,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     inner: InnerBatch<C>,
   ): typeof FIRST {
     // Only the machine of a store has rules that depend on the format.
-    const format = "format" in this.machine ? this.table.format : 0;
+    const format = hasMethod(this.machine, "shortenedForKey") ? this.table.format : 0;
     const entry = format === 0 ? { index, term, command } : { index, term, command, format };
     inner.entries.push(isUnchecked === true ? { ...entry, isUnchecked } : entry);
     inner.records.push(record);

@@ -89,19 +89,17 @@ describe("the default snapshot policy", () => {
     expect(model.peakBytes).toBeLessThan(44 * MIB);
   });
 
+  it("keeps the log for subscribers, and as much as the bound allows if the slowest is beyond it", () => {
+    const core = { snapshot: null, compactedIndex: 0, catchUpIndex: Infinity };
+    const policy = new Policy({}, core, { logBytesAfter: (index) => (500 - index) * MIB, freeBytes: Infinity });
+    expect([Infinity, 390, 300, 10].map((read) => policy.compactionIndex(400, read))).toEqual([368, 368, 300, 272]);
+  });
+
   it("keeps the log for a peer that catches up, but not more than 128 MiB plus four times the state", () => {
     const model = new Model({ stateBytes: MIB, entryBytes: MIB });
     model.core.catchUpIndex = 64;
     expect([model.snapshots(3), model.core.compactedIndex]).toEqual([[64, 128, 192], 64]);
     expect([model.snapshots(1), model.core.compactedIndex]).toEqual([[256], 224]);
-  });
-
-  it("drops the log that a run with other limits has left behind the snapshot", () => {
-    const core = { snapshot: null, compactedIndex: 0, catchUpIndex: Infinity };
-    const space = { logBytesAfter: (index: number) => (500 - index) * MIB, freeBytes: Infinity };
-    expect(new Policy({}, core, space).leftoverIndex(400)).toBe(368);
-    expect(new Policy({}, core, space).leftoverIndex(30)).toBeNull();
-    expect(new Policy({ keepEntries: 1_000 }, core, space).leftoverIndex(400)).toBeNull();
   });
 });
 

@@ -93,7 +93,7 @@ describe("the commit index is written in the background", () => {
     let resume = (): void => undefined;
     let onPause = (): void => undefined;
     const writer = {
-      state: { hardState: { term: 2, votedFor: null }, compacted: LAST, last: LAST },
+      state: { hardState: { term: 2, votedFor: null }, compacted: LAST, last: { index: 1_000, term: 2 } },
       failure: null as Error | null,
       barrier: Promise.resolve(),
       submit: () => writer.barrier,

@@ -58,6 +58,24 @@ describe("a full disk", () => {
     expect((await reopen()).lastLog.index).toBe(2);
   });
 
+  it.each([
+    ["says so if it can't keep the final commit", false],
+    ["keeps a final commit that a snapshot covers", true],
+  ])("close %s", async (_, isCovered) => {
+    await append(1, 150_000);
+    if (isCovered) await save(2, false);
+    const fault = fillDisk();
+    append(2, 2_000_000).catch(() => undefined); // it fails when the storage closes
+    await untilFull(true);
+    storage.saveCommit({ index: 2, term: 1 }, true);
+    const error = await storage.close().catch((error: unknown) => error);
+    const refusal = { name: "StorageFullError", message: expect.stringContaining("only through entry 0 of 2") };
+    expect(error).toEqual(isCovered ? undefined : expect.objectContaining(refusal));
+    fault.mockRestore();
+    storage = new FileStorage({ path: root });
+    expect((await storage.open(IDENTITY)).lastLog.index).toBe(isCovered ? 2 : 1);
+  });
+
   it("a compaction overtakes an append that waits for space, and survives a crash before that append", async () => {
     for (const index of [1, 2, 3]) await append(index, 200_000);
     await save(2, false);
