@@ -95,7 +95,8 @@ export interface Committed<C> {
    */
   readonly isUnchecked?: true;
   /**
-   * The highest format of rxraft that this command or an earlier one has used; missing for 0.
+   * The highest format of rxraft that this command or an earlier one has used; missing for 0. Format 3 holds only
+   * for the command that has it.
    * @internal
    */
   readonly format?: number;

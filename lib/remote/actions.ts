@@ -2,6 +2,7 @@ import { AccessError, EncodingError, messageOf, OutdatedError, RaftError } from 
 import { type Limits, within } from "../base/limits.js";
 import { isPromise } from "../base/ports.js";
 import { encodeCommand, msgpackCodec } from "../codec/index.js";
+import { PROTOTYPE_FORMAT } from "../codec/prototypes.js";
 import type { Desk } from "../coordination/desk.js";
 import { COORDINATION_FORMAT } from "../coordination/fields.js";
 import type { Reduced } from "../store/replicated-machine.js";
@@ -100,7 +101,10 @@ export class Actions {
   }
 
   private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {
-    const stamped = { ...command, wallTime: this.desk.clock.wallTime(), format: COORDINATION_FORMAT };
+    const agreed = this.desk.node.metrics.value.versions?.agreed.format ?? 0;
+    const isNewest = command.type === "command" && !this.served.isMutable && agreed >= PROTOTYPE_FORMAT;
+    const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
+    const stamped = { ...command, wallTime: this.desk.clock.wallTime(), format };
     return (await this.desk.propose<LoggedResult<Reduced>>(stamped, limits)).value;
   }
 }

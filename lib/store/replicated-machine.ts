@@ -3,7 +3,7 @@ import { ByteReader, concatBytes } from "../base/chunks.js";
 import { messageOf } from "../base/errors.js";
 import { type Codec, type Committed, encodeToBytes, type StateMachine } from "../base/ports.js";
 import { decodeFrozen, encodeInSlices, msgpackCodec } from "../codec/index.js";
-import { freezeState } from "../codec/plain-data.js";
+import { freezeWithPrototypes, PROTOTYPE_FORMAT } from "../codec/prototypes.js";
 import type { LogIndex } from "../core/entry.js";
 import { StateGuard } from "./unchecked-state.js";
 
@@ -59,7 +59,7 @@ export interface LocalOutcomes {
    * replicated state: a stack differs from node to node.
    */
   readonly exceptions: ReadonlyMap<LogIndex, unknown>;
-  /** The format of rxraft that the actions should have, as soon as the cluster has agreed on it. */
+  /** The highest format of rxraft that matters to the actions. They get it as soon as the cluster has agreed on it. */
   readonly format: number;
   /** True if every state is deeply frozen plain data. */
   readonly isFrozen: boolean;
@@ -81,15 +81,19 @@ const KEPT_EXCEPTIONS = 1_000;
 
 /** Like `replicatedMachine`, with a result for each action. */
 export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): ReplicatedMachine<S, A> & LocalOutcomes {
-  const { reducer, initial, stateCodec: codec, result } = options;
-  if (codec === undefined) freezeState(initial);
+  const { reducer, stateCodec: codec, result } = options;
+  const initial = codec === undefined ? freezeWithPrototypes(options.initial) : options.initial;
   const current = new BehaviorSubject({ state: initial, index: 0 });
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new Map<LogIndex, unknown>();
   const guard = codec === undefined ? new StateGuard() : null;
 
-  const checked = (state: S, previous: S, { format = 0 }: Committed<A>): S =>
-    guard === null ? checkedState(state) : guard.checked(checkedState(state), previous, format >= BUFFER_FORMAT);
+  const checked = (state: S, previous: S, { format = 0 }: Committed<A>): S => {
+    checkedState(state);
+    if (guard === null) return state;
+    if (format >= PROTOTYPE_FORMAT) return guard.checkedOrCopied(state, previous);
+    return guard.checked(state, previous, format >= BUFFER_FORMAT);
+  };
 
   /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
   const accepted = (state: S, { index, command }: Committed<A>, previous: S): Reduced => {
@@ -106,7 +110,7 @@ export function storeMachine<S, A>(options: StoreMachineOptions<S, A>): Replicat
     current,
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
-    format: codec === undefined ? BUFFER_FORMAT : 0,
+    format: codec === undefined ? PROTOTYPE_FORMAT : 0,
     isFrozen: codec === undefined,
     shortenedForKey: (outcome) =>
       outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) },

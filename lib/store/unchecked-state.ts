@@ -1,4 +1,5 @@
 import { freezeState, isBuffer, kindOf } from "../codec/plain-data.js";
+import { freezeWithPrototypes } from "../codec/prototypes.js";
 
 /**
  * Moves the state of a store without a `stateCodec` between two kinds of actions (see `Committed.isUnchecked`). An
@@ -35,6 +36,11 @@ export class StateGuard {
   checked<S>(state: S, previous: S, allowsBuffers: boolean): S {
     if (allowsBuffers) return freezeState(state, previous, this.withBuffers);
     return freezeState(state, previous, { has: (value) => this.isTolerated(value, previous) });
+  }
+
+  /** Like `checked` with buffers, but returns a copy if the state has objects without a prototype. */
+  checkedOrCopied<S>(state: S, previous: S): S {
+    return freezeWithPrototypes(state, previous, this.withBuffers);
   }
 
   /** Notes that a frozen state has replaced the state. */

@@ -1,5 +1,5 @@
 import { msgpackCodec } from "../../lib/codec/index.js";
-import { createRaftNode, MemoryNetwork, MemoryStorage, openSession, withSessions } from "../../lib/index.js";
+import { createRaftNode, MemoryNetwork, MemoryStorage, withSessions } from "../../lib/index.js";
 import { ManualClock } from "../support/manual-clock.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { StoreCluster } from "../support/store-cluster.js";
@@ -53,7 +53,8 @@ test("a codec that refuses the expiry of a session is reported once, and does no
   });
   await node.start();
   await clock.advance(2_000);
-  outcomeOf(openSession(node, { clock }));
+  // With this codec, only an earlier release stamps the log, and so makes the leader end idle sessions.
+  outcomeOf(node.propose({ type: "openSession", wallTime: clock.wallTime(), format: 2 }));
   await clock.advance(3_000);
   expect(errors.map(String)).toEqual([expect.stringMatching(/commandCodec.*an unknown type/)]);
   outcomeOf(node.stop());

@@ -10,22 +10,22 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "1cc66dddd5854d96", committed: 107 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "e2b1a2573cb9ab4f", committed: 107 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "b2c138f593e1459e",
+    digest: "9998aa65e6042b18",
     committed: 73,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "a312b46aecaa4bd5",
+    digest: "6b3bd094c9065a15",
     committed: 41,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "5cc4956642723f41", committed: 78 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "b5c76f13e981fc3a", committed: 77 },
 ];
 
 test.each(PINNED)(

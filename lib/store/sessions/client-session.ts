@@ -10,6 +10,7 @@ import {
 } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import { type Clock, systemClock } from "../../base/ports.js";
+import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import { deskOf } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { DEFAULT_LIMITS } from "../../engine/options.js";
@@ -98,7 +99,7 @@ export interface SessionSettings {
   readonly maxWaiting: number;
   /** The option that raises `maxWaiting`, for the OverloadedError. */
   readonly maxWaitingOption: string;
-  /** 1 if the commands should get format 1 of rxraft while the cluster has agreed on no more. Default 0. */
+  /** 3 if the commands should also get the formats 1 and 3 of rxraft, which matter only to a store. Default 0. */
   readonly format?: number;
 }
 
@@ -164,7 +165,7 @@ export class ClientSession<C, R> {
   private readonly pendingBytes: PendingBytes;
   private readonly stopFollowing: () => void;
   /** The format of the commands. It never falls. */
-  private format: 0 | 1 | 2 = 0;
+  private format: 0 | 1 | 2 | 3 = 0;
   private closing: Promise<void> | null = null;
 
   constructor(private readonly parts: ClientSessionParts<C, R>) {
@@ -253,7 +254,8 @@ export class ClientSession<C, R> {
     const propose = (attempt: CallOptions): Promise<Applied<SessionResult<R>>> => {
       builtAt = clock.now();
       const numbered = this.numbered(sequence, commandOf());
-      return node.propose(terms ? { ...numbered, format: COORDINATION_FORMAT, terms } : numbered, attempt);
+      const format = numbered.format === PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
+      return node.propose(terms ? { ...numbered, format, terms } : numbered, attempt);
     };
     try {
       const applied = this.appliedFrom(await retrier.retry(propose, limits, first), limits, terms);
@@ -306,11 +308,12 @@ export class ClientSession<C, R> {
     this.keepAlive.stop();
   }
 
-  private currentFormat(): 0 | 1 | 2 {
-    if (this.format === COORDINATION_FORMAT) return this.format;
+  private currentFormat(): 0 | 1 | 2 | 3 {
     const { format = 0, node } = this.parts;
-    if (format > 0 && (node.metrics.value.versions?.agreed.format ?? 0) >= format) this.format = 1;
-    return (this.format = stampOf(node).format ?? this.format);
+    if (this.format >= Math.max(format, COORDINATION_FORMAT)) return this.format;
+    const usable = Math.min(format, node.metrics.value.versions?.agreed.format ?? 0);
+    if (stampOf(node).format === undefined) return (this.format = usable > 0 ? 1 : 0);
+    return (this.format = usable >= PROTOTYPE_FORMAT ? PROTOTYPE_FORMAT : COORDINATION_FORMAT);
   }
 
   private async finish(limits: Limits): Promise<void> {

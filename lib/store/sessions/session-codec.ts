@@ -1,9 +1,10 @@
 import { EncodingError, OutdatedError } from "../../base/errors.js";
 import type { Codec } from "../../base/ports.js";
 import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../codec/index.js";
+import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { FORMAT } from "../../core/versions.js";
-import { isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } from "./session-command.js";
+import { isCoordinated, isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } from "./session-command.js";
 
 /*
  * A session command as bytes, big-endian. The first byte is the type. The other numbers are float64, which is exact for
@@ -19,6 +20,7 @@ import { isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } fro
  *   finishSlot    8  slot  name…
  *   command       9  like 2, with `format` 1
  *   any other    10  length u32  all fields but `command`, as MessagePack  command…
+ *   command      11  like 2, with `format` 3
  *
  * Type 10 is for the commands that only format 2 has: those of locks and of expiry, and all with `terms`. The types 1 to
  * 4 add 64 to their first byte if they have `format` 2.
@@ -37,9 +39,12 @@ const KINDS = [
   "startSlot",
   "finishSlot",
   "command",
+  undefined,
+  "command",
 ] as const;
 const COMMAND_OF_FORMAT_1 = 9;
 const GENERAL = 10;
+const COMMAND_OF_FORMAT_3 = 11;
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -99,6 +104,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
       const command = readFields(type, new DataView(bytes.buffer, bytes.byteOffset, headBytes));
       if (first > UNCHECKED) command["isUnchecked"] = true;
       if (first % UNCHECKED === COMMAND_OF_FORMAT_1) command["format"] = 1;
+      if (first % UNCHECKED === COMMAND_OF_FORMAT_3) command["format"] = PROTOTYPE_FORMAT;
       if (first % UNCHECKED > OF_FORMAT_2) command["format"] = COORDINATION_FORMAT;
       if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
       if (hasPayload) withPayload(command, bytes.subarray(headBytes));
@@ -113,9 +119,7 @@ function decoded<C>(command: Record<string, unknown>): SessionCommand<C> {
 }
 
 function isGeneral(command: LoggedCommand<unknown>): boolean {
-  return (
-    "format" in command && command.format === COORDINATION_FORMAT && ("terms" in command || !(command.type in FIELDS))
-  );
+  return isCoordinated(command) && ("terms" in command || !(command.type in FIELDS));
 }
 
 function encodeGeneral<C>(
@@ -178,6 +182,7 @@ function kindOf(command: SessionCommand<unknown>): number {
   const kind = 1 + KINDS.indexOf(command.type);
   if (!("wallTime" in command)) return kind;
   if (command.format === COORDINATION_FORMAT) return kind + OF_FORMAT_2;
+  if (command.format === PROTOTYPE_FORMAT && command.type === "command") return COMMAND_OF_FORMAT_3;
   return command.format === 1 && command.type === "command" ? COMMAND_OF_FORMAT_1 : kind;
 }
 

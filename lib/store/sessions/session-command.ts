@@ -1,3 +1,4 @@
+import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount } from "../../coordination/fields.js";
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../../coordination/schedule-table.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../../coordination/tables.js";
@@ -50,12 +51,12 @@ export type SessionCommand<C> =
 
 interface Stamped {
   /**
-   * The format of rxraft by whose rules this command and all later ones are applied.
+   * The format of rxraft by whose rules this command and all later ones are applied. Only a `command` has 1 or 3.
    * @internal
    */
-  readonly format?: 1 | 2;
+  readonly format?: 1 | 2 | 3;
   /**
-   * Counts only with format 2.
+   * Counts only from format 2 on.
    * @internal
    */
   readonly terms?: Terms;
@@ -119,7 +120,7 @@ export const LIMITS = ["sessionTimeoutMs", "maxSessions", "maxResultsPerSession"
  */
 export function isSessionCommand(value: unknown): value is LoggedCommand<unknown> {
   const command = fieldsOf(value);
-  const isCurrent = command["format"] === COORDINATION_FORMAT;
+  const isCurrent = isCoordinated(command);
   if (isCurrent && command["terms"] !== undefined && !isTerms(command["terms"])) return false;
   switch (command["type"] as LoggedCommand<unknown>["type"]) {
     case "openSession":
@@ -157,8 +158,13 @@ export function isSessionCommand(value: unknown): value is LoggedCommand<unknown
 }
 
 /** The terms of a valid command. */
-export function termsOf({ format, terms }: Stamped): Terms | undefined {
-  return format === COORDINATION_FORMAT ? terms : undefined;
+export function termsOf(command: Stamped): Terms | undefined {
+  return isCoordinated(command) ? command.terms : undefined;
+}
+
+/** True if the rules of format 2 hold for this command. */
+export function isCoordinated({ type, format }: { readonly type?: unknown; readonly format?: unknown }): boolean {
+  return format === COORDINATION_FORMAT || (format === PROTOTYPE_FORMAT && type === "command");
 }
 
 function isListOfPairs(value: unknown): boolean {

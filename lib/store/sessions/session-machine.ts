@@ -17,6 +17,7 @@ import {
   type Versioning,
 } from "../../base/ports.js";
 import { isOwnCodec } from "../../codec/index.js";
+import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import type { DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT, isCount } from "../../coordination/fields.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -24,6 +25,7 @@ import { asProposed } from "./command-view.js";
 import { commandVersions } from "./command-versions.js";
 import { ResultEncoder } from "./result-encoder.js";
 import {
+  isCoordinated,
   isSessionCommand,
   LIMITS,
   type LoggedCommand,
@@ -343,12 +345,14 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 
   private pass(
     { index, term }: Committed<unknown>,
-    { command, isUnchecked }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+    logged: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
     record: CachedResult | null,
     inner: InnerBatch<C>,
   ): typeof FIRST {
     // Only the machine of a store has rules that depend on the format.
-    const format = hasMethod(this.machine, "shortenedForKey") ? this.table.format : 0;
+    const { command, isUnchecked } = logged;
+    const isNewest = logged.type === "command" && logged.format === PROTOTYPE_FORMAT;
+    const format = !hasMethod(this.machine, "shortenedForKey") ? 0 : isNewest ? PROTOTYPE_FORMAT : this.table.format;
     const entry = format === 0 ? { index, term, command } : { index, term, command, format };
     inner.entries.push(isUnchecked === true ? { ...entry, isUnchecked } : entry);
     inner.records.push(record);
@@ -417,10 +421,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 }
 
-/** Format 1 only has a rule for `command`s. */
+/** The format that a command gives the table. Format 1 only has a rule for `command`s, and format 3 none for the table. */
 function formatOf(command: LoggedCommand<unknown>): number {
-  const format = "format" in command ? command.format : 0;
-  return format === COORDINATION_FORMAT || (format === 1 && command.type === "command") ? format : 0;
+  if (isCoordinated(command)) return COORDINATION_FORMAT;
+  return command.type === "command" && command.format === 1 ? 1 : 0;
 }
 
 function hasTime<C>(command: LoggedCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {

@@ -1,0 +1,39 @@
+import { freezeState, kindOf, MAX_DEPTH } from "./plain-data.js";
+
+/**
+ * From this format of rxraft on, a reducer may return objects without a prototype. An older action that returns one stays
+ * refused, because its caller was told so.
+ */
+export const PROTOTYPE_FORMAT = 3;
+
+function lacksPrototype(value: object): boolean {
+  return Object.getPrototypeOf(value) === null;
+}
+
+/**
+ * Like `freezeState`, but the result has an ordinary copy of each object without a prototype, as `Object.groupBy` makes
+ * it. A snapshot does the same, so all nodes have the same state.
+ */
+export function freezeWithPrototypes<S>(state: S, previous?: S, tolerated?: Pick<WeakSet<object>, "has">): S {
+  let needsCopy = false as boolean;
+  const has = (value: object): boolean =>
+    tolerated?.has(value) === true || (lacksPrototype(value) && (needsCopy = true));
+  freezeState(state, previous, { has });
+  return needsCopy ? freezeState(visit(state, previous, 0, new Map()) as S, previous, tolerated) : state;
+}
+
+/** Copies the objects without a prototype, and those that contain them. Skips what `previous` has at the same path. */
+function visit(value: unknown, previous: unknown, depth: number, results: Map<unknown, unknown>): unknown {
+  const kind = kindOf(value);
+  if (value === previous || (kind !== "array" && kind !== "object") || depth > MAX_DEPTH) return value;
+  if (results.has(value)) return results.get(value);
+  results.set(value, value); // ends a cycle, which `freezeState` then refuses
+  const before = Object(previous) as Readonly<Record<string, unknown>>;
+  const entries = Object.entries(value as object);
+  const visited = entries.map(([key, child]) => [key, visit(child, before[key], depth + 1, results)] as const);
+  const isSame = visited.every(([, child], i) => Object.is(child, entries[i]?.[1]));
+  if (isSame && !lacksPrototype(value as object)) return value;
+  const fields = Object.fromEntries(visited);
+  results.set(value, Array.isArray(value) ? Object.assign(new Array<unknown>(value.length), fields) : fields);
+  return results.get(value);
+}
