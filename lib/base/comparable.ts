@@ -1,4 +1,5 @@
 /** How a state machine shows its state, so that the members can compare it (`lib/comparison`). */
+import { hasMethod } from "./abilities.js";
 
 /** What `StateMachine.comparable` returns. */
 export interface Page {
@@ -19,10 +20,11 @@ export class StablePage implements Page {
   ) {}
 }
 
-/** Returns the bound method; null if the machine has none. An earlier program may have a field of that name. */
+/** Returns the bound method; null if the machine has none. */
 export function comparableOf(machine: object | undefined): Comparable | null {
-  const method = (machine as { readonly comparable?: unknown } | undefined)?.comparable;
-  return typeof method === "function" ? (method as Comparable).bind(machine) : null;
+  return hasMethod(machine, "comparable")
+    ? (machine as { readonly comparable: Comparable }).comparable.bind(machine)
+    : null;
 }
 
 /** Gives a wrapper the `comparable` of the machine that it wraps, if there is one. */

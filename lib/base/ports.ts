@@ -95,7 +95,8 @@ export interface Committed<C> {
    */
   readonly isUnchecked?: true;
   /**
-   * The highest format of rxraft that this command or an earlier one has used; missing for 0.
+   * The highest format of rxraft that this command or an earlier one has used; missing for 0. Until the log has
+   * `initial`, format 3 holds only for the command that has it.
    * @internal
    */
   readonly format?: number;
@@ -175,7 +176,7 @@ export interface Versioning<C> {
 
 /** Returns the command that the node should encode. See {@link StateMachine.prepare}. */
 export function prepareCommand<C>(machine: Pick<StateMachine<C, unknown>, "prepare" | "notices">, command: C): C {
-  const prepared = machine.prepare === undefined ? lentPrepare(machine)?.(command) : machine.prepare(command);
+  const prepared = typeof machine.prepare === "function" ? machine.prepare(command) : lentPrepare(machine)?.(command);
   // Null is a valid command, so `??` would be wrong here.
   if (prepared === undefined) return command;
   return prepared;
@@ -312,8 +313,8 @@ export interface Storage {
   /**
    * Notes that the log is committed through `last`, so that the node can apply these entries at its next start. Never
    * throws. The store writes the value only after all earlier appends are durable, and no append waits for it. It may
-   * skip values, and a crash may lose the newest ones, but `close` makes the last one durable. Without this method, a
-   * restarted node has the state of its snapshot until a leader answers.
+   * skip values, and a crash may lose the newest ones, but `close` makes the last one durable. If it can't keep a final
+   * value, `close` rejects. Without this method, a restarted node has the state of its snapshot until a leader answers.
    * @param isFinal true if the node stops cleanly: `close` follows, and the node has applied nothing after `last`.
    * @param note at most 200 ASCII characters to keep with the value. Without them, a node can't notice that its replay
    * has changed, and forgets that it was outvoted.

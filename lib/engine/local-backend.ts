@@ -1,3 +1,4 @@
+import { recoveredOf } from "../base/abilities.js";
 import { CorruptLogError, FatalError, messageOf, StoppedError, StorageError } from "../base/errors.js";
 import { type CallSignal, type Clock, withMigration } from "../base/ports.js";
 import type { Term } from "../core/entry.js";
@@ -63,7 +64,7 @@ export class LocalBackend implements Backend {
     this.state = "open";
     try {
       const identity = withMigration({ clusterId: resolved.clusterId, nodeId: resolved.core.id }, parts.migrate);
-      const stored = await parts.storage.open(identity);
+      const stored = recoveredOf(await parts.storage.open(identity));
       const founders = peers === undefined ? null : foundersOf(peers);
       if (founders !== null && stored.lastLog.index === 0) checkFounders(founders, parts.transport);
       this.recall = await replay.run(stored, identity);

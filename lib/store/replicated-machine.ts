@@ -4,7 +4,7 @@ import type { Comparable, Page } from "../base/comparable.js";
 import { messageOf } from "../base/errors.js";
 import type { Codec, Committed, StateMachine } from "../base/ports.js";
 import { decodeFrozen, encodeInSlices, msgpackCodec } from "../codec/index.js";
-import { freezeState } from "../codec/plain-data.js";
+import { freezeWithPrototypes, PROTOTYPE_FORMAT } from "../codec/prototypes.js";
 import type { LogIndex } from "../core/entry.js";
 import { checkedState, synchronous } from "./checked-state.js";
 import type { StateChange } from "./evolution/changes.js";
@@ -84,7 +84,7 @@ export interface LocalOutcomes {
    * replicated state: a stack differs from node to node.
    */
   readonly exceptions: ReadonlyMap<LogIndex, unknown>;
-  /** The format of rxraft that the actions should have, as soon as the cluster has agreed on it. */
+  /** The highest format of rxraft that matters to the actions. They get it as soon as the cluster has agreed on it. */
   readonly format: number;
   /** True if every state is deeply frozen plain data. */
   readonly isFrozen: boolean;
@@ -108,11 +108,11 @@ const KEPT_EXCEPTIONS = 1_000;
 export function storeMachine<S, A>(
   options: StoreMachineOptions<S, A>,
 ): ReplicatedMachine<S, A> & LocalOutcomes & Evolving<S, A> {
-  const { initial, stateCodec, result, comparable, probe } = options;
-  if (stateCodec === undefined) freezeState(initial);
+  const { stateCodec, result, comparable, probe } = options;
+  const initial = stateCodec === undefined ? freezeWithPrototypes(options.initial) : options.initial;
   const coded = stateCodec === undefined ? null : new CodedForm(stateCodec);
   const guard = coded === null ? new StateGuard() : null;
-  const evolution = new Evolution(options, coded ?? frozenForm<S>(), options.logsInitial === true);
+  const evolution = new Evolution({ ...options, initial }, coded ?? frozenForm<S>(), options.logsInitial === true);
   const shown = new ShownState(evolution);
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new Map<LogIndex, unknown>();
@@ -122,7 +122,9 @@ export function storeMachine<S, A>(
 
   const checked = (next: S, previous: S, { format = 0 }: Committed<A>): S => {
     checkedState(next, "a reducer");
-    return guard === null ? next : guard.checked(next, previous, format >= BUFFER_FORMAT);
+    if (guard === null) return next;
+    if (format >= PROTOTYPE_FORMAT) return guard.checkedOrCopied(next, previous);
+    return guard.checked(next, previous, format >= BUFFER_FORMAT);
   };
 
   /** Encodes the result at once. So every attempt of a dispatch gets the same copy, which shares nothing with the state. */
@@ -181,7 +183,7 @@ export function storeMachine<S, A>(
     stored,
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
-    format: coded === null ? BUFFER_FORMAT : 0,
+    format: coded === null ? PROTOTYPE_FORMAT : 0,
     isFrozen: coded === null,
     shortenedForKey: (outcome) =>
       outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) },

@@ -159,7 +159,7 @@ export class Evolution<S, A> {
   private migrated(state: S, version: number): S {
     const up = this.migration(version).up as (old: S) => S;
     try {
-      return this.form.detached(checkedState(up(this.form.detached(state)), "`up`"));
+      return this.form.changed(state, (old) => checkedState(up(old), "`up`"));
     } catch (cause) {
       const option = `migrations.${version}.up`;
       const error = new ConfigError([{ option, value: up, allowed: "a function that accepts the cluster's state" }]);

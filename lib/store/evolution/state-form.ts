@@ -3,7 +3,8 @@ import { concatBytes } from "../../base/chunks.js";
 import { type Codec, encodeToBytes } from "../../base/ports.js";
 import { digestOf } from "../../codec/digest.js";
 import { decodeFrozenAtOnce, encodeInSlices } from "../../codec/index.js";
-import { freezeState, isBuffer } from "../../codec/plain-data.js";
+import { isBuffer } from "../../codec/plain-data.js";
+import { freezeWithPrototypes } from "../../codec/prototypes.js";
 import { MAX_WHOLE_STATE_BYTES } from "./changes.js";
 
 /** The two kinds of state: frozen plain data, and anything that a `stateCodec` encodes. */
@@ -11,8 +12,8 @@ export interface StateForm<S> {
   /** Returns null if the bytes would exceed the limit. */
   encode(state: S, maxBytes: number): Uint8Array | null;
   decode(bytes: Uint8Array): S;
-  /** Returns a state that shares nothing changeable with the given one. @throws if it is no valid state. */
-  detached(state: S): S;
+  /** Returns what `change` makes of the state, which stays as it is. @throws if the result is no valid state. */
+  changed(state: S, change: (state: S) => S): S;
   /** Stands for the value of a state. */
   digestOf(state: S): string;
   /** @throws if the state can't be compared. */
@@ -32,7 +33,7 @@ export function frozenForm<S>(): StateForm<S> {
       return concatBytes(slices);
     },
     decode: (bytes) => decodeFrozenAtOnce(bytes) as S,
-    detached: (state) => freezeState(state, undefined, { has: isBuffer }),
+    changed: (state, change) => freezeWithPrototypes(change(state), state, { has: isBuffer }),
     digestOf: (state) => digestOf(state).text,
     pageOf: (state) => new StablePage(state, undefined, true),
   };
@@ -67,8 +68,9 @@ export class CodedForm<S> implements StateForm<S> {
     return this.codec.decode(bytes);
   }
 
-  detached(state: S): S {
-    return this.decode(this.encodeWhole(state));
+  changed(state: S, change: (state: S) => S): S {
+    const copyOf = (value: S): S => this.decode(this.encodeWhole(value));
+    return copyOf(change(copyOf(state)));
   }
 
   digestOf(state: S): string {

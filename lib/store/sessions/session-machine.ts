@@ -1,4 +1,5 @@
 import { type Observable, Subject } from "rxjs";
+import { hasMethod } from "../../base/abilities.js";
 import { refuseUnknownOptions, refuseWithout } from "../../base/check.js";
 import { ByteReader } from "../../base/chunks.js";
 import { attachCompanion, type CommandGate, type CommandPath, OWN_MACHINE } from "../../base/companion.js";
@@ -17,6 +18,7 @@ import {
   type Versioning,
 } from "../../base/ports.js";
 import { isOwnCodec } from "../../codec/index.js";
+import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import type { DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT, isCount } from "../../coordination/fields.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -28,6 +30,7 @@ import { asProposed } from "./command-view.js";
 import { commandVersions } from "./command-versions.js";
 import { ResultEncoder } from "./result-encoder.js";
 import {
+  isCoordinated,
   isSessionCommand,
   LIMITS,
   type LoggedCommand,
@@ -374,12 +377,14 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 
   private pass(
     { index, term }: Committed<unknown>,
-    { command, isUnchecked, version = 0 }: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+    logged: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
     record: CachedResult | null,
     inner: InnerBatch<C>,
   ): typeof FIRST {
     // Only the machine of a store has rules that depend on the format.
-    const format = "format" in this.machine ? this.table.format : 0;
+    const { command, isUnchecked, version = 0 } = logged;
+    const isNewest = logged.type === "command" && logged.format === PROTOTYPE_FORMAT;
+    const format = !hasMethod(this.machine, "shortenedForKey") ? 0 : isNewest ? PROTOTYPE_FORMAT : this.table.format;
     const entry = format === 0 ? { index, term, command } : { index, term, command, format };
     const versioned = version === 0 || this.store === null ? entry : { index, term, command, format, version };
     inner.entries.push(isUnchecked === true ? { ...versioned, isUnchecked } : versioned);
@@ -457,11 +462,11 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   }
 }
 
-/** Format 1 only has a rule for `command`s. */
+/** The format that a command gives the table. A `command` of format 3 has no rule for the table. */
 function formatOf(command: LoggedCommand<unknown>): number {
-  const format = "format" in command ? command.format : 0;
+  if (isCoordinated(command)) return COORDINATION_FORMAT;
   if (command.type === "initial" || command.type === "migrate") return EVOLUTION_FORMAT;
-  return format === COORDINATION_FORMAT || (format === 1 && command.type === "command") ? format : 0;
+  return command.type === "command" && command.format === 1 ? 1 : 0;
 }
 
 function hasTime<C>(command: LoggedCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
