@@ -1,0 +1,165 @@
+import type { Clock } from "../../lib/base/ports.js";
+import type { EventOf, EventType, RaftEvent } from "../../lib/core/events.js";
+import { internalsOf } from "../../lib/events/internals.js";
+import { limitsOf } from "../../lib/base/limits.js";
+import { msgpackCodec, replicatedMachine, sessionCodec, withSessions } from "../../lib/index.js";
+import { createRaftNode, openReplicated, type OpenReplicatedOptions } from "../../lib/open.js";
+import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
+import type { ReplicatedStore } from "../../lib/store/store.js";
+import { MemoryNetwork } from "../../lib/transport/memory.js";
+import { defined } from "./defined.js";
+import { ManualClock, ProcessClock } from "./manual-clock.js";
+import { outcomeOf } from "./memory-cluster.js";
+
+/* eslint-disable @typescript-eslint/no-explicit-any -- the shape of the state changes from program to program */
+export type Program = Omit<OpenReplicatedOptions<any, any, any>, "node"> & { readonly node?: object };
+export type AnyStore = ReplicatedStore<any, any, any>;
+/* eslint-enable @typescript-eslint/no-explicit-any */
+
+/** Stores on a manual clock, each with a program of its own. It collects their events and the process warnings. */
+export class RolloutCluster {
+  readonly clock = new ManualClock();
+  readonly network = new MemoryNetwork({ clock: this.clock });
+  readonly events: RaftEvent[] = [];
+  readonly warnings: string[] = [];
+  readonly disks: Map<string, MemoryDisk>;
+  private readonly runs = new Map<string, { readonly store: AnyStore; readonly clock: ProcessClock }>();
+
+  constructor(readonly ids: readonly string[] = ["a", "b", "c"]) {
+    this.disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
+    jest.spyOn(process, "emitWarning").mockImplementation((warning) => void this.warnings.push(String(warning)));
+  }
+
+  /** @param others the programs of single members. */
+  static async started(program: Program, others: Record<string, Program> = {}, ids?: readonly string[]) {
+    const cluster = new RolloutCluster(ids);
+    for (const id of cluster.ids) await cluster.start(id, others[id] ?? program);
+    await cluster.leader();
+    return cluster;
+  }
+
+  /** A cluster whose log has these actions but no `initial`, as an earlier release has left it. Its members are stopped. */
+  static async withEarlierLog({ reducer, initial }: Program, actions: readonly unknown[], ids?: readonly string[]) {
+    const cluster = new RolloutCluster(ids);
+    const nodes = cluster.ids.map((id) =>
+      createRaftNode({
+        ...cluster.wiringOf(id, cluster.clock),
+        stateMachine: withSessions(replicatedMachine(reducer, initial), { resultCodec: msgpackCodec() }),
+        commandCodec: sessionCodec(msgpackCodec()),
+      }),
+    );
+    await Promise.all(nodes.map((node) => node.start()));
+    await cluster.until(() => nodes.every(({ metrics }) => metrics.value.leaderId !== null));
+    for (const command of actions) await cluster.run(defined(nodes[0]).propose({ type: "plain", command }));
+    await cluster.clock.advance(200);
+    for (const node of nodes) await cluster.run(node.stop());
+    return cluster;
+  }
+
+  /** Stops the member first, if it runs. */
+  async start(id: string, { node: settings, ...program }: Program): Promise<AnyStore> {
+    await this.stop(id);
+    const clock = new ProcessClock(this.clock);
+    const reporter = (event: RaftEvent) => void this.events.push(event);
+    const node = { ...this.wiringOf(id, clock), reporter, ...settings };
+    const store = await this.run(openReplicated({ node, ...program }));
+    this.runs.set(id, { store, clock });
+    return store;
+  }
+
+  private wiringOf(id: string, clock: Clock) {
+    const peers = Object.fromEntries(this.ids.map((peer) => [peer, peer]));
+    const storage = new MemoryStorage(this.disks.get(id));
+    return { id, peers, seed: 1 + this.ids.indexOf(id), storage, transport: this.network.transport(), clock };
+  }
+
+  /** Restarts these members one after the other, and lets each catch up. */
+  async rollOut(program: Program, ids = this.ids): Promise<void> {
+    for (const id of ids) {
+      const store = await this.start(id, program);
+      await this.run(store.read());
+    }
+  }
+
+  async stop(id: string): Promise<void> {
+    const run = this.runs.get(id);
+    this.runs.delete(id);
+    if (run !== undefined) await this.run(run.store.stop());
+  }
+
+  crash(id: string): void {
+    defined(this.runs.get(id)).clock.kill();
+    this.network.detach(id);
+    defined(this.disks.get(id)).crash();
+    this.runs.delete(id);
+  }
+
+  /** Starts a member with an empty disk, and waits until it votes again. */
+  async replace(id: string, program: Program): Promise<AnyStore> {
+    await this.stop(id);
+    this.disks.set(id, new MemoryDisk());
+    const store = await this.start(id, program);
+    await this.until(() => store.metrics.value.role === "follower" && store.metrics.value.applied.index > 0);
+    return store;
+  }
+
+  store(id: string): AnyStore {
+    return defined(this.runs.get(id), `the member ${id}`).store;
+  }
+
+  get states(): unknown[] {
+    return this.ids.map((id) => this.store(id).state.value as unknown);
+  }
+
+  async leader(): Promise<AnyStore> {
+    const find = () =>
+      [...this.runs.values()].map(({ store }) => store).find(({ metrics }) => metrics.value.leadership?.established);
+    await this.until(() => find() !== undefined);
+    return defined(find());
+  }
+
+  async lead(id: string): Promise<void> {
+    const leader = await this.leader();
+    if (leader.node.id !== id) await this.run(leader.node.transferLeadership(id));
+    await this.until(() => this.store(id).metrics.value.leadership?.established === true);
+  }
+
+  async dispatch(...actions: unknown[]): Promise<void> {
+    for (const action of actions) await this.run((await this.leader()).dispatch(action));
+  }
+
+  comparisonOf(id: string) {
+    return this.store(id).metrics.value.comparison;
+  }
+
+  /** What `rxraft compare` asks of a member. */
+  compareNow(id: string) {
+    const compareNow = defined(internalsOf(this.store(id).metrics)?.compareNow);
+    return this.run(compareNow(limitsOf("compare", {}, 30_000, this.clock)));
+  }
+
+  eventsOf<K extends EventType>(type: K): EventOf<K>[] {
+    return this.events.filter((event): event is EventOf<K> & RaftEvent => event.type === type);
+  }
+
+  /** Lets time pass until a promise has settled. */
+  async run<T>(promise: Promise<T>): Promise<T> {
+    const outcome = outcomeOf(promise);
+    await this.until(() => outcome.state !== "pending");
+    return promise;
+  }
+
+  /** Long enough for several checks. */
+  async settle(ms = 8_000): Promise<void> {
+    await this.clock.advance(ms);
+  }
+
+  async until(isDone: () => boolean, limitMs = 60_000): Promise<void> {
+    const startedAt = this.clock.now();
+    await this.clock.settle();
+    while (!isDone()) {
+      if (this.clock.now() - startedAt > limitMs) throw new Error(`not within ${limitMs} ms: ${String(isDone)}`);
+      await this.clock.advance(10);
+    }
+  }
+}
