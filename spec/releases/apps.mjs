@@ -1,7 +1,10 @@
 // The applications whose data the fixtures hold. The fixtures of earlier releases depend on them, so add, but never change.
+import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
+import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { inspect } from "node:util";
-import { msgpackCodec, openReplicated, withSessions } from "rxraft";
+import { msgpackCodec, onDisk, openReplicated, withSessions } from "rxraft";
 
 /** Counts the actions and chains them, so that a lost, doubled or reordered action changes the state. */
 const ledger = {
@@ -35,6 +38,18 @@ export const APPS = {
     next: { name: "later", hex: null },
   },
   versioned: { ...sum, options: { version: 3 } },
+  hasty: { ...ledger, options: { sessions: { sessionTimeoutMs: 2000 } } },
+  /** A ledger with results, with a Buffer in its state, and with actions that need version 2. */
+  bank: {
+    ...ledger,
+    reducer: (state, action) =>
+      ledger.reducer(state, action.hex === undefined ? action : { ...action, value: Buffer.from(action.hex, "hex") }),
+    options: {
+      version: 2,
+      versionOf: ({ needs = 0 }) => needs,
+      result: ({ count, chain }, { isLarge }) => (isLarge ? "x".repeat(5000) : { count, chain }),
+    },
+  },
 };
 
 export function openStore(app, nodeOptions) {
@@ -48,22 +63,64 @@ export function tickets() {
   const machine = {
     apply: (batch) => batch.map(({ command }) => sold.push(command)),
     query: () => sold,
-    snapshot() {
-      const bytes = Buffer.from(JSON.stringify(sold));
-      return (async function* () {
-        yield bytes;
-      })();
-    },
+    snapshot: () => chunksOf(sold),
     async restore(chunks) {
-      const parts = [];
-      for await (const chunk of chunks) parts.push(Buffer.from(chunk));
-      sold = JSON.parse(Buffer.concat(parts).toString());
+      sold = await valueOf(chunks);
     },
     reset() {
       sold = [];
     },
   };
   return withSessions(machine, { resultCodec: msgpackCodec() });
+}
+
+/** Like `tickets`, with `onDisk`. The database is one JSON file. `onApply` gets each command that reaches it. */
+export function ticketsOnDisk(dataDir, onApply) {
+  const file = join(dataDir, "state", "tickets.json");
+  let db;
+  function save(next) {
+    db = next;
+    mkdirSync(dirname(file), { recursive: true });
+    writeFileSync(`${file}.next`, JSON.stringify(db), { flush: true });
+    renameSync(`${file}.next`, file);
+  }
+  const machine = {
+    open() {
+      db = existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : { mark: null, sold: [], results: {} };
+      return db.mark;
+    },
+    apply(batch, mark) {
+      const next = { mark, sold: [...db.sold], results: { ...db.results } };
+      const results = batch.map(({ index, command }) => (next.results[index] = next.sold.push(command)));
+      save(next);
+      for (const { command } of batch) onApply(command);
+      return results;
+    },
+    results: (indexes) => indexes.map((index) => db.results[index] ?? assert.fail(`there is no result for ${index}`)),
+    sync(mark, keepAfter) {
+      const kept = Object.entries(db.results).filter(([index]) => Number(index) > keepAfter);
+      save({ mark, sold: db.sold, results: Object.fromEntries(kept) });
+    },
+    query: () => db.sold,
+    snapshot: () => chunksOf(db.sold),
+    restore: async (chunks, mark) => save({ mark, sold: await valueOf(chunks), results: {} }),
+    close() {},
+  };
+  return withSessions(onDisk(machine), { resultCodec: msgpackCodec() });
+}
+
+/** Encodes the value at once, because later commands change it. */
+function chunksOf(value) {
+  const bytes = Buffer.from(JSON.stringify(value));
+  return (async function* () {
+    yield bytes;
+  })();
+}
+
+async function valueOf(chunks) {
+  const parts = [];
+  for await (const chunk of chunks) parts.push(Buffer.from(chunk));
+  return JSON.parse(Buffer.concat(parts).toString());
 }
 
 /** A text that equal values share. Unlike JSON, it tells dates, bytes and bigints apart. */

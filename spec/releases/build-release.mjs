@@ -1,25 +1,49 @@
-// Builds an earlier release from the history of the repository.
+// Builds earlier releases from the history of the repository, each with its own packages.
 import { exec, execFileSync, spawnSync } from "node:child_process";
-import { readFileSync, symlinkSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, mkdirSync, renameSync } from "node:fs";
+import { join, resolve } from "node:path";
 import { promisify } from "node:util";
-import { ROOT, scratch } from "./common.mjs";
+import { manifestOf, ROOT, scratch } from "./common.mjs";
+import { releases } from "./releases.mjs";
 
-/** Returns the root of the built release, or null if this copy of the repository lacks the commit. */
-export async function buildRelease(commit) {
-  if (spawnSync("git", ["cat-file", "-e", `${commit}^{commit}`], { cwd: ROOT }).status !== 0) return null;
-  const [root, archive] = [scratch(), join(scratch(), "release.tar")];
+/** Its nodes speak another protocol, so they can't share a cluster with later ones. */
+const FIRST_RELEASE = "84c3197";
+
+/**
+ * Builds the releases that the command line names, or all that can share a cluster with this build. The folder in
+ * `RXRAFT_BUILDS` keeps the builds for the next call.
+ * @returns `{ release, root, hasClient }` for each. `hasClient` tells whether it has `rxraft/client`, and so locks.
+ */
+export async function builtReleases() {
+  const all = releases().filter((release) => release !== FIRST_RELEASE);
+  const given = process.argv.slice(2);
+  if (!given.every((release) => all.includes(release))) {
+    console.error(`usage: node ${process.argv[1]} [${all.join(" | ")}]...`);
+    process.exit(2);
+  }
+  const folder = resolve(process.env.RXRAFT_BUILDS ?? scratch());
+  const built = [];
+  for (const release of given.length > 0 ? given : all) {
+    const root = join(folder, release);
+    if (!existsSync(root) && hasCommit(release)) await build(release, root);
+    if (existsSync(root)) built.push({ release, root, hasClient: "./client" in manifestOf(root).exports });
+    else console.log(`${release} is skipped, because this copy of the repository lacks that commit.`);
+  }
+  return built;
+}
+
+function hasCommit(commit) {
+  return spawnSync("git", ["cat-file", "-e", `${commit}^{commit}`], { cwd: ROOT }).status === 0;
+}
+
+/** Only a finished build gets the name `root`. */
+async function build(commit, root) {
+  const [cwd, archive] = [`${root}.${process.pid}`, join(scratch(), "release.tar")];
+  mkdirSync(cwd, { recursive: true });
   execFileSync("git", ["archive", "--output", archive, commit], { cwd: ROOT });
-  execFileSync("tar", ["-xf", archive, "-C", root]);
-  const run = (command) => promisify(exec)(command, { cwd: root });
-  if (hasPackagesOf(root)) symlinkSync(join(ROOT, "node_modules"), join(root, "node_modules"));
-  else await run("npm ci --silent --no-audit --no-fund --prefer-offline");
-  await run("npm run --silent build");
-  return root;
+  execFileSync("tar", ["-xf", archive, "-C", cwd]);
+  await promisify(exec)("npm ci --silent --no-audit --no-fund --prefer-offline && npm run --silent build", { cwd });
+  renameSync(cwd, root);
 }
 
-/** True if this checkout has every package of the release, in the same version. */
-function hasPackagesOf(root) {
-  const [ours, theirs] = [ROOT, root].map((each) => JSON.parse(readFileSync(join(each, "package-lock.json"))).packages);
-  return Object.entries(theirs).every(([path, { version }]) => path === "" || ours[path]?.version === version);
-}
+if (process.argv[1] === import.meta.filename) await builtReleases();

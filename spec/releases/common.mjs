@@ -7,6 +7,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { URLSearchParams } from "node:url";
 
 export { sleep };
 
@@ -83,8 +84,8 @@ function range(first, last) {
 }
 
 /** Starts Node.js, and collects its output. `ended` and `stop()` give the exit code or the signal. */
-export function start(args) {
-  const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"] });
+export function start(args, { env } = {}) {
+  const child = spawn(process.execPath, args, { env, stdio: ["ignore", "pipe", "pipe"] });
   children.add(child);
   const run = { out: "", err: "", isOver: false };
   child.stdout.setEncoding("utf8").on("data", (text) => (run.out += text));
@@ -105,8 +106,8 @@ export function start(args) {
 }
 
 /** Runs Node.js to its end. */
-export async function finish(args) {
-  const run = start(args);
+export async function finish(args, options) {
+  const run = start(args, options);
   const timer = setTimeout(run.stop, 3 * PATIENCE_MS);
   const code = await run.ended;
   clearTimeout(timer);
@@ -144,9 +145,11 @@ export function serve(root, id, nodes, data, { peers = Object.keys(nodes), more 
 }
 
 /** Sends text and bytes as they are, and any other body as JSON. */
-export async function request(port, method, route, body) {
+export async function request(port, method, route, body, headers = {}) {
   const isRaw = body === undefined || typeof body === "string" || body instanceof Uint8Array;
-  const content = isRaw ? { body } : { body: JSON.stringify(body), headers: { "content-type": "application/json" } };
+  const content = isRaw
+    ? { body, headers }
+    : { body: JSON.stringify(body), headers: { "content-type": "application/json", ...headers } };
   const signal = AbortSignal.timeout(PATIENCE_MS);
   const response = await fetch(`http://127.0.0.1:${port}${route}`, { method, signal, ...content });
   const text = await response.text();
@@ -178,6 +181,19 @@ export async function allKeys(port) {
     if (next === null) return keys;
     after = `&after=${encodeURIComponent(next)}`;
   }
+}
+
+/** The routes of locks below `base`, as curl uses them. An answer has its status, its text, and the fields of its JSON. */
+export function lockRoutes(port, base, headers) {
+  async function send(method, route) {
+    const { status, text } = await request(port, method, `${base}/locks${route}`, undefined, headers);
+    return { status, text, ...(text === "" ? {} : JSON.parse(text)) };
+  }
+  return {
+    list: async () => (await send("GET", "")).locks,
+    put: (name, query) => send("PUT", `/${encodeURIComponent(name)}?${new URLSearchParams(query)}`),
+    release: (name, claim) => send("DELETE", `/${encodeURIComponent(name)}?claim=${claim}`),
+  };
 }
 
 /** Polls until `look` gives a truthy value, and returns it. The error of the last look is the cause of a timeout. */

@@ -7,7 +7,7 @@ import { describe, test } from "node:test";
 import { firstValueFrom, skip, timeout } from "rxjs";
 import { initialMetrics, openRaftNode, reduceMetrics, waitFor } from "rxraft";
 import { restoreBackup } from "rxraft/recovery";
-import { APPS, openStore, show, tickets } from "./apps.mjs";
+import { APPS, openStore, show, tickets, ticketsOnDisk } from "./apps.mjs";
 import { withDashboard } from "./browser.mjs";
 import {
   allKeys,
@@ -23,6 +23,7 @@ import {
   serve,
   until,
 } from "./common.mjs";
+import { checkServiceCoordination, checkStoreCoordination } from "./data-coordination.mjs";
 import { pathIn, releases } from "./releases.mjs";
 
 const CHECKS = { store: checkStore, machine: checkMachine, kv: checkService, recording: checkRecording };
@@ -45,9 +46,9 @@ for (const release of releases())
   });
 
 /** Compares the state of every node, writes once more, restarts the nodes, and compares again. */
-async function checkStore(folder, { app, peers, ids, joined = {}, state, actions, schedules = {} }, stores) {
-  const backup = join(folder, "backup");
-  if (existsSync(backup)) await restoreBackup(backup, { id: "a", peers, dataDir: join(folder, "a") });
+async function checkStore(folder, expected, stores) {
+  const { app, peers, ids, joined = {}, state, actions, schedules = {}, versions, indexAbove = 0, locks } = expected;
+  await restoreAnyBackup(folder, peers);
   const open = async (id) => {
     const role = id in joined ? { listen: joined[id] } : { peers };
     stores.push(await openStore(app, { id, ...role, dataDir: join(folder, id) }));
@@ -62,14 +63,30 @@ async function checkStore(folder, { app, peers, ids, joined = {}, state, actions
     const { value } = await first.node.propose({ type: "openSchedule", name, slot: 1 });
     assert.equal(value.slot, slot, `the slot of ${name}`);
   }
+  checkVersions(first.metrics.value, versions);
+  if (locks !== undefined) await checkStoreCoordination(first, expected, { isLast: false });
+  assert.equal(show(await read(first)), state, "the state after the repeated keys");
 
   const { reducer, next } = APPS[app];
   const nextState = show(reducer(await read(first), next));
-  await stores.at(-1).dispatch(next, PATIENT);
+  const { index } = await stores.at(-1).dispatch(next, PATIENT);
+  assert.ok(index > indexAbove, `the next index is only ${index}`);
   await stopAll(stores);
   await Promise.all(ids.map(open));
   for (const store of stores)
     assert.equal(show(await read(store)), nextState, `the state of ${store.node.id} after a write and a restart`);
+  if (locks !== undefined) await checkStoreCoordination(stores.at(-1), expected, { isLast: true });
+}
+
+async function restoreAnyBackup(folder, peers) {
+  const backup = join(folder, "backup");
+  if (existsSync(backup)) await restoreBackup(backup, { id: "a", peers, dataDir: join(folder, "a") });
+}
+
+/** Opening the data raises no version, so that a node can go back. */
+function checkVersions(metrics, expected) {
+  const { machine, format } = metrics.versions.agreed;
+  if (expected !== undefined) assert.deepEqual({ machine, format }, expected, "the agreed versions");
 }
 
 async function read({ node }) {
@@ -81,28 +98,44 @@ async function read({ node }) {
   return state;
 }
 
-/** A repeated command must get its stored result, and must not be applied again. */
-async function checkMachine(folder, { peers, retries, state }, running) {
-  const node = await openRaftNode({ id: "a", peers, dataDir: join(folder, "a"), stateMachine: tickets() });
-  running.push(node);
-  await waitFor(node, ({ leadership }) => leadership?.established === true, PATIENT);
-  for (const [i, command] of retries.entries()) assert.equal((await node.propose(command)).value.value, i + 1);
-  assert.deepEqual(await node.read(), state);
+/** A repeated command must get its stored result, and must not be applied again. A database gets only what it lacks. */
+async function checkMachine(folder, { peers, retries, state, isOnDisk, applies }, running) {
+  await restoreAnyBackup(folder, peers);
+  const dataDir = join(folder, "a");
+  for (const lacking of [applies, 0]) {
+    const applied = [];
+    const stateMachine = isOnDisk ? ticketsOnDisk(dataDir, (command) => applied.push(command)) : tickets();
+    const node = await openRaftNode({ id: "a", peers, dataDir, stateMachine });
+    running.push(node);
+    await waitFor(node, ({ leadership }) => leadership?.established === true, PATIENT);
+    for (const retry of retries)
+      assert.equal((await node.propose(retry)).value.value, state.indexOf(retry.command) + 1);
+    assert.deepEqual(await node.read(), state);
+    if (isOnDisk) assert.equal(applied.length, lacking, `the database has got ${show(applied)} again`);
+    await node.propose({ type: "plain", command: "later" });
+    state.push("later");
+    await stopAll(running);
+  }
 }
 
 /** Like `checkStore`, for `rxraft serve`. */
-async function checkService(folder, { nodes, peers, ids, keys }, runs) {
+async function checkService(folder, expected, runs) {
+  const { nodes, peers, ids, keys, versions, locks } = expected;
+  const more = existsSync(join(folder, "secret")) ? ["--secret-file", join(folder, "secret")] : [];
   const backup = join(folder, "backup");
   if (existsSync(backup)) {
     const flags = ["--id", "a", "--peers", `a=127.0.0.1:${nodes.a.join("/")}`, "--data", join(folder, "a"), "--yes"];
     const { code, err } = await finish([cliOf(ROOT), "restore", backup, ...flags]);
     assert.equal(code, 0, err);
   }
-  for (let round = 0; round < 2; round++) {
-    runs.push(...ids.map((id) => serve(ROOT, id, nodes, join(folder, id), { peers })));
+  for (const isLast of [false, true]) {
+    runs.push(...ids.map((id) => serve(ROOT, id, nodes, join(folder, id), { peers, more })));
     await Promise.all(runs.map((run) => run.ready()));
     for (const { port } of runs) assert.deepEqual(await until("the keys", () => allKeys(port)), keys);
-    const { json } = await until("a write", () => call(runs[0].port, "PUT", "/kv/later", "x"));
+    const [{ port }] = runs;
+    if (!isLast) checkVersions((await call(port, "GET", "/metrics.json")).json, versions);
+    if (locks !== undefined) await checkServiceCoordination(port, expected, { isLast });
+    const { json } = await until("a write", () => call(port, "PUT", "/kv/later", "x"));
     keys.later = [Buffer.from("x").toString("base64"), json.revision];
     await stopAll(runs);
   }

@@ -9,6 +9,8 @@ const BUILT_BY_USERS = [
   /(Options|Fixture|Input|Reply|Request)$/,
   /^(Storage|RecoveredState|Restored|HardState|Transport|Append|Heartbeat|InstallSnapshot|AppendRejected)$/,
   /^(StateMachine|Clock|Codec|RaftReporter|CallSignal|Model|SimulatedMachine|RaftError)$/,
+  /^(RaftNode|OpsNode|ObservedNode|ScheduleNode|SessionNode|Proposer|Store|Lock|LiveValue|ObservableValue)$/,
+  /^(DiskMachine|SessionMachine|Grant|SimulationPlan|StoredCommit)$/,
 ];
 /** These types only repeat the members of another exported type. */
 const REPEATS = /^(EventOf|EventBodies|RaftEventBody|StreamItem|EventType)$/;

@@ -3,7 +3,17 @@ import assert from "node:assert/strict";
 import { call, cliOf, finish, freePorts, request, ROOT, scratch, serve } from "./common.mjs";
 import { namesInTypes } from "./names-in-types.mjs";
 
-const JSON_ROUTES = ["/kv", "/members", "/state.json", "/healthz", "/readyz", "/discovery.json", "/metrics.json"];
+const JSON_ROUTES = [
+  "/kv",
+  "/members",
+  "/state.json",
+  "/healthz",
+  "/readyz",
+  "/discovery.json",
+  "/metrics.json",
+  "/application.json",
+  "/store/locks",
+];
 const OTHER_ROUTES = [
   "/",
   "/kv/key",
@@ -15,6 +25,12 @@ const OTHER_ROUTES = [
   "/snapshot",
   "/backup",
   "/metrics",
+  "/init",
+  "/upgrade",
+  "/store",
+  "/store/calls",
+  "/store/stream",
+  "/store/locks/name",
 ];
 
 /**
@@ -47,6 +63,11 @@ async function* namesInService() {
   try {
     await node.ready();
     await call(node.port, "PUT", "/kv/key", "value");
+    // A holder and a waiter, so that the lists of locks show all their fields.
+    for (const claim of ["holder-0123456789", "waiter-0123456789"]) {
+      const { json } = await request(node.port, "PUT", `/store/locks/name?claim=${claim}&ttlMs=600000`);
+      for (const field of fieldsOf(json)) yield ["answer fields", "/store/locks/name", field];
+    }
     const listed = Object.keys((await get("/")).json.resources).filter((route) => !route.includes("<"));
     for (const route of [...JSON_ROUTES, ...OTHER_ROUTES, ...listed]) {
       // No route takes PATCH, so the answer lists the methods.

@@ -1,7 +1,8 @@
 // Three processes of any releases, while clients write through all of them.
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { allKeys, call, FinalError, freePorts, scratch, serve, sleep, start, until } from "./common.mjs";
+import { allKeys, call, FinalError, freePorts, lockRoutes, scratch, serve, sleep, start, until } from "./common.mjs";
 
 export const IDS = ["a", "b", "c"];
 
@@ -10,14 +11,22 @@ export class RollingCluster {
   runs = {};
   #folder = scratch();
   #ports = {};
+  #flags = ["--election-timeout-ms", "1000"];
   /** Every write, in the order of the answers. A write with an `error` may or may not have happened. */
   #writes = [];
   #writers = [];
   #isWriting = true;
 
-  /** @param kind "service" for `rxraft serve`, or "store" for store-member.mjs */
-  constructor(kind) {
+  /**
+   * @param kind "service" for `rxraft serve`, or "store" for store-member.mjs
+   * @param hasSecret gives the nodes of a service a shared secret
+   */
+  constructor(kind, { hasSecret = false } = {}) {
     this.kind = kind;
+    if (!hasSecret) return;
+    const file = join(this.#folder, "secret");
+    writeFileSync(file, "a-secret-for-this-test-only-0123456789", { mode: 0o600 });
+    this.#flags.push("--secret-file", file);
   }
 
   async start(root) {
@@ -38,8 +47,7 @@ export class RollingCluster {
 
   launch(id, root) {
     const [ports, dataDir] = [this.#ports, join(this.#folder, id)];
-    if (this.kind === "service")
-      return (this.runs[id] = serve(root, id, ports, dataDir, { more: ["--election-timeout-ms", "1000"] }));
+    if (this.kind === "service") return (this.runs[id] = serve(root, id, ports, dataDir, { more: this.#flags }));
     const peers = Object.fromEntries(IDS.map((peer) => [peer, `127.0.0.1:${ports[peer][0]}`]));
     const options = JSON.stringify({ id, peers, dataDir, port: ports[id][1] });
     return (this.runs[id] = start([join(import.meta.dirname, "store-member.mjs"), root, options]));
@@ -97,8 +105,12 @@ export class RollingCluster {
     return call(this.#ports[id][1], method, route, body);
   }
 
-  storeUrlOf(id) {
-    return `http://127.0.0.1:${this.#ports[id][1]}/store`;
+  urlOf(id) {
+    return `http://127.0.0.1:${this.#ports[id][1]}`;
+  }
+
+  lockRoutesOf(id) {
+    return lockRoutes(this.#ports[id][1], "/store");
   }
 
   async #keepWriting(id) {

@@ -1,10 +1,11 @@
-// The steps of a rolling upgrade that concern format 2: locks, keys, and the actions of remote stores.
+// The steps of a rolling upgrade that concern the format of the cluster.
 import assert from "node:assert/strict";
 import { connect } from "rxraft/client";
-import { PATIENCE_MS, ROOT, sleep, until } from "./common.mjs";
+import { cliOf, finish, PATIENCE_MS, ROOT, sleep, until } from "./common.mjs";
 import { IDS, othersOf } from "./rolling-cluster.mjs";
 
-const FORMAT = 2;
+/** The format that locks, keys and the actions of remote stores need. */
+export const LOCK_FORMAT = 2;
 const BRIEFLY = { timeoutMs: 1000 };
 const PATIENT = { timeoutMs: PATIENCE_MS };
 const REFUSED = { key: "refused", value: "x" };
@@ -12,7 +13,7 @@ const REFUSED = { key: "refused", value: "x" };
 /** While only c is old, each call that needs the format fails and names c. A remote store shows the state all the same. */
 export async function checkRefusals(cluster) {
   const isStore = cluster.kind === "store";
-  const remote = await connect(cluster.storeUrlOf("a"), { state: isStore, ...PATIENT });
+  const remote = await connect(`${cluster.urlOf("a")}/store`, { state: isStore, ...PATIENT });
   // A failed `lock` goes on withdrawing its claim for one TTL.
   const lock = { ...BRIEFLY, ttlMs: 1000 };
   const calls = { "a remote lock": () => remote.lock("door", lock) };
@@ -46,14 +47,13 @@ async function failsNamingC(what, call) {
   assert.equal(outcome, "failure", `${what} has succeeded, although c can't apply it`);
 }
 
-/** Once all members are upgraded, the format stays until the first lock, which raises it. Returns the holder. */
+/** Once all members are upgraded, the format stays. A lock raises it only as far as it must. Returns the holder. */
 export async function checkFirstLock(cluster, oldFormat) {
-  const agreedBy = async (id) => (await cluster.metricsOf(id)).versions.agreed.format;
-  for (const id of IDS) assert.equal(await agreedBy(id), oldFormat, "the format has risen before anything needed it");
-  const urls = IDS.map((id) => cluster.storeUrlOf(id));
+  await checkFormat(cluster, oldFormat);
+  const urls = IDS.map((id) => `${cluster.urlOf(id)}/store`);
   const remote = await connect(urls, { state: false, ...PATIENT });
   const lock = await remote.lock("door", { ...PATIENT, ttlMs: 3_600_000 });
-  for (const id of IDS) await until(`${id} to agree on the format`, async () => (await agreedBy(id)) === FORMAT);
+  await checkFormat(cluster, Math.max(oldFormat, LOCK_FORMAT));
   if (cluster.kind === "store") {
     const dispatch = () => remote.dispatch({ key: "accepted", value: "x" }, { ...PATIENT, key: "once", lock });
     assert.deepEqual(await dispatch(), await dispatch());
@@ -61,10 +61,29 @@ export async function checkFirstLock(cluster, oldFormat) {
   return remote;
 }
 
+/** `rxraft upgrade` raises the format to the newest one of this build. Returns that format. */
+export async function checkUpgrade(cluster) {
+  const { format } = (await cluster.metricsOf("a")).versions.own;
+  const flags = ["--endpoint", cluster.urlOf("a"), "--timeout-s", String(PATIENCE_MS / 1000), "--json"];
+  const { code, out, err } = await finish([cliOf(ROOT), "upgrade", ...flags]);
+  assert.equal(code, 0, err);
+  assert.equal(JSON.parse(out).format, format);
+  await checkFormat(cluster, format);
+  return format;
+}
+
+async function checkFormat(cluster, format) {
+  for (const id of IDS) {
+    const agreed = async () => (await cluster.metricsOf(id)).versions.agreed.format;
+    await until(`${id} to agree on format ${format}`, async () => (await agreed()) >= format);
+    assert.equal(await agreed(), format, "the format has risen further than anything needed");
+  }
+}
+
 /**
- * The old build stops applying with an `OutdatedError` when it meets the format: first in its log, then in its snapshot.
- * It harms neither the cluster nor its own data, with which this build goes on. Call it while the first lock is held:
- * without locks, the service writes a snapshot that the old build reads.
+ * The old build stops applying with an `OutdatedError` when it meets a newer format: first in its log, then in its
+ * snapshot or the entries after it. It harms neither the cluster nor its own data, with which this build goes on. Call it
+ * while the first lock is held.
  */
 export async function checkOldBuildStops(cluster, oldRoot) {
   for (const place of ["log", "snapshot"]) {
@@ -88,7 +107,7 @@ export async function checkOldBuildStops(cluster, oldRoot) {
   }
 }
 
-/** A session that the old build has opened. It writes through all nodes in turn, and repeats each command once. */
+/** A session that a build without locks has opened. It writes through all nodes in turn, and repeats each command once. */
 export class OldSession {
   #cluster;
   #session;

@@ -5,13 +5,11 @@
  * Usage: node spec/releases/store-member.mjs <built checkout> <JSON of id, peers, dataDir and port>
  */
 import { createServer } from "node:http";
-import { createRequire } from "node:module";
-import { join } from "node:path";
 import { text } from "node:stream/consumers";
+import { load } from "./load.mjs";
 
-const require = createRequire(join(process.argv[2], "package.json"));
-const { onSchedule, openReplicated } = require("rxraft");
-const { opsHandler, storeHandler } = require("rxraft/ops");
+const { onSchedule, openReplicated } = load(process.argv[2], "rxraft");
+const { opsHandler, storeHandler } = load(process.argv[2], "rxraft/ops");
 
 const { port, ...node } = JSON.parse(process.argv[3]);
 const store = await openReplicated({

@@ -1,0 +1,98 @@
+/**
+ * Clients and members are upgraded at different times, so each build must understand the other. The clients of an
+ * earlier release call members of this build, and the reverse. Usage: node spec/releases/clients.mjs [release]...
+ */
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { after, before, describe, test } from "node:test";
+import { builtReleases } from "./build-release.mjs";
+import { OF_A_STORE, OF_AN_UPGRADE, OF_THE_SERVICE } from "./client-cases.mjs";
+import { cliOf, FinalError, finish, freePorts, PATIENCE_MS, ROOT, scratch, serve, start, until } from "./common.mjs";
+import { load } from "./load.mjs";
+
+const NEW = { release: "this build", root: ROOT, hasClient: true };
+const LIMIT = { timeout: 5 * PATIENCE_MS };
+const IN_TURN = { concurrency: 1 };
+
+const directions = (await builtReleases()).flatMap((old) => [
+  [old, NEW],
+  [NEW, old],
+]);
+
+// Each group has members of its own, and many cases wait for timers.
+describe("clients and members of different builds", { concurrency: 3 }, () => {
+  for (const [client, member] of directions) {
+    const who = `clients of ${client.release} call`;
+    if (client.hasClient && member.hasClient)
+      describe(`${who} a store of ${member.release}`, IN_TURN, () => testStore(client, member));
+    describe(`${who} the service of ${member.release}`, IN_TURN, () => testService(client, member));
+  }
+});
+
+function testStore(client, member) {
+  const dataDir = scratch();
+  let ports, run;
+  async function up(root) {
+    run = start([join(import.meta.dirname, "shop-member.mjs"), root, dataDir, ...ports]);
+    await until("the member to serve", () => {
+      if (run.isOver) throw new FinalError(`the member has ended: ${run.err}`);
+      return run.out.includes("serving");
+    });
+  }
+  before(async () => {
+    ports = await freePorts(2);
+    await up(member.root);
+  });
+  after(() => run.stop());
+
+  const shop = { stop: () => run.stop(), startThisBuild: () => up(ROOT) };
+  // Only the upgrade is promised. This build may have founded its cluster at a format that the release can't read.
+  for (const [name, check] of Object.entries({ ...OF_A_STORE, ...(member === NEW ? {} : OF_AN_UPGRADE) }))
+    test(name, LIMIT, (t) => {
+      const url = `http://127.0.0.1:${ports[1]}/shop`;
+      return check({ ...clientsOf(t, client, member, url, url), port: ports[1], shop });
+    });
+}
+
+function testService(client, member) {
+  let runs;
+  before(async () => {
+    const nodes = { a: await freePorts(2), b: await freePorts(2), c: await freePorts(2) };
+    const more = ["--election-timeout-ms", "1500"];
+    runs = Object.keys(nodes).map((id) => serve(member.root, id, nodes, scratch(), { more }));
+    await Promise.all(runs.map((run) => run.ready()));
+  });
+  after(() => Promise.all(runs.map((run) => run.stop("SIGKILL"))));
+
+  for (const { needs, cases } of OF_THE_SERVICE)
+    if (needs(client, member))
+      for (const [name, check] of Object.entries(cases))
+        test(name, LIMIT, (t) => {
+          const ports = runs.map(({ port }) => port);
+          const urls = ports.map((port) => `http://127.0.0.1:${port}/store`);
+          return check({ ...clientsOf(t, client, member, urls, `127.0.0.1:${ports[0]}`), ports });
+        });
+}
+
+/** `own` is the library of the client's build, and `other` that of the member's. Their stores stop after the test. */
+function clientsOf(t, client, member, urls, endpoint) {
+  function libraryOf({ root, hasClient }) {
+    if (!hasClient) return null;
+    const library = load(root, "rxraft/client");
+    async function open(options) {
+      const defaults = { token: "service", timeoutMs: PATIENCE_MS, requestTimeoutMs: PATIENCE_MS };
+      const store = await library.connect(urls, { ...defaults, ...options });
+      t.after(() => store.stop());
+      return store;
+    }
+    return { ...library, open };
+  }
+  const env = { ...process.env, NO_COLOR: "1", RXRAFT_ENDPOINT: endpoint, RXRAFT_TOKEN: "service" };
+  const cli = (...args) => finish([cliOf(client.root), ...args], { env });
+  async function json(...args) {
+    const { code, out, err } = await cli(...args, "--json");
+    assert.equal(code, 0, err);
+    return JSON.parse(out);
+  }
+  return { own: libraryOf(client), other: libraryOf(member), cli, json };
+}
