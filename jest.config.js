@@ -10,6 +10,7 @@ delete process.env.NODE_EXTRA_CA_CERTS;
  */
 export default {
   testEnvironment: "<rootDir>/spec/support/environment.ts",
+  setupFilesAfterEnv: ["<rootDir>/spec/support/fixed-chance.ts"],
   testSequencer: "<rootDir>/spec/support/sequencer.js",
   roots: ["<rootDir>/spec"],
   testMatch: ["**/*.spec.ts"],

@@ -3,6 +3,7 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { RunningCommand } from "../support/rxraft-command.js";
+import { SEED } from "../support/seed.js";
 import { transpile, type Transpiled } from "../support/transpile.js";
 import type { ChaosReport } from "./report.js";
 
@@ -24,7 +25,8 @@ describe("npm run chaos", () => {
   });
 
   function run(...args: string[]): { readonly process: RunningCommand; report(): ChaosReport } {
-    const child = spawn(process.execPath, [built.file("spec/chaos/main.ts"), "--data", data, "--json", ...args], {
+    const flags = ["--seed", String(SEED), "--data", data, "--json", ...args];
+    const child = spawn(process.execPath, [built.file("spec/chaos/main.ts"), ...flags], {
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, NO_COLOR: "1" },
     });

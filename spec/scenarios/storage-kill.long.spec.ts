@@ -1,6 +1,7 @@
 import { rmSync } from "node:fs";
 import { Child } from "../support/child.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
+import { SEED } from "../support/seed.js";
 import { transpile } from "../support/transpile.js";
 import { EMPTY } from "../storage/crashes/history.js";
 import { OperationReport, checkAfterCrash } from "../storage/crashes/verdict.js";
@@ -9,8 +10,6 @@ import { numbers } from "../storage/children/random.js";
 const LIVE = "spec/storage/children/live-until-killed.ts";
 /** `RXRAFT_STORAGE_ROUNDS=25` kills 25 times as many processes. */
 const ROUNDS = Number(process.env["RXRAFT_STORAGE_ROUNDS"] ?? 1);
-/** `RXRAFT_STORAGE_SEED` repeats the run with a seed that was printed. */
-const SEED = Number(process.env["RXRAFT_STORAGE_SEED"] ?? Date.now() % 1_000_000);
 const KILLS = 15;
 
 describe("kill -9", () => {

@@ -5,14 +5,13 @@ import { imageAt } from "../storage/crashes/power-cut.js";
 import { record, whyNoRecording, type Step } from "../storage/crashes/recording.js";
 import { OperationReport, checkAfterCrash } from "../storage/crashes/verdict.js";
 import { temporaryDirectory } from "../support/file-fixture.js";
+import { SEED } from "../support/seed.js";
 import { transpile } from "../support/transpile.js";
 import "../support/without-disk-threads.js";
 
 const LIVE = "spec/storage/children/live-until-killed.ts";
 /** `RXRAFT_STORAGE_ROUNDS=25` cuts the power 25 times as often. */
 const ROUNDS = Number(process.env["RXRAFT_STORAGE_ROUNDS"] ?? 1);
-/** `RXRAFT_STORAGE_SEED` repeats the run with a seed that was printed. */
-const SEED = Number(process.env["RXRAFT_STORAGE_SEED"] ?? Date.now() % 1_000_000);
 const OPERATIONS = 40;
 const CUTS = 100;
 

@@ -1,12 +1,9 @@
 import fc from "fast-check";
+import { SEED } from "./seed.js";
 
-/**
- * The parameters of a property test. The seed is fixed, so no run fails by chance. To search further, set
- * `RXRAFT_FUZZ_SEED`, and `RXRAFT_FUZZ_FACTOR` to multiply the number of runs.
- */
+/** The parameters of a property test. To search further, set `RXRAFT_FUZZ_FACTOR`, which multiplies the number of runs. */
 export function seeded(numRuns: number): { readonly seed: number; readonly numRuns: number } {
-  const { RXRAFT_FUZZ_SEED: seed = 1, RXRAFT_FUZZ_FACTOR: factor = 1 } = process.env;
-  return { seed: Number(seed), numRuns: numRuns * Number(factor) };
+  return { seed: SEED, numRuns: numRuns * Number(process.env["RXRAFT_FUZZ_FACTOR"] ?? 1) };
 }
 
 /** A decoder may use this much memory, for example for a chunk or a table, plus 8 bytes for each byte of its input. */

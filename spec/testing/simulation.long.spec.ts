@@ -6,9 +6,6 @@ import { addCounts, emptyCounts, type SimulationCounts } from "../../lib/testing
 import { adding, addingWithoutQueries } from "./adder.js";
 import { RANDOM_SIMULATIONS } from "./random-simulations.js";
 
-/** How long each kind of simulation runs with random seeds. */
-const FRESH_SEEDS_MS = 25_000;
-
 describe("many fixed seeds", () => {
   /** Simulates the seeds from 1 to `count`. Returns the sums of their counts. */
   async function simulateSeeds(
@@ -25,7 +22,7 @@ describe("many fixed seeds", () => {
         tamper: (tampered) => (cluster = tampered),
       };
       const result = await simulate(options);
-      expect(result.turns).toBeGreaterThanOrEqual(5 * (options.turns ?? 2000)); // `options.turns` is per node
+      expect(result.turns).toBeGreaterThanOrEqual((options.nodes ?? 5) * (options.turns ?? 2000)); // `options.turns` is per node
       addCounts(counts, result.counts);
       if (cluster !== undefined) onEnd(cluster);
     }
@@ -108,6 +105,13 @@ describe("many fixed seeds", () => {
     expect(counts.events["CorruptionDetected"]).toBeGreaterThan(5);
     expect(replaced).toBeGreaterThan(5);
   });
+
+  test.each(["locks and remote stores", "subscribers that block the thread or propose within an event"] as const)(
+    "keep every invariant: %s",
+    async (kind) => {
+      expect((await simulateSeeds(30, kind)).inputs["applied"]).toBeGreaterThan(0);
+    },
+  );
 });
 
 describe("more seeds than in `npm test`", () => {
@@ -122,13 +126,5 @@ describe("more seeds than in `npm test`", () => {
   test.each([2, 3, 4])("seed %i accepts a state machine of the user, with or without queries", async (seed) => {
     await expect(simulate({ seed, turns: 500, machine: adding })).resolves.toMatchObject({ seed });
     await expect(simulate({ seed, turns: 300, machine: addingWithoutQueries })).resolves.toMatchObject({ seed });
-  });
-});
-
-describe("random seeds", () => {
-  test.each(Object.entries(RANDOM_SIMULATIONS))("keep every invariant: %s", async (_, options) => {
-    const end = performance.now() + FRESH_SEEDS_MS;
-    // The message of a failure has the seed that repeats it.
-    while (performance.now() < end) await simulate({ ...options, seed: Math.floor(Math.random() * 1_000_000_000) });
   });
 });

@@ -1,13 +1,12 @@
 import { rmSync } from "node:fs";
 import { Child } from "../../support/child.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
+import { SEED } from "../../support/seed.js";
 import { transpile } from "../../support/transpile.js";
 
 const FLIP_BITS = "spec/storage/children/flip-bits.ts";
 /** `RXRAFT_STORAGE_ROUNDS=20` runs the test with 20 seeds. */
 const ROUNDS = Number(process.env["RXRAFT_STORAGE_ROUNDS"] ?? 1);
-/** Each run prints its seed. Set `RXRAFT_STORAGE_SEED` to this seed to repeat the run. */
-const SEED = Number(process.env["RXRAFT_STORAGE_SEED"] ?? Date.now() % 1_000_000);
 const TRIES = 150;
 
 describe("one flipped bit", () => {

@@ -3,13 +3,12 @@ import { join } from "node:path";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { defined } from "../../support/defined.js";
 import { temporaryDirectory } from "../../support/file-fixture.js";
+import { SEED } from "../../support/seed.js";
 import "../../support/without-disk-threads.js";
 import { numbers } from "../children/random.js";
 import { after, EMPTY, nextOperation, perform, type Content } from "../crashes/history.js";
 import { IDENTITY, checkAfterCrash } from "../crashes/verdict.js";
 
-/** Each run prints its seed. Set `RXRAFT_STORAGE_SEED` to this seed to repeat the run. */
-const SEED = Number(process.env["RXRAFT_STORAGE_SEED"] ?? Date.now() % 1_000_000);
 const OPERATIONS = 40;
 const SECTOR_BYTES = 512;
 
@@ -20,7 +19,6 @@ const SECTOR_BYTES = 512;
  */
 describe("a log record that was not written completely before a crash", () => {
   it("has no effect, whichever sectors were written", async () => {
-    process.stdout.write(`torn records, seed ${SEED}\n`);
     const random = numbers(SEED);
     const parent = temporaryDirectory();
     const path = join(parent, "whole");
