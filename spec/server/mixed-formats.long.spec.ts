@@ -1,3 +1,4 @@
+import { FORMAT } from "../../lib/core/versions.js";
 import type { openKvServer } from "../../lib/server/kv-server.js";
 import { ClientFixture } from "../support/client-fixture.js";
 import { KvCluster } from "../support/kv-cluster.js";
@@ -32,9 +33,11 @@ it("a lock names the member of format 1, and switches to format 2 once that memb
 
     await cluster.server("c").stop();
     await cluster.start("c");
+    // The failed call is still withdrawing its claim, and that must not raise the format.
+    await adviceBecomes(`format 1 of rxraft. Every member reads format ${FORMAT}; run \`rxraft upgrade\``);
     expect((await store.lock("l")).held).toBe(true);
     expect(cluster.server().node.metrics.value.versions?.agreed.format).toBe(2);
-    expect((await command.run("upgrade", [], [cluster.url()])).out).toBe("the cluster uses format 2\n");
+    expect((await command.run("upgrade", [], [cluster.url()])).out).toBe(`the cluster uses format ${FORMAT}\n`);
   } finally {
     command.close();
     await cluster.close();
