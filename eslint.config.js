@@ -215,6 +215,7 @@ export default defineConfig(
           "console",
           "Buffer",
           "URL",
+          "URLSearchParams",
           "fetch",
           "performance",
           "AbortController",

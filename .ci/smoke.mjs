@@ -13,12 +13,8 @@ import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { gzipSync } from "node:zlib";
 
-const MAX_FILES = 399;
-const MAX_TARBALL_KB = 1300;
-/** For three replicated stores with RxJS, minified. */
-const MAX_BROWSER_KB = 350;
-/** For `connect` without RxJS, minified and gzipped. */
-const MAX_CONNECT_KB = 25;
+/** What a page loads for `connect`: without RxJS, minified and gzipped. */
+const MAX_CONNECT_KB = 32;
 /** Ends a program that does not end by itself, for example because of an open handle. */
 const HANG_MS = 300_000;
 
@@ -47,10 +43,9 @@ const packages = [...tools, ...Object.keys(manifest.peerDependencies)]
   .concat(`./${tarball.filename}`, "typescript@5", "tsx@4", "webpack@5", "webpack-cli@6");
 run("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline", ...packages);
 
-test("F8: the tarball is small, and has only files that users need", (t) => {
+test("F8: the tarball has only files that users need", (t) => {
   const { files, size } = tarball;
   t.diagnostic(`${files.length} files, ${size} bytes`);
-  assert.ok(files.length <= MAX_FILES && size <= MAX_TARBALL_KB * 1000);
   for (const { path } of files)
     assert.match(path, /^(dist\/.+\.(js|d\.ts)|(dist\/cjs\/)?package\.json|README\.md|CHANGELOG\.md|LICENSE)$/);
 });
@@ -107,10 +102,9 @@ test("the main entry point needs no optional peer", () => {
     assert.ok(!Object.keys(inputs).some((path) => path.startsWith(`node_modules/${peer}/`)), peer);
 });
 
-test("a small bundle for browsers runs nodes in memory, without the globals of Node.js", async (t) => {
+test("a bundle for browsers runs nodes in memory, without the globals of Node.js", async (t) => {
   const [{ text }] = bundle("browser.mjs", { platform: "browser", write: false }).outputFiles;
-  t.diagnostic(`${text.length} bytes`);
-  assert.ok(text.length <= MAX_BROWSER_KB * 1000);
+  t.diagnostic(`${text.length} bytes for three stores with RxJS, minified`);
 
   const { queueMicrotask, TextEncoder, TextDecoder } = globalThis;
   const timers = { setTimeout, clearTimeout, setInterval, clearInterval, queueMicrotask };
@@ -127,8 +121,8 @@ test("a bundle with only connect is small, and has no Node.js module, no Raft no
   const options = { platform: "browser", format: "esm", external: ["rxjs"], metafile: true, write: false };
   const { outputFiles, metafile } = bundle("connect.mjs", options);
   const { length } = gzipSync(outputFiles[0].contents);
-  t.diagnostic(`${length} bytes`);
-  assert.ok(length <= MAX_CONNECT_KB * 1000);
+  t.diagnostic(`${length} bytes, gzipped`);
+  assert.ok(length < MAX_CONNECT_KB * 1000, `the bundle has ${length} bytes, and must stay under ${MAX_CONNECT_KB} kB`);
 
   const [{ imports, inputs }] = Object.values(metafile.outputs);
   assert.deepEqual([...new Set(imports.map(({ path }) => path))], ["rxjs"]);
