@@ -217,6 +217,7 @@ export default defineConfig(
           "console",
           "Buffer",
           "URL",
+          "URLSearchParams",
           "fetch",
           "performance",
           "AbortController",
