@@ -5,7 +5,7 @@
  */
 import { concatBytes } from "./chunks.js";
 
-/** Not valid as text or as MessagePack. A new layout needs a new format of the data directory. */
+/** Not valid as text or as MessagePack. A new layout needs a new version of the data directory. */
 export const CHECKPOINT_HEADER = Uint8Array.from("\xc1\xffrxraft checkpoint 1\x00\x8d\x1a", (char) =>
   char.charCodeAt(0),
 );

@@ -191,7 +191,7 @@ export interface StorageIdentity {
 const MIGRATE = Symbol.for("rxraft.migrate");
 
 /**
- * Lets `FileStorage.open` call `migrate` for a directory of an older format, while it holds the lock. The function
+ * Lets `FileStorage.open` call `migrate` for a directory of an older version, while it holds the lock. The function
  * travels with the identity, so that it passes through wrappers of the storage. Other storages don't see it.
  * @internal
  */

@@ -432,8 +432,8 @@ export interface EventBodies {
     readonly stateBytes: number;
   };
   /**
-   * The node has migrated its data directory from an older format, with `entries` entries of the log. The old files are
-   * in the folder `keptIn`. Comes before `NodeStarted`.
+   * The node has migrated its data directory from the version `fromFormat`, with `entries` entries of the log. The old
+   * files are in the folder `keptIn`. Comes before `NodeStarted`.
    */
   DataMigrated: { readonly fromFormat: number; readonly entries: number; readonly keptIn: string };
   /**

@@ -1,11 +1,11 @@
 /**
- * Migrates a data directory of format 2, which release 84c3197 wrote. This folder is the only place that knows that
- * format. Its files of the log and of the snapshot have today's layout, but what they hold differs (contents.ts).
+ * Migrates a data directory of version 2, which the first release wrote. This folder is the only place that knows that
+ * version. Its files of the log and of the snapshot have today's layout, but what they hold differs (contents.ts).
  *
  * The old files are only read, and later moved. The migration takes effect in one step:
  *
  * ```
- * 1  write the new data into a subfolder     a kill or a refusal leaves a directory of format 2, which the old release
+ * 1  write the new data into a subfolder     a kill or a refusal leaves a directory of version 2, which the old release
  * 2  keep a copy of the old rxraft.json      still opens; the next migration begins afresh
  * 3  replace rxraft.json                     ◄── the step
  * 4  swap the old files for the new ones     every `open` finishes this (storage/file/replacement.ts)
@@ -37,7 +37,7 @@ import type { Application } from "./sessions.js";
 
 const OLD_FORMAT = 2;
 
-/** Opens and closes a directory if it has the old format, so that `migrate` runs in this thread. */
+/** Opens and closes a directory if it has the old version, so that `migrate` runs in this thread. */
 export async function openIfOld(
   dataDir: string,
   identity: StorageIdentity,
@@ -105,7 +105,7 @@ async function dataFiles(directory: string): Promise<string[]> {
   return (await POOL.readdir(directory)).filter((name) => name === "snapshot" || segmentNumber(name) !== null);
 }
 
-/** Fills `folder` with the data in today's format, and returns the number of entries. */
+/** Fills `folder` with the data in today's layout, and returns the number of entries. */
 async function writeNewData(
   directory: string,
   folder: string,
@@ -150,7 +150,7 @@ function failIfFull(storage: Storage, work: Promise<void>): Promise<void> {
 }
 
 function refusal(directory: string, cause: unknown): Error {
-  const unchanged = `${directory} can't be migrated from format ${OLD_FORMAT} and is unchanged`;
+  const unchanged = `${directory} can't be migrated from version ${OLD_FORMAT} and is unchanged`;
   if (cause instanceof StorageFullError || isOutOfSpace(cause))
     return new StorageFullError(`${unchanged}; the migration needs twice the size of its files`, { cause });
   const message = `${unchanged}: ${messageOf(cause).replaceAll(join("recovery.tmp", "old", "/"), "")}`;

@@ -6,7 +6,7 @@ import type { Application } from "../migration/sessions.js";
 
 type Owner = Pick<NodeOptions<unknown, unknown>, "id" | "clusterId">;
 
-/** What a node needs to open a directory of an older format. */
+/** What a node needs to open a directory of an older version. */
 export interface Migration {
   readonly migrate: (directory: string) => Promise<void>;
   /** The event that reports the migration, if there was one. */

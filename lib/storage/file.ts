@@ -55,7 +55,7 @@ type State =
  * Stores a node's log, hard state and snapshot durably, in files of one directory:
  *
  * ```
- * rxraft.json      the format version, the cluster and the node        file/directory.ts
+ * rxraft.json      the directory's version, the cluster and the node   file/directory.ts
  * log-0000000001   records: entries of the log, and the hard state     file/log-record.ts describes the format
  * log-0000000002
  * snapshot         the latest snapshot                                 file/snapshots.ts
@@ -293,7 +293,7 @@ export class FileStorage implements Storage {
     commits.requireFinal(store.snapshot?.last.index ?? 0);
   }
 
-  /** Passes on a snapshot. If it is a checkpoint, holds it open until the directory has the format for that. */
+  /** Passes on a snapshot. If it is a checkpoint, holds it open until the directory has the version for that. */
   async *#withFormatFor(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     let isCheckpoint = false as boolean;
     yield* watchForCheckpoint(chunks, () => {

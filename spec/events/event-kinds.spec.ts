@@ -96,6 +96,11 @@ const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles | OnTcp>, EventScen
   SessionOpened: "one client session is opened, another one expires, and the first one is closed",
   SessionExpired: "one client session is opened, another one expires, and the first one is closed",
   SessionClosed: "one client session is opened, another one expires, and the first one is closed",
+  ComparisonChanged: "a member restarts with an edited reducer",
+  StatesDiffer: "a member restarts with an edited reducer",
+  InitialIgnored: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
+  MigrationFailed: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
+  StateMigrated: "`initial` changes, first without a migration, then with a wrong one, then with the right one",
 };
 
 describe("every kind of event", () => {

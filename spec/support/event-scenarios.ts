@@ -6,6 +6,7 @@ import { MemoryDisk } from "../../lib/storage/memory.js";
 import type { MemoryTransport } from "../../lib/transport/memory.js";
 import { defined } from "./defined.js";
 import { MemoryCluster } from "./memory-cluster.js";
+import { RolloutCluster } from "./rollout-cluster.js";
 import { SessionCluster } from "./session-cluster.js";
 
 /** Short runs of real clusters. Each returns all events of its nodes. Together, the runs have every type of event. */
@@ -293,6 +294,46 @@ export const EVENT_SCENARIOS = {
     await cluster.until(() => away.machine.words.length === 3, "the snapshot");
     await cluster.settle();
     return stopAndCollect(cluster);
+  },
+
+  "a member restarts with an edited reducer": async () => {
+    const cluster = await RolloutCluster.started({ initial: 0, reducer: (sum: number, n: number) => sum + n });
+    await cluster.settle();
+    await cluster.dispatch(1);
+    await cluster.settle();
+    await cluster.start("c", { initial: 0, reducer: (sum: number, n: number) => sum + 2 * n });
+    await cluster.dispatch(1);
+    await cluster.settle();
+    return cluster.stopAndCollect();
+  },
+
+  "`initial` changes, first without a migration, then with a wrong one, then with the right one": async () => {
+    const cluster = await RolloutCluster.started({ initial: 0, reducer: (sum: number, n: number) => sum + n });
+    await cluster.dispatch(1);
+    const program = { initial: [0], reducer: (all: number[], n: number) => [...all, n] };
+    const before = (sum: number, n: number) => sum + n;
+    const migrating = (up: (sum: number) => number[]) => ({
+      ...program,
+      version: 1,
+      migrations: { 1: { before, up } },
+    });
+    await cluster.start("c", { initial: 1, reducer: before });
+    await cluster.settle();
+    await cluster.start(
+      "a",
+      migrating(() => [7]),
+    );
+    await cluster.rollOut(
+      migrating((sum) => [sum]),
+      ["b", "c"],
+    );
+    await cluster.settle();
+    await cluster.start(
+      "a",
+      migrating((sum) => [sum]),
+    );
+    await cluster.settle();
+    return cluster.stopAndCollect();
   },
 } satisfies Readonly<Record<string, () => Promise<RaftEvent[]>>>;
 

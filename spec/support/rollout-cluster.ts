@@ -24,6 +24,7 @@ export class RolloutCluster {
   readonly warnings: string[] = [];
   readonly disks: Map<string, MemoryDisk>;
   private readonly runs = new Map<string, { readonly store: AnyStore; readonly clock: ProcessClock }>();
+  private starts = 0;
 
   constructor(readonly ids: readonly string[] = ["a", "b", "c"]) {
     this.disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
@@ -61,7 +62,7 @@ export class RolloutCluster {
     await this.stop(id);
     const clock = new ProcessClock(this.clock);
     const reporter = (event: RaftEvent) => void this.events.push(event);
-    const node = { ...this.wiringOf(id, clock), reporter, ...settings };
+    const node = { ...this.wiringOf(id, clock), runId: `${id}-${(this.starts += 1)}`, reporter, ...settings };
     const store = await this.run(openReplicated({ node, ...program }));
     this.runs.set(id, { store, clock });
     return store;
@@ -85,6 +86,11 @@ export class RolloutCluster {
     const run = this.runs.get(id);
     this.runs.delete(id);
     if (run !== undefined) await this.run(run.store.stop());
+  }
+
+  async stopAndCollect(): Promise<RaftEvent[]> {
+    for (const id of this.ids) await this.stop(id);
+    return this.events;
   }
 
   crash(id: string): void {

@@ -221,17 +221,17 @@ interface StoredIdentity extends StorageIdentity {
   readonly incarnation: Incarnation;
 }
 
-/** The format version of a new directory. Raise it when older builds can't read what this build writes. */
+/** The version of a new directory. Raise it when older builds can't read what this build writes. */
 const FORMAT_VERSION = 3;
 /** The version of a directory that has held a checkpoint. Older builds would take that for the whole state. */
 const CHECKPOINT_FORMAT_VERSION = 4;
 
 /**
- * Reads `rxraft.json`, which names the format version, the cluster and the node. Returns null if the file is missing.
+ * Reads `rxraft.json`, which names the directory's version, the cluster and the node. Returns null if the file is missing.
  * When a directory is initialised, this file is written last. Future versions of rxraft must keep the field
  * `formatVersion`, so that every version can tell whether it can read a directory.
  * @throws {CorruptLogError} when the file is damaged
- * @throws {StorageError} when the directory has a different format version
+ * @throws {StorageError} when the directory has another version
  */
 export async function readIdentity(file: string, files = POOL): Promise<StoredIdentity | null> {
   const text = await readText(file, files);
@@ -250,12 +250,12 @@ export async function readIdentity(file: string, files = POOL): Promise<StoredId
   return { clusterId, nodeId, incarnation };
 }
 
-/** The directory has a format that a node migrates when it starts (../../migration/directory.ts). */
+/** The directory has a version that a node migrates when it starts (../../migration/directory.ts). */
 export class OldFormatError extends StorageError {
   constructor(file: string) {
     super(
       "open",
-      `${file} has format 2, which an older rxraft wrote. Only a node can migrate it, because that takes its state machine and its codec: start the node once on this directory, stop it, and try again. The migration needs no other node`,
+      `${file} has version 2, which an older rxraft wrote. Only a node can migrate it, because that takes its state machine and its codec: start the node once on this directory, stop it, and try again. The migration needs no other node`,
     );
   }
 }
@@ -271,7 +271,7 @@ export async function createIdentity(
   return identity;
 }
 
-/** Raises the format version of a directory, unless that was done before. Call it before a checkpoint is published. */
+/** Raises the version of a directory, unless that was done before. Call it before a checkpoint is published. */
 export async function allowCheckpoints(directory: string, files: Files): Promise<void> {
   const file = join(directory, IDENTITY_FILE);
   const identity = await readIdentity(file, files);
@@ -303,7 +303,7 @@ export function checkIdentity(found: StorageIdentity, wanted: StorageIdentity, d
 function olderVersion(file: string, version: number): StorageError {
   return new StorageError(
     "open",
-    `${file} has format ${version}, but this build reads and writes format ${FORMAT_VERSION}; it was written by an older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster in other directories, and let a client copy the data to it`,
+    `${file} has version ${version}, but this build reads and writes version ${FORMAT_VERSION}; it was written by an older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster in other directories, and let a client copy the data to it`,
   );
 }
 
