@@ -34,7 +34,7 @@ it("a lock names the member of format 1, and switches to format 2 once that memb
     await cluster.start("c");
     expect((await store.lock("l")).held).toBe(true);
     expect(cluster.server().node.metrics.value.versions?.agreed.format).toBe(2);
-    expect((await command.run("upgrade", [], [cluster.url()])).out).toBe("the cluster uses format 2\n");
+    expect((await command.run("upgrade", [], [cluster.url()])).out).toBe("the cluster uses format 3\n");
   } finally {
     command.close();
     await cluster.close();
