@@ -1,4 +1,4 @@
-/** What the library has only for the programs of release 84c3197. The rest is in `testing/deprecated.ts`. */
+/** What the library has only for the programs of the first release. The rest is in `testing/deprecated.ts`. */
 import type { Observable } from "rxjs";
 import { ConfigError, type ConfigProblem } from "./errors.js";
 import type { Clock, StateMachine } from "./ports.js";

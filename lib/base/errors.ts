@@ -224,7 +224,7 @@ export class OutdatedError extends RaftError {
 
   /**
    * @param index the first entry that needs the newer version; null if a snapshot or a file needs it.
-   * @param data names what has a newer format of rxraft; null if the application is too old.
+   * @param data names what a newer rxraft has written; null if the application is too old.
    */
   constructor(
     readonly version: number,
@@ -232,9 +232,10 @@ export class OutdatedError extends RaftError {
     readonly index: LogIndex | null,
     readonly data: string | null = null,
   ) {
+    const number = index === null ? "version" : "format"; // a file has a version, and an entry the cluster's format
     super(
       data !== null
-        ? `${data} has format ${neededVersion}, but this build reads up to format ${version}; a newer rxraft wrote it, so keep the data, and upgrade rxraft here to at least that release`
+        ? `${data} has ${number} ${neededVersion}, but this build reads up to ${number} ${version}; a newer rxraft wrote it, so keep the data, and upgrade rxraft here to at least that release`
         : `${index === null ? "the snapshot" : `entry ${index}`} needs version ${neededVersion} of the application, but this node has version ${version}, so it applies no more entries; restart it with the newer version, and use another node until then`,
     );
   }

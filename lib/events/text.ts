@@ -280,7 +280,7 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   DataMigrated: [
     "info",
     (e, node) =>
-      `${node} has migrated its data from format ${e.fromFormat} (entries in the log: ${e.entries}); the old files are in ${e.keptIn}, which you may delete once the cluster works`,
+      `${node} has migrated its data directory from version ${e.fromFormat} (entries in the log: ${e.entries}); the old files are in ${e.keptIn}, which you may delete once the cluster works`,
   ],
   ApplyingStopped: [
     "error",

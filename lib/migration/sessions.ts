@@ -14,7 +14,7 @@ export interface Application {
 }
 
 /*
- * Client sessions in format 2. The fields in brackets are today's, and were missing (see session-machine.ts and
+ * Client sessions in a directory of version 2. The fields in brackets are today's, and were missing (see session-machine.ts and
  * session-table.ts):
  *
  *   openSession   1  wallTime  [sessionTimeoutMs  maxSessions  maxResultsPerSession]
@@ -41,7 +41,7 @@ const PROBE = {
 } as const;
 
 /**
- * Turns what client sessions stored in format 2 into today's format. Each node used to apply its own limits; today the
+ * Turns what client sessions stored in version 2 into today's layout. Each node used to apply its own limits; today the
  * log and the snapshot hold them. With other limits than the configured ones, a replay could expire a session early, and
  * drop its acknowledged commands.
  */

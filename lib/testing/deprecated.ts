@@ -1,4 +1,4 @@
-/** What `rxraft/testing` has only for the programs of release 84c3197. */
+/** What `rxraft/testing` has only for the programs of the first release. */
 /* eslint-disable @typescript-eslint/no-deprecated -- these names refer to each other */
 import type { LogIndex } from "../core/entry.js";
 import type { Call, Model } from "./linearizability.js";

@@ -80,7 +80,7 @@ async function freeAddress(): Promise<string> {
   return `127.0.0.1:${port}`;
 }
 
-describe("a directory of format 2", () => {
+describe("a directory of version 2", () => {
   it.each([true, false])("opens, keeps its old files, and says so once, with isolate: %s", async (isolate) => {
     const address = await freeAddress();
     const dataDir = await oldDirectory([plain(1), plain(10)], address);

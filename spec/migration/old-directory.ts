@@ -31,7 +31,7 @@ export function unpack(fixture: string): string {
   return folder;
 }
 
-/** Makes the directory of format 2 of a sole voter `a`. The first command gets the index 2. */
+/** Makes the directory of version 2 of a sole voter `a`. The first command gets the index 2. */
 export async function oldDirectory(commands: readonly Uint8Array[], address = "127.0.0.1:1"): Promise<string> {
   const path = scratch();
   const configuration = { voters: ["a"], votersOutgoing: [], learners: [], nodes: { a: { address } } };
@@ -49,7 +49,7 @@ export async function oldDirectory(commands: readonly Uint8Array[], address = "1
   return path;
 }
 
-/** A session command of format 2: its kind, its numbers, and the bytes of the application. */
+/** A session command in such a directory: its kind, its numbers, and the bytes of the application. */
 export function envelope(kind: number, numbers: readonly number[], payload: Uint8Array = new Uint8Array()): Uint8Array {
   const head = Buffer.alloc(1 + 8 * numbers.length, kind);
   numbers.forEach((value, i) => head.writeDoubleBE(value, 1 + 8 * i));

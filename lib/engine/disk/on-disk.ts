@@ -279,6 +279,6 @@ async function* noBytes(): AsyncGenerator<Uint8Array> {
 function misused(method: string): StorageError {
   return new StorageError(
     method,
-    "this state machine is from onDisk(), and no node has opened its database for this call; pass it straight to the node or to withSessions(), and wrap the DiskMachine instead. A directory of format 2 must first be migrated with a state machine in memory",
+    "this state machine is from onDisk(), and no node has opened its database for this call; pass it straight to the node or to withSessions(), and wrap the DiskMachine instead. A directory of version 2 must first be migrated with a state machine in memory",
   );
 }

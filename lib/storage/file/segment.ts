@@ -199,6 +199,6 @@ function decodeHeader(bytes: Uint8Array, file: string): SegmentHeader {
     throw damage("log", null, `${file} does not begin with the header of a segment`);
   const version = view.getUint32(8);
   if (version > VERSION) throw new OutdatedError(VERSION, version, null, file);
-  if (version !== VERSION) throw damage("log", null, `${file} names format ${version}, which never existed`);
+  if (version !== VERSION) throw damage("log", null, `${file} names version ${version}, which never existed`);
   return { number: view.getFloat64(16), length: view.getFloat64(24), salt: view.getUint32(12) };
 }

@@ -313,7 +313,7 @@ async function readMeta(handle: OpenFile): Promise<SnapshotMeta> {
     throw corrupt(null, "the file does not end with the footer of a snapshot");
   const version = footer.getUint32(8);
   if (version > VERSION) throw new OutdatedError(VERSION, version, null, "the snapshot file");
-  if (version !== VERSION) throw corrupt(null, `its footer names format ${version}, which never existed`);
+  if (version !== VERSION) throw corrupt(null, `its footer names version ${version}, which never existed`);
   const json = await readExactly(handle, size - FOOTER_BYTES - length, length);
   if (crc32(json) !== footer.getUint32(4)) throw corrupt(null, "its metadata does not match the checksum");
   const meta = parseMeta(json);

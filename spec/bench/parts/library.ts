@@ -70,11 +70,11 @@ export async function largeCommands(stage: Stage): Promise<void> {
     return cluster;
   };
   const own = await start("`propose`", stage.setting.build);
-  const baseline = await stage.peer(`release \`${BASELINE}\``, (name) => start(name, stage.tool(BASELINE)));
+  const baseline = await stage.peer("the release of cluster format 0", (name) => start(name, stage.tool(BASELINE)));
   const results = await inTurns(stage, [own, ...baseline, ...(await stage.otherBuilds(start))], [workload]);
   stage.report.rates("64 KiB commands, 16 callers", results);
   const ratios = results.ratios(own, baseline[0]);
-  stage.report.budget(`64 KiB commands over release \`${BASELINE}\`, 16 callers`, ratios, { atLeast: [3] });
+  stage.report.budget("64 KiB commands over the release of cluster format 0, 16 callers", ratios, { atLeast: [3] });
 }
 
 /** Snapshots of a large state are rare and long, so turns would miss them. This part writes each key once instead. */

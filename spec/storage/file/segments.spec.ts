@@ -29,7 +29,7 @@ describe("a log of several segments", () => {
     bytes.writeUInt32BE(crc32(bytes.subarray(4, 32)), 0);
     writeFileSync(file, bytes);
     await expect(readSegment(path, 1, POOL)).rejects.toThrow(
-      /log-0000000001 has format 2, .*upgrade rxraft here to at least that release$/,
+      /log-0000000001 has version 2, .*upgrade rxraft here to at least that release$/,
     );
     rmSync(path, { recursive: true });
   });
