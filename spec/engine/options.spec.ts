@@ -40,6 +40,7 @@ describe("resolveOptions", () => {
   test("fills in every default", () => {
     expect(resolve({})).toEqual({
       clusterId: "rxraft",
+      compare: null,
       founding: "auto",
       runId: expect.stringMatching(/^[0-9a-f-]{36}$/),
       core: expect.objectContaining({

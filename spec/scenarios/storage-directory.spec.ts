@@ -103,7 +103,7 @@ describe("data directories", () => {
     await fixture.dispose();
   });
 
-  it("S68 a directory of another format version is refused with an error that says how to upgrade", async () => {
+  it("S68 a directory of another version is refused with an error that says how to upgrade", async () => {
     const path = directory();
     const storage = new FileStorage({ path });
     await storage.open(IDENTITY);
@@ -111,10 +111,10 @@ describe("data directories", () => {
     const file = join(path, "rxraft.json");
     const content = readFileSync(file, "utf8");
     writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 5'));
-    await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(/format 5.*newer rxraft.*upgrade rxraft/);
+    await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(/version 5.*newer rxraft.*upgrade rxraft/);
     writeFileSync(file, content.replace('"formatVersion": 3', '"formatVersion": 1'));
     await expect(new FileStorage({ path }).open(IDENTITY)).rejects.toThrow(
-      /format 1.*older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster/,
+      /version 1.*older rxraft: go back to that version and keep this directory. To upgrade, start a new cluster/,
     );
     writeFileSync(file, content);
     const again = new FileStorage({ path });

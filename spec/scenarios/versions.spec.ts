@@ -172,6 +172,7 @@ describe("the version of a reducer", () => {
 
   it("forgets the report of a member that has fallen silent", async () => {
     await found({ a: UPGRADED, b: UPGRADED });
+    await during(store("c").dispatch("old")); // the cluster has logged the `initial` of version 0
     await start("c", UPGRADED);
     await clock.advance(2000);
     await start("c", { isSilent: true });

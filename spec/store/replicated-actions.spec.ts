@@ -36,7 +36,7 @@ describe("actions and states of the replicated store", () => {
         transport: network.transport(),
         seed: (starts += 1),
         clock: own,
-        snapshotPolicy: { entries: 10, bytes: 1 << 20, keepEntries: 2 },
+        snapshotPolicy: { entries: 11, bytes: 1 << 20, keepEntries: 2 },
       },
       reducer: collect,
       initial: [],

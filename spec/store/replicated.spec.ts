@@ -70,7 +70,7 @@ describe("the replicated store", () => {
 
   test("dispatch resolves once the state on its own node contains the action", async () => {
     const leading = await leader();
-    await expect(leading.dispatch(2)).resolves.toEqual({ index: 4, term: leading.node.metrics.value.term });
+    await expect(leading.dispatch(2)).resolves.toEqual({ index: 5, term: leading.node.metrics.value.term });
     expect(leading.state.value).toBe(2);
     const follower = followerOf(leading);
     await clock.advance(200);

@@ -27,8 +27,8 @@ interface BeginningParts {
  * cluster logs its state later, as an older one does.
  */
 export class Beginning {
-  /** True once an action or `initial` has been applied, or the node has ended. */
-  private isOver = false;
+  /** Aborts once an action or `initial` has been applied, or the node has ended. No attempt may raise a version then. */
+  private readonly over = new AbortController();
   private hasFailed = false;
   private isAttempting = false;
   private cancelTimer = (): void => undefined;
@@ -55,8 +55,12 @@ export class Beginning {
   }
 
   end(): void {
-    this.isOver = true;
+    this.over.abort();
     this.cancelTimer();
+  }
+
+  private get isOver(): boolean {
+    return this.over.signal.aborted;
   }
 
   private roleIn({ leaderId, leadership, applied, versions }: RaftMetrics): "leader" | "follower" | null {
@@ -77,8 +81,9 @@ export class Beginning {
     if (this.isAttempting) return;
     this.isAttempting = true;
     try {
-      await propose(limitsOf("propose", {}, ATTEMPT_MS, clock), isLeader);
+      await propose(limitsOf("propose", { signal: this.over.signal }, ATTEMPT_MS, clock), isLeader);
     } catch (error) {
+      if (error === this.over.signal.reason) return;
       // The node's events and the first action tell what is wrong.
       if (!(error instanceof RaftError)) onError(error);
       this.hasFailed = true;

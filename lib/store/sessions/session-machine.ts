@@ -384,7 +384,8 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     // Only the machine of a store has rules that depend on the format.
     const { command, isUnchecked, version = 0 } = logged;
     const isNewest = logged.type === "command" && logged.format === PROTOTYPE_FORMAT;
-    const format = !hasMethod(this.machine, "shortenedForKey") ? 0 : isNewest ? PROTOTYPE_FORMAT : this.table.format;
+    const ofStore = isNewest ? PROTOTYPE_FORMAT : Math.min(this.table.format, PROTOTYPE_FORMAT - 1);
+    const format = hasMethod(this.machine, "shortenedForKey") ? ofStore : 0;
     const entry = format === 0 ? { index, term, command } : { index, term, command, format };
     const versioned = version === 0 || this.store === null ? entry : { index, term, command, format, version };
     inner.entries.push(isUnchecked === true ? { ...versioned, isUnchecked } : versioned);

@@ -71,6 +71,17 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   StorageFull: { isStorageFull: true },
   NodeUnfit: { unfitReason: "storageStalled" },
   NodeFit: { unfitReason: null },
+  ComparisonChanged: {
+    comparison: {
+      verdict: "equal",
+      time: 0,
+      equalIndex: 9,
+      difference: null,
+      outvoted: [],
+      changedReplays: [],
+      unchecked: {},
+    },
+  },
   ExposureChanged: { exposedAddress: "0.0.0.0:7101" },
   StorageMeasured: { storage: { logBytes: 262_144, snapshotBytes: 0, stateBytes: 0 } },
   StorageFreed: { isStorageFull: false },

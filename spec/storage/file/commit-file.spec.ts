@@ -45,6 +45,19 @@ describe("the file with the commit index", () => {
     }
   });
 
+  it("keeps a note, and loses only the note if that is damaged", async () => {
+    const store = await stoppedCleanly();
+    await store.reopen();
+    store.storage.saveCommit?.(LAST, true, "a note");
+    await store.storage.close();
+    const whole = readFileSync(file);
+    expect((await store.reopen()).commit).toEqual({ last: LAST, isFinal: true, note: "a note" });
+    expect((await store.crash()).commit).toEqual({ last: LAST, isFinal: false, note: "a note" });
+    await store.storage.close();
+    writeFileSync(file, whole.with(whole.indexOf("note"), 0));
+    expect((await store.reopen()).commit).toEqual({ last: LAST, isFinal: true });
+  });
+
   it("is ignored if it belongs to other data", async () => {
     const store = await stoppedCleanly();
     const other = fileFixture();
