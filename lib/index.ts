@@ -100,7 +100,7 @@ export {
   type WaitOptions,
 } from "./events/operators.js";
 export type { Reporter } from "./events/reporter.js";
-export { onDisk } from "./engine/disk/on-disk.js";
+export { onDisk } from "./engine/databases/on-disk.js";
 export type { NodeOptions } from "./engine/options.js";
 export { type Proposed, type Proposer, proposeTo, type ProposeToOptions } from "./store/propose-to.js";
 export type { Applied, CallOptions, MembershipOptions, ReadOptions } from "./base/call.js";

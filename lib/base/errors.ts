@@ -258,11 +258,15 @@ export class OverloadedError extends RaftError {
   override readonly name = "OverloadedError";
   override readonly code = "RAFT_OVERLOADED";
 
-  /** @param limit the limit that was reached; Infinity if only the leader knows the limit. */
+  /**
+   * @param limit the limit that was reached; Infinity if only the leader knows the limit.
+   * @param scope `member`: a queue of one member or client, which drains. `cluster`: a table that all members share.
+   */
   constructor(
     readonly resource: string,
     readonly limit: number,
     advice = "retry later or raise the limit",
+    readonly scope: "member" | "cluster" = "member",
   ) {
     super(
       limit === Infinity

@@ -1,5 +1,4 @@
-import { type CallOptions, listen, timeoutOf } from "./call.js";
-import { TimeoutError } from "./errors.js";
+import { type CallOptions, timeoutOf } from "./call.js";
 import type { CallSignal, Clock } from "./ports.js";
 
 /** The time limit and the abort signal of a call. They apply to the whole call, with all its waits and attempts. */
@@ -42,34 +41,4 @@ export function limitsOf(
   const { signal } = options;
   signal?.throwIfAborted();
   return { operation, deadline: clock.now() + timeoutMs, timeoutMs, signal };
-}
-
-/**
- * Waits for `work`, but gives up when the deadline passes or the signal aborts. The work itself is not cancelled.
- * @throws {TimeoutError} at the deadline.
- * @throws the signal's reason if the signal aborts.
- */
-export function within<T>(
-  work: Promise<T>,
-  { operation, deadline, timeoutMs, signal }: Limits,
-  clock: Clock,
-  diagnose: () => string,
-): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => settle(() => reject(signal?.reason as Error));
-    const cancelTimer = clock.schedule(deadline - clock.now(), () =>
-      settle(() => reject(new TimeoutError(operation, timeoutMs, { diagnosis: diagnose() }))),
-    );
-    const settle = (how: () => void): void => {
-      cancelTimer();
-      stopListening();
-      how();
-    };
-    const stopListening = listen(signal, abort);
-    if (signal?.aborted === true) return abort();
-    work.then(
-      (value) => settle(() => resolve(value)),
-      (error: unknown) => settle(() => reject(error as Error)),
-    );
-  });
 }

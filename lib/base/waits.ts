@@ -1,4 +1,55 @@
-import type { Clock } from "./ports.js";
+/** The ways to wait: for a time, and for work that a signal, a deadline or the end of its owner cuts short. */
+import { listen } from "./call.js";
+import { TimeoutError } from "./errors.js";
+import type { Limits } from "./limits.js";
+import type { CallSignal, Clock } from "./ports.js";
+
+/** Resolves after `ms`, which may be Infinity, or as soon as one of the signals aborts. */
+export function pause(
+  ms: number,
+  clock: Pick<Clock, "schedule">,
+  ...signals: readonly (CallSignal | undefined)[]
+): Promise<void> {
+  if (signals.some((signal) => signal?.aborted)) return Promise.resolve();
+  return new Promise((resolve) => {
+    const resume = (): void => {
+      for (const cancel of cancellations) cancel();
+      resolve();
+    };
+    const cancellations = signals.map((signal) => listen(signal, resume));
+    if (ms < Infinity) cancellations.push(clock.schedule(Math.max(0, ms), resume));
+  });
+}
+
+/** Settles like `work`, but rejects with the signal's reason as soon as it aborts. The work itself is not cancelled. */
+export function unlessAborted<T>(work: Promise<T>, signal: CallSignal | undefined): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const abort = (): void => reject(signal?.reason as Error);
+    const stopListening = listen(signal, abort);
+    if (signal?.aborted === true) abort();
+    void work.then(resolve, reject).finally(stopListening);
+  });
+}
+
+/**
+ * Waits for `work`, but gives up when the deadline passes or the signal aborts. The work itself is not cancelled.
+ * @throws {TimeoutError} at the deadline.
+ * @throws the signal's reason if the signal aborts.
+ */
+export function within<T>(
+  work: Promise<T>,
+  { operation, deadline, timeoutMs, signal }: Limits,
+  clock: Clock,
+  diagnose: () => string,
+): Promise<T> {
+  let cancelTimer = (): void => undefined;
+  const timely = new Promise<T>((resolve, reject) => {
+    const giveUp = (): void => reject(new TimeoutError(operation, timeoutMs, { diagnosis: diagnose() }));
+    cancelTimer = clock.schedule(deadline - clock.now(), giveUp);
+    work.then(resolve, reject);
+  });
+  return unlessAborted(timely, signal).finally(cancelTimer);
+}
 
 /** Waits that all reject as soon as their owner ends. */
 export class Waits {

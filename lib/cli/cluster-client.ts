@@ -1,4 +1,6 @@
+import { systemClock } from "../base/ports.js";
 import { printable, shellWord } from "../base/printable.js";
+import { pause } from "../base/waits.js";
 import { isOwnMachine } from "../dashboard/origins.js";
 import type { LeaderReport, MembersReport } from "../ops/member-report.js";
 import { endpointUrl } from "./addresses.js";
@@ -258,7 +260,7 @@ export class ClusterClient {
       if (diskFull !== null && !mayImprove) return diskFull; // waiting frees no disk space
       const pauseMs = Math.min(MAX_PAUSE_MS, 25 * round);
       if (now() + pauseMs >= giveUpAt) throw timeoutError(timeoutMs, outcomes);
-      await new Promise((resolve) => setTimeout(resolve, pauseMs));
+      await pause(pauseMs, systemClock);
     }
   }
 

@@ -1,6 +1,8 @@
 import { relative } from "node:path";
+import { systemClock } from "../base/ports.js";
 import { shellWord } from "../base/printable.js";
 import type { Subscription } from "rxjs";
+import { pause } from "../base/waits.js";
 import { ESSENTIAL_EVENTS } from "../events/text.js";
 import {
   leaderOf,
@@ -71,7 +73,7 @@ export async function runCluster(options: ClusterOptions, context: CommandContex
   try {
     await introduce(members, cluster, context);
     printer.release();
-    await aborted(AbortSignal.any([allEnded.signal, interrupt]));
+    await pause(Infinity, systemClock, AbortSignal.any([allEnded.signal, interrupt]));
     if (interrupt.aborted) return EXIT.ok;
     terminal.line(terminal.style("bad", "All three processes have ended."));
     return EXIT.failed;
@@ -158,9 +160,4 @@ async function stopAll(cluster: LocalCluster, dataDir: string, { line, style }: 
     else if (exit.code !== 0) line(style("bad", `${id} ${exitText(exit)}`));
   }
   line(`Stopped. The data is kept in ${dataDir}; the next start continues with it.`);
-}
-
-function aborted(signal: AbortSignal): Promise<void> {
-  if (signal.aborted) return Promise.resolve();
-  return new Promise((resolve) => signal.addEventListener("abort", () => resolve(), { once: true }));
 }

@@ -2,6 +2,8 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, renameSync, statSync } from "node:fs";
 import { createServer } from "node:net";
 import { dirname, join } from "node:path";
+import { systemClock } from "../base/ports.js";
+import { pause } from "../base/waits.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { addressText } from "./addresses.js";
 import type { HttpClient } from "./http-client.js";
@@ -181,7 +183,7 @@ export async function poll<T>(ask: () => Promise<T | null>, signal: AbortSignal,
     if (signal.aborted) throw new Error(`gave up waiting for ${goal}`, { cause: signal.reason });
     const answer = await ask();
     if (answer !== null) return answer;
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await pause(POLL_MS, systemClock);
   }
 }
 

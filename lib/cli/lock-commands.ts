@@ -1,11 +1,11 @@
 import { filter, firstValueFrom, fromEvent, map, merge, type Observable, of, share, Subscription } from "rxjs";
 import { AccessError, RaftError } from "../base/errors.js";
+import { judge } from "../base/judgement.js";
 import { printable } from "../base/printable.js";
 import { TTL_MS } from "../coordination/claim.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { type Lock, TRUSTED_SHARE } from "../coordination/lock.js";
 import type { LockOverview } from "../coordination/overview.js";
-import { isPassing } from "../coordination/persist.js";
 import { STORE_PATH } from "../server/lock-service.js";
 import type { Store } from "../store/interface.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
@@ -109,7 +109,7 @@ async function take(store: Store<unknown, never>, context: ClientContext, signal
   try {
     return await store.lock(name, { ...options, timeoutMs: 1000 * (flags.waitS ?? Infinity) });
   } catch (error) {
-    throw isPassing(error) ? new CliError(printable(messageOf(error)), LOCK_EXIT.busy) : error;
+    throw judge(error) === "again" ? new CliError(printable(messageOf(error)), LOCK_EXIT.busy) : error;
   } finally {
     notes.progress("");
   }
@@ -163,7 +163,7 @@ function ttlMsOf({ flags: { ttl } }: ClientContext): number {
 function cliErrorOf(error: RaftError): CliError {
   const text = printable(error.message);
   if (error instanceof AccessError) return accessError(error.reason === "forbidden" ? 403 : 401, text);
-  return new CliError(text, isPassing(error) ? EXIT.unavailable : EXIT.failed);
+  return new CliError(text, judge(error) === "again" ? EXIT.unavailable : EXIT.failed);
 }
 
 function rowOf({ name, holder, queue, queueLength }: LockOverview): string[] {

@@ -4,7 +4,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
 import { Subject } from "rxjs";
+import { systemClock } from "../base/ports.js";
 import { printableLines } from "../base/printable.js";
+import { pause } from "../base/waits.js";
 import { runCheck } from "./check/command.js";
 import type { ProcessContext } from "./client-command.js";
 import { type CommandContext, runCluster } from "./cluster-command.js";
@@ -13,7 +15,7 @@ import { type Actions, runClient, runProgram } from "./program.js";
 import { recover, restore } from "./recovery-commands.js";
 import { createLog } from "./serve-log.js";
 import { serve, type ServeFlags } from "./serve.js";
-import { CliError, createTerminal, EXIT, OUTPUT_CLOSED, pause } from "./terminal.js";
+import { CliError, createTerminal, EXIT, OUTPUT_CLOSED } from "./terminal.js";
 
 // The entry point of `rxraft`. It connects the commands to the streams, signals and exit code of the process.
 
@@ -65,7 +67,7 @@ function processContext(): ProcessContext {
     readInput: (maxBytes) => readInput(process.stdin, maxBytes),
     ask,
     interrupt: interruptSignal,
-    pause,
+    pause: (ms, signal) => pause(ms, systemClock, signal),
     now: () => performance.now(),
   };
 }

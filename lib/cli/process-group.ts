@@ -1,7 +1,8 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { constants } from "node:os";
-import { pause } from "./terminal.js";
+import { systemClock } from "../base/ports.js";
+import { pause } from "../base/waits.js";
 
 const POLL_MS = 10;
 const IS_WINDOWS = process.platform === "win32";
@@ -74,7 +75,7 @@ export class ProcessGroup {
 
   /** Waits for all processes to end, and kills those that are left when `deadline` aborts. */
   async killAt(deadline: AbortSignal): Promise<void> {
-    while (!deadline.aborted && this.signal(0)) await pause(POLL_MS, deadline);
+    while (!deadline.aborted && this.signal(0)) await pause(POLL_MS, systemClock, deadline);
     this.signal("SIGKILL");
   }
 

@@ -3,7 +3,7 @@ import { systemClock } from "../base/ports.js";
 import { HttpLink } from "../client/http-link.js";
 import type { OpenRequest } from "../client/http.js";
 import { openRemoteStore } from "../client/remote-store.js";
-import { newSecret, secureRandom } from "../coordination/persist.js";
+import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import { isOwnMachine } from "../dashboard/origins.js";
 import type { MembersReport } from "../ops/member-report.js";
 import { STORE_PATH } from "../server/lock-service.js";

@@ -1,4 +1,5 @@
 import { printable } from "../base/printable.js";
+import { unlessAborted } from "../base/waits.js";
 
 /**
  * Prints text for the person at the terminal, with colours and a progress line. It escapes line breaks and all other
@@ -133,30 +134,12 @@ export async function unlessInterrupted<T, U>(
   interrupt: AbortSignal,
   fallback: () => U,
 ): Promise<T | U> {
-  let abort = (): void => undefined;
-  const aborted = new Promise<null>((resolve) => (abort = () => resolve(null)));
-  interrupt.addEventListener("abort", abort);
-  if (interrupt.aborted) abort();
   try {
-    const first = await Promise.race([aborted, promise.then((value) => ({ value }))]);
-    return first === null ? fallback() : first.value;
-  } finally {
-    interrupt.removeEventListener("abort", abort);
+    return await unlessAborted(promise, interrupt);
+  } catch (error) {
+    if (interrupt.aborted && error === interrupt.reason) return fallback();
+    throw error;
   }
-}
-
-/** Resolves after `ms`, or as soon as the signal aborts. */
-export function pause(ms: number, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const end = (): void => {
-      clearTimeout(timer);
-      signal.removeEventListener("abort", end);
-      resolve();
-    };
-    const timer = setTimeout(end, ms);
-    signal.addEventListener("abort", end);
-    if (signal.aborted) end();
-  });
 }
 
 /** `1.23 s`. */

@@ -3,7 +3,7 @@ import { anything, checked, positive, rule, whole } from "../base/check.js";
 import type { ConfigProblem } from "../base/errors.js";
 import { systemClock } from "../base/ports.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
-import { newSecret, secureRandom } from "../coordination/persist.js";
+import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import type { Store } from "../store/interface.js";
 import { HttpLink } from "./http-link.js";
 import { isPageShown, pageUrl, processName } from "./page.js";

@@ -1,16 +1,10 @@
 import { BehaviorSubject } from "rxjs";
 import { Interruption, listen } from "../base/call.js";
-import {
-  AccessError,
-  ConfigError,
-  messageOf,
-  OutdatedError,
-  StorageFullError,
-  TimeoutError,
-  TransportError,
-} from "../base/errors.js";
+import { ConfigError, messageOf, TimeoutError, TransportError } from "../base/errors.js";
+import { judge } from "../base/judgement.js";
 import type { Attempt, Coordinator } from "../coordination/coordinator.js";
-import { diagnosisOf, type Surroundings } from "../coordination/persist.js";
+import { diagnosisOf } from "../coordination/retrying.js";
+import type { Surroundings } from "../coordination/surroundings.js";
 import type { Answer, Call, Calls, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
@@ -74,7 +68,7 @@ export class Links {
         const isSilence = error instanceof TransportError || error instanceof TimeoutError;
         const isAborted = attempt.signal?.aborted === true;
         if (isAborted || (isSilence && !(error instanceof UnsentError))) onDoubt?.();
-        if (isAborted || !(isSilence || mayDiffer(error))) throw error;
+        if (isAborted || judge(error) === "giveUp") throw error;
         this.noteFailure(link, error);
         if (!isSilence) refusals.push(error);
       }
@@ -141,10 +135,4 @@ export class Links {
       }, end);
     });
   }
-}
-
-/** True for a refusal that another member may not give. What a known client may do is the same everywhere. */
-function mayDiffer(error: unknown): boolean {
-  if (error instanceof AccessError) return error.reason === "unauthorized";
-  return [OutdatedError, ConfigError, StorageFullError].some((kind) => error instanceof kind);
 }

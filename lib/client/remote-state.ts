@@ -24,9 +24,12 @@ import {
 } from "rxjs";
 import { Interruption } from "../base/call.js";
 import { ConfigError, EncodingError, messageOf, RaftError, TransportError } from "../base/errors.js";
+import { judge } from "../base/judgement.js";
 import type { Limits } from "../base/limits.js";
+import { pause } from "../base/waits.js";
 import { frozenDecoder } from "../codec/index.js";
-import { isPassing, pause, persist, type Surroundings } from "../coordination/persist.js";
+import { persist } from "../coordination/retrying.js";
+import type { Surroundings } from "../coordination/surroundings.js";
 import type { LogIndex } from "../core/entry.js";
 import { patchBetween, patched } from "../remote/patch.js";
 import type { Frame, Link } from "../remote/protocol.js";
@@ -133,7 +136,7 @@ export class RemoteState {
       links.noteFailure(link, error);
       // A URL that has worked is not wrong. A load balancer may answer 404 during a deployment.
       const isRefusal =
-        error instanceof ConfigError ? this.current === null : error instanceof RaftError && !isPassing(error);
+        error instanceof ConfigError ? this.current === null : error instanceof RaftError && judge(error) !== "again";
       // One refusal may come from a token that has just expired, or from a member with other settings.
       if (isRefusal && ++refusals > links.count) return throwError(() => error);
       // Each member gets a quick try before the pauses grow.

@@ -1,10 +1,12 @@
 import { distinctUntilChanged, filter, firstValueFrom, map, type Observable, of, throwError } from "rxjs";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
 import { StoppedError } from "../base/errors.js";
-import { type Limits, limitsOf, within } from "../base/limits.js";
+import { type Limits, limitsOf } from "../base/limits.js";
+import { within } from "../base/waits.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
 import { Locker } from "../coordination/locker.js";
-import { persist, type Surroundings } from "../coordination/persist.js";
+import { persist } from "../coordination/retrying.js";
+import type { Surroundings } from "../coordination/surroundings.js";
 import { CurrentValue } from "../events/guard.js";
 import type { LiveValue } from "../events/metrics.js";
 import type { Link } from "../remote/protocol.js";

@@ -1,6 +1,7 @@
 import { PendingCall } from "../base/call.js";
 import { DivergedError, OverloadedError, StoppedError } from "../base/errors.js";
-import { type Limits, within } from "../base/limits.js";
+import type { Limits } from "../base/limits.js";
+import { within } from "../base/waits.js";
 import { warn } from "../base/warning.js";
 import { digestOf } from "../codec/digest.js";
 import type { Versions } from "../core/configuration.js";

@@ -54,5 +54,5 @@ export function isLockProof(value: unknown): value is LockProof {
 
 export function tooManyClaims(limit: keyof Capacity): OverloadedError {
   const resource = `locks that ${limit === "all" ? "all clients hold or wait" : "one user holds or waits"} for`;
-  return new OverloadedError(resource, MAX_CLAIMS[limit], "release locks, or retry later");
+  return new OverloadedError(resource, MAX_CLAIMS[limit], "release locks, or retry later", "cluster");
 }

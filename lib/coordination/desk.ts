@@ -8,8 +8,9 @@ import {
   ProposalRejectedError,
   StoppedError,
 } from "../base/errors.js";
-import { type Limits, limitsOf, within } from "../base/limits.js";
+import { type Limits, limitsOf } from "../base/limits.js";
 import { type Clock, systemClock } from "../base/ports.js";
+import { within } from "../base/waits.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
 import type { LiveValue, ObservableValue, RaftMetrics } from "../events/metrics.js";
@@ -176,7 +177,12 @@ export class Desk {
     const command = { type: "slots", format: COORDINATION_FORMAT, ...(known as ScheduleRequest) } as const;
     const { progress } = await this.apply(command, this.limitsOf("schedule", attempt));
     if (progress !== null) return progress;
-    throw new OverloadedError("schedules", MAX_SCHEDULES, "give the schedule a name that the cluster has already");
+    throw new OverloadedError(
+      "schedules",
+      MAX_SCHEDULES,
+      "give the schedule a name that the cluster has already",
+      "cluster",
+    );
   }
 
   private async apply<C extends CoordinationCommand>(

@@ -1,17 +1,20 @@
 import { Interruption, listen, timeoutOf } from "../base/call.js";
 import { anything, checked, whole } from "../base/check.js";
 import { ConfigError, type ConfigProblem, OverloadedError } from "../base/errors.js";
+import { judge } from "../base/judgement.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
+import { pause } from "../base/waits.js";
 import type { ListenerFailures } from "../events/failures.js";
 import { type ClaimRequest, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
 import { isName, MAX_NAME } from "./fields.js";
 import { attemptMsOf, HeldLock, type Lock, type LockOptions } from "./lock.js";
-import { isPassing, newSecret, pause, persist, type Surroundings } from "./persist.js";
+import { persist } from "./retrying.js";
 import type { ScheduleProgress } from "./schedule-table.js";
+import { newSecret, type Surroundings } from "./surroundings.js";
 import type { ScheduleRequest } from "./tables.js";
-import { awaitTurn } from "./turn.js";
+import { awaitGrant } from "./await-grant.js";
 
 export const TTL_OPTION = whole({ min: TTL_MS.min, max: TTL_MS.max }, TTL_MS.default);
 const OPTIONS = { ttlMs: TTL_OPTION, signal: anything(undefined), timeoutMs: anything(undefined) };
@@ -87,7 +90,7 @@ export class Locker {
     const stopListening = listen(call.signal, () => wait.abort(call.signal?.reason));
     try {
       const parts = { ...this.surroundings, coordinator: this.coordinator };
-      const grant = await awaitTurn(request, { ...parts, ...call, signal: wait });
+      const grant = await awaitGrant(request, { ...parts, ...call, signal: wait });
       wait.throwIfAborted();
       if (grant === null) {
         claim.forget();
@@ -118,7 +121,7 @@ export class Locker {
       this.abandoned.throwIfAborted();
       return this.coordinator.schedule(request, attempt);
     };
-    const isTemporary = (error: unknown): boolean => !this.abandoned.aborted && isPassing(error);
+    const isTemporary = (error: unknown): boolean => !this.abandoned.aborted && judge(error) === "again";
     return persist(attemptOnce, limits, this.surroundings, { attemptMs: SCHEDULE_ATTEMPT_MS, isTemporary });
   }
 

@@ -1,6 +1,7 @@
 import { recoveredOf } from "../base/abilities.js";
 import { CorruptLogError, FatalError, messageOf, StoppedError, StorageError } from "../base/errors.js";
 import { type CallSignal, type Clock, withMigration } from "../base/ports.js";
+import { pause } from "../base/waits.js";
 import type { Term } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import { RaftCore } from "../core/raft.js";
@@ -178,7 +179,7 @@ export class LocalBackend implements Backend {
     const deadline = clock.now() + (this.replay.hasThrown ? resolved.core.electionTimeoutMaxMs : 0);
     await starter?.whenInformed();
     while (engine.core.leaderId === null && !engine.hasEnded && clock.now() < deadline)
-      await new Promise<void>((resolve) => clock.schedule(LEADER_POLL_MS, resolve));
+      await pause(LEADER_POLL_MS, clock);
     this.replay.release();
   }
 

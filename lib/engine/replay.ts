@@ -14,8 +14,8 @@ import { Applier, type PendingSlice, restoreMachine } from "./applier.js";
 import { type Note, parseNote } from "./comparison/note.js";
 import type { Inspector } from "./comparison/port.js";
 import type { NodeContext } from "./context.js";
-import { checkpointOf, neededResultsAfter } from "./disk/checkpoints.js";
-import { type Base, judgeStart, needsDatabase, type Start } from "./disk/start.js";
+import { checkpointOf, neededResultsAfter } from "./databases/checkpoints.js";
+import { type Base, judgeStart, needsDatabase, type Start } from "./databases/start.js";
 import { type Starter, watchSlice } from "./starter.js";
 
 /**

@@ -1,6 +1,7 @@
 import { AccessError, EncodingError, messageOf, OutdatedError, RaftError } from "../base/errors.js";
-import { type Limits, within } from "../base/limits.js";
+import type { Limits } from "../base/limits.js";
 import { isPromise } from "../base/ports.js";
+import { within } from "../base/waits.js";
 import { encodeCommand, msgpackCodec } from "../codec/index.js";
 import { PROTOTYPE_FORMAT } from "../codec/prototypes.js";
 import type { Desk } from "../coordination/desk.js";

@@ -1,7 +1,7 @@
 import { isClaimId, isClaimRequest, isLockProof } from "../coordination/claim.js";
 import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "../coordination/fields.js";
 import { isScheduleRequest } from "../coordination/tables.js";
-import { MAX_WAIT_MS } from "../coordination/turn.js";
+import { MAX_WAIT_MS } from "../coordination/await-grant.js";
 import { kindOf } from "../codec/plain-data.js";
 import type { Call, Caller } from "./protocol.js";
 

@@ -10,7 +10,8 @@ import {
   StorageFullError,
   TransportError,
 } from "../base/errors.js";
-import { diagnosisOf, isPassing } from "../coordination/persist.js";
+import { judge } from "../base/judgement.js";
+import { diagnosisOf } from "../coordination/retrying.js";
 
 /** An error as plain data: its message, and its fields. */
 export interface WireError {
@@ -33,7 +34,7 @@ function refusals(): Readonly<Record<string, abstract new (...args: never[]) => 
 
 /** Returns null for an error that a client must not see, because it may tell of the member's own code. */
 export function toWire(error: unknown): WireError | null {
-  if (isPassing(error) || error instanceof DivergedError) return unavailable(diagnosisOf(error) ?? "");
+  if (judge(error) === "again" || error instanceof DivergedError) return unavailable(diagnosisOf(error) ?? "");
   if (!(error instanceof RaftError && Object.hasOwn(refusals(), error.name))) return null;
   const fields = Object.entries(error).filter(([, value]) => value === null || typeof value !== "object");
   return { ...Object.fromEntries(fields), name: error.name, message: error.message };
@@ -47,6 +48,7 @@ export function fromWire({ message, ...fields }: WireError): RaftError {
   const kind = Object.hasOwn(refusals(), fields.name) ? refusals()[fields.name] : undefined;
   if (kind === undefined) return new TransportError(message);
   const error = Reflect.construct(Error, [message], kind) as RaftError;
+  if (kind === OverloadedError) return Object.assign(error, { scope: "cluster" }, fields); // older members name none
   return Object.assign(error, kind === ConfigError ? { problems: [] } : {}, fields);
 }
 

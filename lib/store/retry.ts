@@ -2,16 +2,16 @@ import { type Observable, shareReplay, type Subscription } from "rxjs";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
 import {
   NotLeaderError,
-  OverloadedError,
   ProposalIndeterminateError,
-  ProposalRejectedError,
   StoppedError,
   StorageError,
   StorageFullError,
   TimeoutError,
 } from "../base/errors.js";
+import { judge } from "../base/judgement.js";
 import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
+import { pause } from "../base/waits.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import type { ServerMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
@@ -151,38 +151,27 @@ export class Retrier {
     }
   }
 
-  /** True if a retry may succeed. */
+  /** True if a retry on this node may succeed. */
   private isTemporary(error: unknown, isUncertain: boolean): boolean {
     // The refusal by a full or stalled disk tells the caller that the command has no effect. But if an earlier attempt
     // had an unknown outcome, the command may have taken effect, so keep retrying instead of throwing this error.
-    if (error instanceof StorageFullError) return isUncertain;
-    if (error instanceof StorageError) return isUncertain && error.operation === "propose";
+    if (error instanceof StorageFullError || error instanceof StorageError)
+      return isUncertain && judge(error) !== "giveUp";
     // If this node still runs, it has forwarded the call to a leader that is stopping. Another leader will follow.
     if (error instanceof StoppedError) return !this.hasEnded && this.node.metrics.value.runningState === "running";
-    return (
-      error instanceof NotLeaderError ||
-      error instanceof ProposalRejectedError ||
-      error instanceof OverloadedError ||
-      error instanceof TimeoutError
-    );
+    return judge(error) === "again";
   }
 
-  private pause(ms: number, { deadline, signal }: Limits): Promise<void> {
+  private async pause(ms: number, { deadline, signal }: Limits): Promise<void> {
     const remainingMs = deadline - this.clock.now();
-    if (this.hasEnded || signal?.aborted === true || remainingMs <= 0) return Promise.resolve();
-    return new Promise((resolve) => {
-      const resume = (): void => {
-        cancel();
-        this.interrupts.delete(resume);
-        stopListening();
-        resolve();
-      };
-      // Pause for at least 1 ms, even if the deadline is closer than that. A timer may fire slightly early, so shorter
-      // pauses could cause a burst of attempts just before the deadline.
-      const cancel = this.clock.schedule(Math.max(1, Math.min(ms, remainingMs)), resume);
-      this.interrupts.add(resume);
-      const stopListening = listen(signal, resume);
-    });
+    if (this.hasEnded || remainingMs <= 0) return;
+    const interruption = new Interruption();
+    const interrupt = (): void => interruption.abort(null);
+    this.interrupts.add(interrupt);
+    // Pause for at least 1 ms, even if the deadline is closer than that. A timer may fire slightly early, so shorter
+    // pauses could cause a burst of attempts just before the deadline.
+    await pause(Math.max(1, Math.min(ms, remainingMs)), this.clock, signal, interruption);
+    this.interrupts.delete(interrupt);
   }
 
   private connect(): void {

@@ -18,7 +18,7 @@ import { type Clock, type Codec, systemClock } from "../base/ports.js";
 import { requireDesk } from "../coordination/desk.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
 import { Locker } from "../coordination/locker.js";
-import { secureRandom, type Surroundings } from "../coordination/persist.js";
+import { secureRandom, type Surroundings } from "../coordination/surroundings.js";
 import { membersOf } from "../core/configuration.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";

@@ -4,7 +4,7 @@ import type { Clock } from "../base/ports.js";
 import { openRemoteStore } from "../client/remote-store.js";
 import { requireDesk } from "../coordination/desk.js";
 import { isName } from "../coordination/fields.js";
-import { newSecret, secureRandom } from "../coordination/persist.js";
+import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import type { NodeId } from "../core/entry.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
 import { type Grant, rightsOf } from "../remote/rights.js";

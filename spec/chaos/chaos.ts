@@ -1,8 +1,10 @@
+import { systemClock } from "../../lib/base/ports.js";
+import { pause } from "../../lib/base/waits.js";
 import { Acknowledgements } from "../../lib/cli/check/writes.js";
 import { ClusterClient } from "../../lib/cli/cluster-client.js";
 import { metricsOf, poll, untilReady } from "../../lib/cli/cluster.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
-import { messageOf, number, pause, seconds, type Terminal } from "../../lib/cli/terminal.js";
+import { messageOf, number, seconds, type Terminal } from "../../lib/cli/terminal.js";
 import type { KeyValueOperation, KeyValueResult } from "../../lib/testing/linearizability-models.js";
 import { History } from "../../lib/testing/linearizability.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
@@ -165,7 +167,7 @@ export class Chaos {
     void this.#remotes.disturb();
     while (!ending.aborted && this.#steps < last) {
       const step = steps.next().value;
-      await pause(step.calmMs, ending);
+      await pause(step.calmMs, systemClock, ending);
       if (ending.aborted) break;
       await this.#take(step, ending);
       this.#steps = step.number;
@@ -223,10 +225,14 @@ export class Chaos {
       dice,
       signal: ending,
       hold: (rangeMs) =>
-        pause(dice.between(rangeMs) * (this.#parts.flags.rounds === null ? 1 : ROUND_DURATION_FACTOR), ending),
+        pause(
+          dice.between(rangeMs) * (this.#parts.flags.rounds === null ? 1 : ROUND_DURATION_FACTOR),
+          systemClock,
+          ending,
+        ),
       until: async (isSo, withinMs) => {
         for (const giveUpAt = performance.now() + withinMs; !isSo() && !ending.aborted && performance.now() < giveUpAt;)
-          await pause(POLL_MS, ending);
+          await pause(POLL_MS, systemClock, ending);
         return isSo();
       },
       leaderHit: () => this.#failovers.hit(kind),

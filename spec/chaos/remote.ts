@@ -1,7 +1,8 @@
 /** The process of a remote store. It contends for locks and draws tickets over HTTP, and records what it sees. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { pairwise } from "rxjs";
-import { pause } from "../../lib/cli/terminal.js";
+import { systemClock } from "../../lib/base/ports.js";
+import { pause } from "../../lib/base/waits.js";
 import {
   connect,
   type DispatchOptions,
@@ -117,7 +118,7 @@ async function drawTickets(store: TicketStore): Promise<void> {
   const drawer = new Drawer(store);
   for (let draws = 0; !signal.aborted; draws += 1) {
     await drawer.draw(dice.chance(0.3) ? { key: `${options.name} ${draws}` } : {});
-    await pause(dice.between(DRAW_PAUSE_MS), signal);
+    await pause(dice.between(DRAW_PAUSE_MS), systemClock, signal);
   }
 }
 

@@ -1,5 +1,7 @@
+import { systemClock } from "../../lib/base/ports.js";
+import { pause } from "../../lib/base/waits.js";
 import { poll } from "../../lib/cli/cluster.js";
-import { messageOf, number, pause } from "../../lib/cli/terminal.js";
+import { messageOf, number } from "../../lib/cli/terminal.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
 import { LockLedger } from "./lock-checks.js";
@@ -75,10 +77,10 @@ export class Remotes {
     const { signal } = this.#calming;
     while (this.#processes.length > 0) {
       for (const kind of dice.shuffled(Object.keys(REMOTE_FAULTS) as RemoteFaultKind[])) {
-        await pause(dice.between(CALM_MS), signal);
+        await pause(dice.between(CALM_MS), systemClock, signal);
         if (signal.aborted) return;
         const lastsMs = dice.between(FAULT_MS);
-        this.#inject(kind, this.#victim(dice), () => pause(lastsMs, signal));
+        this.#inject(kind, this.#victim(dice), () => pause(lastsMs, systemClock, signal));
       }
     }
   }

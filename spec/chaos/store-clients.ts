@@ -1,5 +1,7 @@
+import { systemClock } from "../../lib/base/ports.js";
+import { pause } from "../../lib/base/waits.js";
 import { poll } from "../../lib/cli/cluster.js";
-import { messageOf, number, pause } from "../../lib/cli/terminal.js";
+import { messageOf, number } from "../../lib/cli/terminal.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
 import { machineTime } from "./machine-time.js";
@@ -88,7 +90,7 @@ export class StoreClients {
         this.ledger.noteUnknown(drawer);
         drawer = this.#newName();
       }
-      await pause(answer.type === "drawn" ? PAUSE_MS : PAUSE_AFTER_FAILURE_MS, signal);
+      await pause(answer.type === "drawn" ? PAUSE_MS : PAUSE_AFTER_FAILURE_MS, systemClock, signal);
     }
   }
 

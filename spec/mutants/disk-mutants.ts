@@ -24,14 +24,14 @@ export const DISK_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "saves a checkpoint without syncing its database",
-    file: "lib/engine/disk/checkpoints.ts",
+    file: "lib/engine/databases/checkpoints.ts",
     edits: [["    await sync();\n  })();", "  })();"]],
     circumstances: DATABASES,
     expectedFailure: /without an injected fault: start: open: the database/,
   },
   {
     name: "lets its database delete results before the checkpoint is durable",
-    file: "lib/engine/disk/checkpoints.ts",
+    file: "lib/engine/databases/checkpoints.ts",
     edits: [["this.database.sync(last, keepAfter)", "this.database.sync(last, last.index)"]],
     circumstances: DATABASES,
     expectedFailure: /a retry returns its first result/,

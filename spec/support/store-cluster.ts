@@ -3,7 +3,7 @@ import { TransportError } from "../../lib/base/errors.js";
 import { openRemoteStore, type RemoteSettings } from "../../lib/client/remote-store.js";
 import { requireDesk } from "../../lib/coordination/desk.js";
 import { locksOf } from "../../lib/coordination/overview.js";
-import { newSecret, secureRandom } from "../../lib/coordination/persist.js";
+import { newSecret, secureRandom } from "../../lib/coordination/surroundings.js";
 import { openReplicated, type OpenReplicatedOptions } from "../../lib/open.js";
 import type { Answer, Call, Link } from "../../lib/remote/protocol.js";
 import { type Grant, rightsOf } from "../../lib/remote/rights.js";

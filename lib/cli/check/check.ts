@@ -1,3 +1,4 @@
+import { unlessAborted } from "../../base/waits.js";
 import {
   exitText,
   leaderOf,
@@ -331,14 +332,4 @@ export class Check {
     terminal.progress("");
     terminal.line(`  ${terminal.style("bold", what.padEnd(9))}  ${text}`);
   }
-}
-
-/** Settles like the promise, but rejects as soon as the signal is aborted. */
-function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const abort = (): void => reject(signal.reason as Error);
-    if (signal.aborted) abort();
-    signal.addEventListener("abort", abort, { once: true });
-    void promise.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
-  });
 }

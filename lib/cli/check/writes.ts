@@ -1,3 +1,5 @@
+import { systemClock } from "../../base/ports.js";
+import { pause } from "../../base/waits.js";
 import type { NodePlan } from "../cluster.js";
 import type { HttpClient, HttpReply } from "../http-client.js";
 
@@ -207,7 +209,7 @@ class Retries {
 
 /** Waits a little longer after each failed attempt: 10 to 100 ms. */
 async function backOff(attempt: number): Promise<void> {
-  await new Promise((resolve) => setTimeout(resolve, Math.min(100, 10 * attempt)));
+  await pause(Math.min(100, 10 * attempt), systemClock);
 }
 
 /** The result of killing the leader. */

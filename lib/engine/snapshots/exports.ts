@@ -4,7 +4,7 @@ import type { Clock, ExportedSnapshot } from "../../base/ports.js";
 import type { Waits } from "../../base/waits.js";
 import type { SnapshotMeta } from "../../core/messages.js";
 import type { NodeContext } from "../context.js";
-import type { Copies } from "../disk/copies.js";
+import type { Copies } from "../databases/copies.js";
 import type { SnapshotKeeper } from "./keeper.js";
 import type { Repairs } from "./repairs.js";
 

@@ -1,7 +1,7 @@
 import type { StorageSpace } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
 import type { RaftCore } from "../../core/raft.js";
-import type { Checkpoints } from "../disk/checkpoints.js";
+import type { Checkpoints } from "../databases/checkpoints.js";
 import { DEFAULT_SNAPSHOT_POLICY, type SnapshotPolicy } from "../options.js";
 
 const MIB = 1 << 20;

@@ -8,7 +8,7 @@ import { Queue } from "../../core/queue.js";
 import type { RaftCore } from "../../core/raft.js";
 import type { Input } from "../../core/turn.js";
 import type { NodeContext } from "../context.js";
-import type { Copies } from "../disk/copies.js";
+import type { Copies } from "../databases/copies.js";
 import type { Repairs } from "./repairs.js";
 
 /**

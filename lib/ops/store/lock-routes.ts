@@ -1,4 +1,5 @@
 /** The routes of locks for curl and for other languages. */
+import { judge } from "../../base/judgement.js";
 import { limitsOf } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
 import { type ClaimId, type ClaimRequest, type ClaimState, tooManyClaims, TTL_MS } from "../../coordination/claim.js";
@@ -6,7 +7,8 @@ import type { Attempt } from "../../coordination/coordinator.js";
 import { isName, isSecret, MAX_NAME, SECRET_RULE } from "../../coordination/fields.js";
 import { RENEWAL_SHARE, TRUSTED_SHARE } from "../../coordination/lock.js";
 import { locksOf } from "../../coordination/overview.js";
-import { isPassing, persist, secureRandom } from "../../coordination/persist.js";
+import { persist } from "../../coordination/retrying.js";
+import { secureRandom } from "../../coordination/surroundings.js";
 import type { Rights } from "../../remote/rights.js";
 import { badParameter, choiceParam, decodePercent, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
 import { DEFAULT_OPS_LIMITS } from "../limits.js";
@@ -87,7 +89,7 @@ function repeated<T>(call: (attempt: Attempt) => Promise<T>, routes: StoreRoutes
   const { clock } = routes.service.desk;
   const limits = limitsOf("lock", {}, DEFAULT_OPS_LIMITS.callTimeoutMs, clock);
   const { lifetime } = routes.service.desk;
-  const patience = { ...PATIENCE, isTemporary: (error: unknown) => !lifetime.closed && isPassing(error) };
+  const patience = { ...PATIENCE, isTemporary: (error: unknown) => !lifetime.closed && judge(error) === "again" };
   return routes.admit(user, 0, () => persist(call, limits, { clock, random: secureRandom }, patience));
 }
 

@@ -1,6 +1,7 @@
 import { OverloadedError, StoppedError } from "../../base/errors.js";
-import { type Limits, within } from "../../base/limits.js";
+import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
+import { within } from "../../base/waits.js";
 
 interface Waiter {
   readonly isHeld: () => boolean;

@@ -85,16 +85,27 @@ export function errorOfTerms(
     case "keyReused":
       return new KeyReusedError(key?.name ?? "");
     case "keys":
-      return new OverloadedError("keys of the last hour", MAX_KEYS.all, "retry later, or dispatch without a key");
+      return new OverloadedError(
+        "keys of the last hour",
+        MAX_KEYS.all,
+        "retry later, or dispatch without a key",
+        "cluster",
+      );
     case "keysOfUser":
-      return new OverloadedError("keys of one user in the last hour", MAX_KEYS.ofUser, "retry later");
+      return new OverloadedError("keys of one user in the last hour", MAX_KEYS.ofUser, "retry later", "cluster");
     case "sessions":
-      return new OverloadedError("clients that have dispatched lately", MAX_REMOTE_SESSIONS.all, "retry later");
+      return new OverloadedError(
+        "clients that have dispatched lately",
+        MAX_REMOTE_SESSIONS.all,
+        "retry later",
+        "cluster",
+      );
     case "sessionsOfUser":
       return new OverloadedError(
         "clients of one user that have dispatched lately",
         MAX_REMOTE_SESSIONS.ofUser,
         "retry later",
+        "cluster",
       );
     default:
       return null;

@@ -2,7 +2,7 @@ import { concatBytes } from "../../base/chunks.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import type { Committed, StateMachine } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
-import { decodeMark } from "../../engine/disk/mark.js";
+import { decodeMark } from "../../engine/databases/mark.js";
 import { must } from "../invariants.js";
 
 export type Transaction<C> =

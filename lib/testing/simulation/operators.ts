@@ -151,8 +151,7 @@ export class Operators {
       (error) => {
         // A storage error is allowed here. If the error stops the node, `SimulatedServer` checks that an injected fault
         // caused it.
-        const isEmpty = error instanceof Error && error.message.includes("nothing is applied yet");
-        if (!isEmpty && !isOneOf(error, [StoppedError, StorageError, SnapshotFault])) this.cluster.fail(error);
+        if (!isOneOf(error, [StoppedError, StorageError, SnapshotFault])) this.cluster.fail(error);
       },
     );
   }

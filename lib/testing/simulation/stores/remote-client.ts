@@ -1,7 +1,7 @@
 import { BehaviorSubject } from "rxjs";
 import { TimeoutError } from "../../../base/errors.js";
 import { openRemoteStore } from "../../../client/remote-store.js";
-import { newSecret } from "../../../coordination/persist.js";
+import { newSecret } from "../../../coordination/surroundings.js";
 import { rightsOf } from "../../../remote/rights.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import type { TaggedCommand } from "../machines.js";

@@ -1,17 +1,19 @@
 import { TimeoutError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
+import { pause } from "../base/waits.js";
 import { type ClaimRequest, type ClaimState, tooManyClaims } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
 import { attemptMsOf, type Moment, momentOf, msSince, RENEWAL_SHARE } from "./lock.js";
-import { pause, persist, type Surroundings } from "./persist.js";
+import { persist } from "./retrying.js";
+import type { Surroundings } from "./surroundings.js";
 
 /** Proxies end a request that is silent for 30 or 60 s. */
 export const MAX_WAIT_MS = 20_000;
 /** A caller gives up after this many late grants. Its requests renew the claim, so it would keep the lock from all. */
 const MAX_LATE_GRANTS = 3;
 
-interface TurnParts extends Surroundings {
+interface GrantParts extends Surroundings {
   readonly coordinator: Coordinator;
   readonly signal: CallSignal;
   /** The time limit until the cluster has queued the claim. */
@@ -23,9 +25,9 @@ interface TurnParts extends Surroundings {
  * Makes a claim, and renews it until it holds the lock. A claim that has lapsed meanwhile goes to the end of the queue.
  * @returns the token, and when the last confirmed request was sent; null if a try has found the lock taken.
  */
-export async function awaitTurn(
+export async function awaitGrant(
   request: ClaimRequest,
-  parts: TurnParts,
+  parts: GrantParts,
 ): Promise<{ readonly token: number; readonly sent: Moment } | null> {
   const { clock, signal, answerMs, timeoutMs } = parts;
   const startedAt = clock.now();
@@ -57,7 +59,7 @@ export async function awaitTurn(
 function confirm(
   request: ClaimRequest,
   limits: Limits,
-  parts: TurnParts,
+  parts: GrantParts,
 ): Promise<{ readonly state: ClaimState; readonly sent: Moment }> {
   const attemptOnce = async (attempt: Attempt): ReturnType<typeof confirm> => {
     const sent = momentOf(parts.clock);
@@ -71,7 +73,7 @@ async function listenForGrant(
   { name, id, ttlMs }: ClaimRequest,
   index: number,
   until: number,
-  { coordinator, clock, signal }: TurnParts,
+  { coordinator, clock, signal }: GrantParts,
 ): Promise<number | null> {
   const attemptMs = attemptMsOf(ttlMs);
   while (!signal.aborted && clock.now() < until) {
