@@ -1,7 +1,7 @@
 // The steps of a rolling upgrade that concern the format of the cluster.
 import assert from "node:assert/strict";
 import { connect } from "rxraft/client";
-import { cliOf, finish, PATIENCE_MS, ROOT, sleep, until } from "./common.mjs";
+import { cliOf, FinalError, finish, PATIENCE_MS, ROOT, sleep, until } from "./common.mjs";
 import { IDS, othersOf } from "./rolling-cluster.mjs";
 
 /** The format that locks, keys and the actions of remote stores need. */
@@ -81,30 +81,49 @@ async function checkFormat(cluster, format) {
 }
 
 /**
- * The old build stops applying with an `OutdatedError` when it meets a newer format: first in its log, then in its
- * snapshot or the entries after it. It harms neither the cluster nor its own data, with which this build goes on. Call it
- * while the first lock is held.
+ * Starts the old build after the format has risen: first on the log of this build, then on its snapshot. It stops applying
+ * with an `OutdatedError` when it meets the format. It harms neither the cluster nor its own data, with which this build
+ * goes on. Call it while the first lock is held.
+ *
+ * A store must stop. A service may write nothing new; its old build must then have the right keys.
  */
-export async function checkOldBuildStops(cluster, oldRoot) {
+export async function checkOldBuild(cluster, oldRoot) {
+  // A store writes its first entry of format 3 once a check has found all members equal. The old build would prevent that.
+  await until("equal states", async () => (await cluster.metricsOf("b")).comparison.verdict === "equal");
   for (const place of ["log", "snapshot"]) {
     await cluster.writesThrough(["b"]);
     if (place === "snapshot") await cluster.compact("b");
     await cluster.runs.b.stop();
+    const keys = await cluster.keysOf("a");
+    const { committed } = await cluster.metricsOf("a");
     const run = cluster.launch("b", oldRoot);
-    await until(`the old build to meet the format in its ${place}`, async () => {
-      return run.isOver || (await cluster.metricsOf("b")).isOutdated;
+    const { isOutdated } = await until(`the old build to meet the format in its ${place}`, async () => {
+      if (run.isOver) throw new FinalError(`the old build has ended: ${run.err || run.out}`);
+      const metrics = await cluster.metricsOf("b");
+      const hasReadAll = cluster.kind === "service" && metrics.applied.index >= committed.index;
+      return (metrics.isOutdated || hasReadAll) && metrics;
     });
-    assert.ok(!run.isOver, `the old build has ended: ${run.err || run.out}`);
-    const read = await cluster
-      .send("b", "GET", "/kv")
-      .then(() => assert.fail("the old build has answered a read"), String);
-    await cluster.writesThrough(othersOf("b"));
-    assert.equal(await run.stop(), 0, run.err);
-    // The service writes the reason to its log.
-    assert.match(cluster.kind === "store" ? read : run.out + run.err, /OutdatedError|upgrade rxraft/);
+    await (isOutdated ? checkStopped(cluster, run) : checkKeysAndStop(cluster, run, keys));
     await cluster.up("b", ROOT);
     assert.match((await cluster.send("b", "GET", "/store/locks")).text, /"door"/);
   }
+}
+
+async function checkStopped(cluster, run) {
+  const read = await cluster
+    .send("b", "GET", "/kv")
+    .then(() => assert.fail("the old build has answered a read"), String);
+  await cluster.writesThrough(othersOf("b"));
+  assert.equal(await run.stop(), 0, run.err);
+  // The service writes the reason to its log.
+  assert.match(cluster.kind === "store" ? read : run.out + run.err, /OutdatedError|upgrade rxraft/);
+}
+
+async function checkKeysAndStop(cluster, run, keys) {
+  const found = await cluster.keysOf("b");
+  for (const [key, value] of Object.entries(keys))
+    assert.deepEqual(found[key], value, `the old build has another ${key}`);
+  assert.equal(await run.stop(), 0, run.err);
 }
 
 /** A session that a build without locks has opened. It writes through all nodes in turn, and repeats each command once. */

@@ -11,7 +11,7 @@ import { ROOT } from "./common.mjs";
 import { IDS, othersOf, RollingCluster } from "./rolling-cluster.mjs";
 import {
   checkFirstLock,
-  checkOldBuildStops,
+  checkOldBuild,
   checkRefusals,
   checkUpgrade,
   LOCK_FORMAT,
@@ -53,8 +53,8 @@ async function roll(cluster, oldRoot, say) {
   await session?.writeLast();
   await session?.checkExpiry();
   if (oldFormat > 0 && format > oldFormat) {
-    await checkOldBuildStops(cluster, oldRoot);
-    say("the old build stops applying, and keeps its data");
+    await checkOldBuild(cluster, oldRoot);
+    say("the old build has met the new format, and has done no harm");
   }
   await lock?.checkHandOver();
   await holder.stop();
