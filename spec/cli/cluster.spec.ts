@@ -1,3 +1,4 @@
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
@@ -156,7 +157,7 @@ describe("rxraft cluster", () => {
  */
 async function freeRows(): Promise<{ raft: number; http: number }> {
   for (;;) {
-    const raft = 4000 + Math.floor(Math.random() * 3000);
+    const raft = randomInt(4000, 7000);
     const errors = await Promise.all([0, 1, 2, 3, 4, 5].map((i) => tryListen(raft + i)));
     if (errors.every((error) => error === null)) return { raft, http: raft + 3 };
   }

@@ -1,3 +1,4 @@
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { rmSync } from "node:fs";
 import { createServer } from "node:net";
@@ -102,7 +103,7 @@ export class IsolatedNodes {
 export async function freeAddresses(count: number): Promise<string[]> {
   const found = new Set<string>();
   while (found.size < count) {
-    const port = 15_000 + Math.floor(Math.random() * 15_000);
+    const port = randomInt(15_000, 30_000);
     const server = createServer();
     const outcome = once(server.listen(port, "127.0.0.1"), "listening").then(
       () => true,

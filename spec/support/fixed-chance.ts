@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import { basename } from "node:path";
 import type FastCheck from "fast-check";
+import type * as Cluster from "../../lib/cli/cluster.js";
 import { numbers } from "../storage/children/random.js";
 import { SEED } from "./seed.js";
 
@@ -12,13 +13,24 @@ jest.mock("fast-check", () => {
   return fc;
 });
 
+// Ports stay a matter of chance. Otherwise two runs on one machine would want the same ones.
+const { random: realRandom } = Math;
+jest.mock("../../lib/cli/cluster.js", () => {
+  const actual = jest.requireActual<typeof Cluster>("../../lib/cli/cluster.js");
+  const findFree: typeof actual.findFree = (count) => {
+    const { random } = Math;
+    Math.random = realRandom;
+    const ports = actual.findFree(count); // draws before its first `await`
+    Math.random = random;
+    return ports;
+  };
+  return { ...actual, findFree };
+});
+
 seedMathRandom();
 beforeEach(seedMathRandom);
 
-/**
- * A node without a `seed` takes one from `Math.random`. Each test gets numbers of its own: they are the same when it
- * runs alone, and tests that run at the same time look for free ports in different places.
- */
+/** A node without a `seed` takes one from `Math.random`. A test gets the same numbers when it runs alone. */
 function seedMathRandom(): void {
   const { testPath = "", currentTestName = "" } = expect.getState();
   const digest = createHash("sha256")
