@@ -8,14 +8,19 @@ import {
   TimeoutError,
   TransferError,
 } from "../base/errors.js";
+import { limitsOf } from "../base/limits.js";
 import { encodingOf } from "../base/text.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
+import { internalsOf } from "../events/internals.js";
 import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
 import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
+
+const COMPARE_TIMEOUT_MS = 300_000;
+const MAX_TIMEOUT_MS = 86_400_000;
 
 /**
  * The routes that administer the cluster. Only the leader can change members, transfer leadership or step down, so a
@@ -76,6 +81,17 @@ export const ADMIN_ROUTES: Routes = {
       } catch (error) {
         throw error instanceof TimeoutError ? new HttpProblem(409, "upgrade_held_back", error.message) : error;
       }
+    }),
+  },
+  "/compare": {
+    help: `POST: the members compare their states now; the answer has the verdict, and the values at the first difference. {"timeoutMs":${COMPARE_TIMEOUT_MS}} is the time limit`,
+    POST: command(async (body, exchange, { node, limits }) => {
+      const { timeoutMs } = checked(body, { timeoutMs: timeLimit }) as { timeoutMs?: number };
+      const internals = internalsOf(node.metrics);
+      if (internals?.compareNow === undefined) throw notComparable(node, internals !== undefined);
+      const call = limitsOf("compare", { signal: exchange.gone }, timeoutMs ?? COMPARE_TIMEOUT_MS, internals.clock);
+      const compared = await exchange.keepAliveDuring(internals.compareNow(call), limits.heartbeatMs);
+      exchange.json({ node: node.id, ...compared });
     }),
   },
   "/step-down": {
@@ -141,6 +157,11 @@ export const ADMIN_ROUTES: Routes = {
 
 function lacking(method: string): HttpProblem {
   return new HttpProblem(404, "not_found", `the node of this handler has no method ${method}; pass a node of rxraft`);
+}
+
+function notComparable(node: ServedNode, isOfRxraft: boolean): HttpProblem {
+  const reason = isOfRxraft ? "its state machine has no method comparable()" : "it is no node of rxraft";
+  return new HttpProblem(409, "not_comparable", `node ${node.id} compares nothing, because ${reason}`);
 }
 
 function foundingProblemOf(error: unknown, node: ServedNode): unknown {
@@ -328,6 +349,10 @@ const nodeId = allow("a node id", (value) => typeof value === "string" && isVali
 const flag = allow("true or false", (value) => typeof value === "boolean");
 const finite = allow("a number", (value) => typeof value === "number");
 const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
+const timeLimit = allow(
+  `an integer from 1 to ${MAX_TIMEOUT_MS}`,
+  (value) => Number.isInteger(value) && Number(value) >= 1 && Number(value) <= MAX_TIMEOUT_MS,
+);
 const address = allow("host:port", (value) => typeof value === "string" && addressFault(value) === null);
 const labels = allow(
   "an object whose values are strings",

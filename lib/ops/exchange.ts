@@ -22,6 +22,13 @@ import type { CallSignal } from "../base/ports.js";
  */
 const DISCARD_MS = 500;
 
+/** Compression, or the buffer of a proxy, would hold the first bytes back. */
+const UNBUFFERED_JSON = Object.entries({
+  "Content-Type": "application/json",
+  "Cache-Control": "no-store, no-transform",
+  "X-Accel-Buffering": "no",
+}).flat();
+
 /** The request of `node:http`, Express or Fastify. */
 export interface OpsRequest extends Pick<IncomingMessage, "headers" | "method" | "socket" | "url"> {
   /** The body, if a framework has read it. */
@@ -43,6 +50,8 @@ export class Exchange {
    * calling `setHeader`. Together with the fast path in `readBody`, this saves 20% of the leader's CPU time per PUT.
    */
   readonly #headers: string[] = [];
+  /** True once `keepAliveDuring` has sent the head of the response. */
+  #hasBegunEarly = false;
 
   constructor(
     /** The framework's own request object. With Fastify, it is a wrapper around `incoming`. */
@@ -98,14 +107,37 @@ export class Exchange {
     this.outgoing.writeHead(status, this.#headers).end();
   }
 
-  /** Responds with an error, unless the response has already begun. */
+  /**
+   * Waits for work that may outlast the idle timeouts of the server, of a proxy and of the client. Every `heartbeatMs`, it
+   * sends a line break, which JSON allows. From the first one on, the status is 200, even if the body is an error.
+   */
+  async keepAliveDuring<T>(work: Promise<T>, heartbeatMs: number): Promise<T> {
+    const { outgoing } = this;
+    outgoing.socket?.setTimeout(0);
+    const timer = setInterval(() => {
+      if (!outgoing.headersSent) {
+        outgoing.writeHead(200, [...this.#headers, ...UNBUFFERED_JSON]);
+        this.#hasBegunEarly = true;
+      }
+      if (this.#isAwaited && !outgoing.writableNeedDrain) outgoing.write("\n");
+    }, heartbeatMs);
+    return work.finally(() => clearInterval(timer));
+  }
+
+  /** True if the response has begun early, and still lacks its body. */
+  get #isAwaited(): boolean {
+    return this.#hasBegunEarly && !this.outgoing.writableEnded;
+  }
+
+  /** Responds with an error, unless the body of the response has already begun. */
   refuse(problem: HttpProblem): void {
-    if (this.outgoing.headersSent || this.outgoing.destroyed) return;
+    if ((this.outgoing.headersSent && !this.#isAwaited) || this.outgoing.destroyed) return;
     for (const [name, value] of Object.entries(problem.headers)) this.set(name, value);
     this.#respond(problem.status, "application/json", problem.body);
   }
 
   #respond(status: number, type: string, body: string | Uint8Array): void {
+    if (this.#isAwaited) return void this.outgoing.end(body);
     this.#headers.push("Content-Type", type, "Content-Length", String(Buffer.byteLength(body)));
     this.outgoing.writeHead(status, this.#headers);
     this.outgoing.end(body);

@@ -37,7 +37,7 @@ export interface OpsLimits {
   readonly bodyTimeoutMs: number;
   /** How long the node may take for a command, a read, or a membership change. Default 10 s. */
   readonly callTimeoutMs: number;
-  /** How often each event stream sends a heartbeat. Default 15 s. */
+  /** How often an event stream, or a `/compare` that is still at work, sends a heartbeat. Default 15 s. */
   readonly heartbeatMs: number;
   /**
    * How long a client may stop reading before it is disconnected. A backup download may stall for this long, an event
