@@ -5,13 +5,14 @@ import type { NodeId, RaftMetrics } from "../index.js";
 import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
 import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
 import { Charts } from "./charts.js";
-import { type ClusterView, type Frame, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
+import { type ClusterView, comparisonOf, type Frame, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment } from "./facts.js";
 import { Findings, type Incident, incidentsOf, reignsOf } from "./incidents.js";
 import { Lanes } from "./lanes.js";
 import { CELL_KINDS, NodeCard } from "./node-card.js";
 import { type Recording, saveRecording } from "./recording.js";
 import { type Filter, search, Timeline } from "./timeline.js";
+import { verdictLine, withNamedMembers } from "./verdict.js";
 import { clock, count, duration, exactClock, list, named } from "./words.js";
 
 export interface StageProps {
@@ -75,6 +76,7 @@ export function Board({ shown, isFile, Stage, perform, saver, children }: BoardP
   const metrics = history.metricsAt(moment);
   const cluster = frames[countThrough(frames, moment) - 1] ?? NO_CLUSTER;
   const health = healthOf(cluster, metrics);
+  const comparison = comparisonOf(cluster, metrics, history);
   useImperativeHandle(saver, () => () => saveRecording(history, span, cursor));
 
   const seek = (to: Moment | undefined, lengthMs = zoomMs): void => {
@@ -103,6 +105,11 @@ export function Board({ shown, isFile, Stage, perform, saver, children }: BoardP
         <p>
           <Sentence text={health.detail} />
         </p>
+        {comparison && (
+          <p class={comparison.verdict === "differ" ? "verdict" : "verdict muted"}>
+            <Sentence text={verdictLine(withNamedMembers(comparison), timeMs)} />
+          </p>
+        )}
       </div>
       <Digest
         incidents={incidents}

@@ -1,9 +1,11 @@
 /** Joins the reports of the nodes into one view of the cluster: who leads, who is down, and whether all is well. */
 import { describeUnfit } from "../events/text.js";
+import type { Comparison } from "../core/events.js";
 import { type Configuration, configurationOf, type NodeId, type RaftMetrics } from "../index.js";
 import { countThrough, type Fact, isLink, type Link, type Moment } from "./facts.js";
 import type { History } from "./history.js";
 import { MAX_NODES } from "./shapes.js";
+import { verdictAmong } from "./verdict.js";
 import { count, list, named, plainError } from "./words.js";
 
 /**
@@ -307,9 +309,25 @@ export function healthOf(cluster: ClusterView, metrics: ReadonlyMap<NodeId, Raft
   let margin = `The cluster goes on working if ${count(spare, "voter fails", "voters fail")}.`;
   if (spare === 0) margin = `${troubles.length > 0 ? "One more" : "A single"} failure can stop all writes.`;
   if (spare === Infinity) margin = "These events don't name the members.";
+  if (comparisonOf(cluster, metrics)?.verdict === "differ")
+    return report("error", `The states differ: node ${named(leader)} leads`, "Clients may get wrong answers.");
   if (troubles.length > 0) return report("warn", `Working, but weakened: node ${named(leader)} leads`, margin);
   if (spare === Infinity) return report("info", `Node ${named(leader)} leads`, margin);
   return report("good", `Healthy: node ${named(leader)} leads`, `No node is missing. ${margin}`);
+}
+
+/** The verdict on the members' states, with its time on the page's clock; null if they compare nothing. */
+export function comparisonOf(
+  { nodes }: ClusterView,
+  metrics: ReadonlyMap<NodeId, RaftMetrics>,
+  history?: Pick<History, "pageTimeOf">,
+): Comparison | null {
+  return verdictAmong(
+    [...nodes].map(([id, { isWitness, status }]) => {
+      const known = isWitness && status !== "removed" ? metrics.get(id)?.comparison : null;
+      return known && { ...known, time: history?.pageTimeOf(id, known.time) ?? known.time };
+    }),
+  );
 }
 
 /** The number of working voters beyond a majority. Negative without a majority; infinite if no voter is known. */

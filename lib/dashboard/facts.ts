@@ -14,6 +14,7 @@ import {
   type StreamItem,
 } from "../index.js";
 import { isMetrics, isName, isObject } from "./shapes.js";
+import { namedGroups, withNamedMembers } from "./verdict.js";
 import { count, named, withNames } from "./words.js";
 
 /** A position in the history. Items with the same `timeMs` are sorted by `order`. */
@@ -116,6 +117,8 @@ function withNamedNodes(event: RaftEvent, metrics: RaftMetrics | undefined): Raf
   };
   const copy = markFields(event);
   const { configuration, message } = copy;
+  if (event.type === "StatesDiffer") copy["groups"] = namedGroups(event.groups);
+  if (event.type === "ComparisonChanged") copy["comparison"] = withNamedMembers(event.comparison);
   if (isObject(configuration)) copy["configuration"] = markFields(configuration);
   if (typeof message === "string") copy["message"] = withNames(message.replace(/^this node/, named(event.nodeId)), ids);
   return copy as unknown as RaftEvent;

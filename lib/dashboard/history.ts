@@ -187,6 +187,11 @@ export class History {
     return result;
   }
 
+  /** Converts a time of a node's clock to the page's clock. */
+  pageTimeOf(node: NodeId, wallTime: number): number {
+    return wallTime - (this.#tracks.get(node)?.clockOffsetMs ?? 0);
+  }
+
   /**
    * True if the node has an event with this `runId` after `moment`. That proves that the node was alive at `moment`,
    * because a restart changes the `runId`.
@@ -421,7 +426,11 @@ function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
 }
 
 /** True if the item counts as a change although its severity is `debug`. */
-function isQuietChange({ metrics }: Track, { type }: Item): boolean {
+function isQuietChange({ metrics }: Track, item: Item): boolean {
+  const { type } = item;
+  // A busy cluster has a verdict every second. Count only the one that may end a difference.
+  if (type === "ComparisonChanged")
+    return item.comparison.verdict === "equal" && metrics.comparison?.verdict !== "equal";
   // Count only a follower's first timeout, when it still knows a leader. That timeout shows when the leader fell
   // silent.
   if (type === "ElectionTimeoutElapsed") return metrics.leaderId !== null;

@@ -6,7 +6,7 @@
 import type { EventOf, EventType, MembershipMetrics, NodeId } from "../index.js";
 import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
 import { compare, countThrough, endOf, type Moment, sentenceOf } from "./facts.js";
-import { duration, list, named, plainError } from "./words.js";
+import { capitalized, duration, list, named, plainError } from "./words.js";
 
 export interface Incident extends Moment {
   readonly tone: Tone;
@@ -88,9 +88,13 @@ export function incidentsOf(frames: readonly Frame[], findings = new Findings())
     incidents.push(found.incident);
     for (const frame of found.causes) told.set(frame, end.timeMs);
   }
-  return [...incidents, ...absences(frames, told), ...memberChanges(frames), ...warnings(frames, told, findings)].sort(
-    compare,
-  );
+  return [
+    ...incidents,
+    ...absences(frames, told),
+    ...memberChanges(frames),
+    ...stateChanges(frames),
+    ...warnings(frames, told, findings),
+  ].sort(compare);
 }
 
 export function reignsOf(frames: readonly Frame[]): Reign[] {
@@ -291,7 +295,31 @@ function* memberChanges(frames: readonly Frame[]): Iterable<Incident> {
   }
 }
 
+/** Every member reports a difference and a migration, and does so again after a restart. Each is one incident. */
+function* stateChanges(frames: readonly Frame[]): Iterable<Incident> {
+  const differences = new Set<string>();
+  let foundAt = 0;
+  let migratedAt = 0;
+  for (const frame of frames) {
+    const { node, item } = frame.fact;
+    if (item.type === "StatesDiffer") {
+      const key = item.isReplay ? `replay of ${node}` : item.path;
+      if (!differences.has(key)) yield warning(frame, frame.timeMs);
+      differences.add(key);
+      foundAt = item.index;
+    } else if (item.type === "ComparisonChanged" && item.comparison.verdict === "equal" && differences.size > 0) {
+      if (item.comparison.equalIndex < foundAt) continue;
+      differences.clear();
+      yield incident(frame, "good", `The states are equal again at entry ${item.comparison.equalIndex}.`);
+    } else if (item.type === "StateMigrated" && item.index > migratedAt) {
+      migratedAt = item.index;
+      yield incident(frame, "info", `The state was migrated to version ${item.version} at entry ${item.index}.`);
+    }
+  }
+}
+
 const TOLD_ELSEWHERE: ReadonlySet<string> = new Set([
+  "StatesDiffer",
   "LeadershipLost",
   "NodeStopped",
   "FatalErrorRaised",
@@ -345,7 +373,9 @@ function warning(first: Frame, lastMs: number): Incident {
   const sentence =
     item.type === "PeerUnreachable"
       ? `${named(node)} can't reach ${named(item.peer)} (${plainError(item.error)})`
-      : sentenceOf(first.fact).replace(/^the /, "The ").replace(/\.$/, "");
+      : sentenceOf(first.fact)
+          .replace(/^(the|migration) /, capitalized)
+          .replace(/\.$/, "");
   const again = lastMs - first.timeMs >= 1000 ? ` This recurred for ${duration(lastMs - first.timeMs)}.` : "";
   return incident(first, severity === "debug" ? "info" : severity, `${sentence}.${again}`);
 }

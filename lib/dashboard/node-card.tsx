@@ -1,4 +1,5 @@
 import type { ComponentChildren, VNode } from "preact";
+import type { Comparison } from "../core/events.js";
 import { describeUnfit } from "../events/text.js";
 import type { NodeId, RaftMetrics } from "../index.js";
 import { Sentence, STATUS_LABELS } from "./badges.js";
@@ -91,6 +92,15 @@ function* notesOf(id: NodeId, node: NodeView, cluster: ClusterView, own: RaftMet
   // A sole voter is never unfit, and an older version does not say.
   if (own.isStorageFull && unfitReason !== "storageFull") yield "Its disk is full.";
   if (own.isOutdated && unfitReason !== "outdated") yield "Needs a newer version.";
+  if (own.comparison && unfitReason !== "outvoted") yield* notesOnState(id, own.comparison);
+}
+
+function* notesOnState(id: NodeId, { difference, outvoted, changedReplays }: Comparison): Iterable<string> {
+  const { groups = [] } = difference ?? {};
+  const others = groups.filter((group) => !group.includes(id));
+  if (outvoted.includes(id)) yield "Is outvoted: a majority has another state.";
+  else if (others.length < groups.length) yield `Has another state than ${list(others.flat().map(named))}.`;
+  if (changedReplays.includes(id)) yield "Its log has led to another state than before its restart.";
 }
 
 function Figure({ name, value }: { name: keyof typeof GLOSSARY; value: string | number | null }): VNode {

@@ -80,12 +80,25 @@ const configuration = fields({
   learners: names,
   nodes: byNode(fields({ address: text })),
 });
+const groups: Check = (value) =>
+  Array.isArray(value) && value.length <= MAX_NODES && value.every((each) => names(each));
+const difference = fields({ index: number, path: text, groups });
+const comparison = fields({
+  verdict: text,
+  time: number,
+  equalIndex: number,
+  difference: orNull(difference),
+  outvoted: names,
+  changedReplays: names,
+  unchecked: byNode(text),
+});
 const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "leader", "learner"];
 
 const metrics = like(initialMetrics(), {
   role: (value) => ROLES.includes(value),
   fatalError: orNull(text),
   unfitReason: unlessOlder(orNull(text)),
+  comparison: unlessOlder(orNull(comparison)),
   versions: unlessOlder(like(initialMetrics().versions, { heldBackBy: names })),
   votedFor: orNull(isName),
   leaderId: orNull(isName),
@@ -112,6 +125,8 @@ const EVIDENCE: ReadonlyMap<string, Check> = new Map([
   ["PeerUnreachable", fields({ peer: isName, error: text })],
   ["FatalErrorRaised", fields({ error: text })],
   ["MemberLostData", fields({ member: isName })],
+  ["StatesDiffer", difference],
+  ["StateMigrated", fields({ version: number, index: number })],
   ["VoteGranted", fields({ to: isName, forTerm: number })],
 ]);
 

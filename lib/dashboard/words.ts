@@ -30,6 +30,10 @@ export function list(names: Iterable<string>): string {
   return LISTS.format(names);
 }
 
+export function capitalized(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
 /** Wraps a node's id in invisible characters that `printable` keeps, so that the `Sentence` component can highlight it. */
 export function named(id: string): string {
   return `\u2062${id}\u2063`;

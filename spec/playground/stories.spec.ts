@@ -108,7 +108,10 @@ async function watchStep(player: Player, frameMs: number): Promise<void> {
 }
 
 describe.each(STORIES)("the story $id", ({ id, steps }) => {
+  afterEach(() => jest.restoreAllMocks());
+
   it("does what each step says, and a link to the last step gives the same events", async () => {
+    jest.spyOn(Date, "now").mockReturnValue(1_700_000_000_000); // both runs begin at this wall time
     const { player, events } = await open(id);
     const facts = [];
     while (facts.length < steps.length) {
@@ -120,7 +123,7 @@ describe.each(STORIES)("the story $id", ({ id, steps }) => {
 
     const linked = await open(player.place);
     await watchStep(linked.player, 100_000);
-    const textOf = (event: RaftEvent) => JSON.stringify({ ...event, wallTime: 0 });
+    const textOf = (event: RaftEvent) => JSON.stringify(event);
     expect(linked.events.map(textOf)).toEqual(events.map(textOf));
   });
 });
