@@ -15,6 +15,8 @@ export interface ClientCommand {
   readonly arguments: string;
   readonly summary: string;
   readonly options: readonly (keyof ClientFlags)[];
+  /** The default of --timeout-s, if it is not `DEFAULT_TIMEOUT_S`. */
+  readonly defaultTimeoutS?: number;
   /** A paragraph of the help, before the exit codes. */
   readonly details?: string;
   /** Example command lines, each with a short explanation. */
@@ -117,7 +119,7 @@ export const COMMON_OPTIONS = ["json", "endpoint", "ca", "tokenFile", "timeoutS"
 /** The HTTP addresses of the nodes that `rxraft cluster` runs by default. */
 export const DEFAULT_ENDPOINTS: readonly string[] = ["127.0.0.1:8101", "127.0.0.1:8102", "127.0.0.1:8103"];
 export const DEFAULT_TIMEOUT_S = 10;
-/** The timeout of `member add --wait`: a new node may have to receive a large snapshot. */
+/** The timeout of `member add --wait` and of `compare`, which take long if the state is large. */
 export const DEFAULT_WAIT_S = 300;
 export const DEFAULT_INTERVAL_MS = 1000;
 export const DEFAULT_LIST_LIMIT = 100;
@@ -174,11 +176,7 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     description: "file with your access token (default: the token in the environment variable RXRAFT_TOKEN)",
   },
   json: { flags: "--json", description: "print JSON, for programs" },
-  timeoutS: {
-    flags: "--timeout-s <seconds>",
-    description: `how long to retry before the command gives up (default: ${DEFAULT_TIMEOUT_S})`,
-    parse: integer(1, 86_400),
-  },
+  timeoutS: timeoutOption(),
   consistency: {
     flags: "--consistency <level>",
     description:
@@ -263,6 +261,14 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     parse: integer(1, Number.MAX_SAFE_INTEGER),
   },
 };
+
+export function timeoutOption(defaultS = DEFAULT_TIMEOUT_S): OptionSpec {
+  return {
+    flags: "--timeout-s <seconds>",
+    description: `how long to retry before the command gives up (default: ${defaultS})`,
+    parse: integer(1, 86_400),
+  };
+}
 
 function integer(min: number, max: number): (text: string) => number {
   return (text) => parseInteger(text, min, max);

@@ -355,7 +355,7 @@ interface Refusal {
   readonly problems?: readonly string[];
 }
 
-function refusalOf(reply: HttpReply): Refusal {
+export function refusalOf(reply: HttpReply): Refusal {
   try {
     const { error } = JSON.parse(reply.body.toString()) as { error?: Refusal };
     if (typeof error?.message === "string" && typeof error.code === "string") return error;

@@ -26,8 +26,10 @@ import {
   OPTIONS,
   type OptionSpec,
   type ProcessContext,
+  timeoutOption,
 } from "./client-command.js";
 import { ClusterClient, REPLY_MARGIN_MS } from "./cluster-client.js";
+import { compareCommand } from "./compare-command.js";
 import { eventsCommand } from "./events-command.js";
 import { HttpClient } from "./http-client.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
@@ -315,7 +317,8 @@ function addClientCommand(
   const [name = "", groupName] = spec.name.split(" ").reverse();
   const command = new Command(name).description(spec.summary);
   if (spec.arguments !== "") command.arguments(spec.arguments);
-  for (const option of [...spec.options, ...COMMON_OPTIONS]) command.addOption(optionOf(OPTIONS[option]));
+  const options = { ...OPTIONS, timeoutS: timeoutOption(spec.defaultTimeoutS) };
+  for (const option of [...spec.options, ...COMMON_OPTIONS]) command.addOption(optionOf(options[option]));
   const width = Math.max(...spec.examples.map(([call]) => call.length));
   const examples = spec.examples.map(([call, why]) => `  ${why === "" ? call : `${call.padEnd(width)}   ${why}`}`);
   command.addHelpText("after", `${spec.details ?? ""}${EXIT_CODES}\n\nExamples:\n${examples.join("\n")}`);
@@ -427,6 +430,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   memberSetAddressCommand,
   transferCommand,
   upgradeCommand,
+  compareCommand,
   snapshotCommand,
   stepDownCommand,
   campaignCommand,
@@ -445,7 +449,8 @@ export async function runClient(
   processContext: ProcessContext,
   env: NodeJS.ProcessEnv = process.env,
 ): Promise<number> {
-  const timeoutMs = (flags.timeoutS ?? (flags.wait === true ? DEFAULT_WAIT_S : DEFAULT_TIMEOUT_S)) * 1000;
+  const { defaultTimeoutS = flags.wait === true ? DEFAULT_WAIT_S : DEFAULT_TIMEOUT_S } = command;
+  const timeoutMs = (flags.timeoutS ?? defaultTimeoutS) * 1000;
   const http = new HttpClient(SOCKETS_PER_NODE, timeoutMs + REPLY_MARGIN_MS, await credentialsOf(flags, env));
   try {
     const endpoints = flags.endpoint ?? DEFAULT_ENDPOINTS;

@@ -1,6 +1,7 @@
 import type { Configuration } from "../core/configuration.js";
 import { ofNode } from "../core/entry.js";
-import type { UnfitReason } from "../core/events.js";
+import type { Comparison, UnfitReason } from "../core/events.js";
+import { verdictAmong, verdictLine } from "../dashboard/verdict.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit, EXPOSURE_ADVICE } from "../events/text.js";
 import { httpOf } from "../ops/member-report.js";
@@ -13,7 +14,7 @@ import {
   table,
 } from "./client-command.js";
 import { AccessError, type ClusterClient, jsonOf, refusalError, setAddressCommand } from "./cluster-client.js";
-import { CliError, EXIT, interruptedExit, messageOf, unlessInterrupted } from "./terminal.js";
+import { CliError, EXIT, interruptedExit, messageOf, type Terminal, unlessInterrupted } from "./terminal.js";
 import { adviceOnVersions } from "./upgrade-command.js";
 
 /** A row of `rxraft status`. If the node is unreachable, the fields from `term` to `snapshot` are null. */
@@ -37,6 +38,8 @@ interface NodeStatus {
   readonly unfitReason: UnfitReason | null;
   /** The address of the Raft port, if the node says that it is open without a secret or certificates. */
   readonly exposedAddress: string | null;
+  /** What the node knows of the members' states; null if it compares nothing, is no member, or is not reachable. */
+  readonly comparison: Comparison | null;
 }
 
 export const statusCommand: ClientCommand = {
@@ -63,13 +66,13 @@ export const statusCommand: ClientCommand = {
   },
 };
 
+export const NO_ANSWER_ADVICE =
+  "No node answered. Check that the nodes run, and that --endpoint has an HTTP port, not a Raft port. " +
+  "If opsHandler is mounted under a path, include the path, as in http://host:3000/raft.";
+
 /** Returns a hint for the user if no node answered, or if a member's HTTP address is unknown. */
 function adviceOn(nodes: readonly NodeStatus[]): string | null {
-  if (!nodes.some((node) => node.reachable))
-    return (
-      "No node answered. Check that the nodes run, and that --endpoint has an HTTP port, not a Raft port. " +
-      "If opsHandler is mounted under a path, include the path, as in http://host:3000/raft."
-    );
+  if (!nodes.some((node) => node.reachable)) return NO_ANSWER_ADVICE;
   const member = nodes.find(({ http }) => http === null);
   if (member === undefined) return null;
   const command = setAddressCommand(member.id, member.address);
@@ -132,12 +135,14 @@ function reachable(id: string, endpoint: string, metrics: RaftMetrics, commit: n
     error: null,
     unfitReason: metrics.unfitReason ?? null,
     exposedAddress: metrics.exposedAddress ?? null,
+    comparison: member === undefined ? null : (metrics.comparison ?? null),
   };
 }
 
 function unreachable(id: string, role: string, address: string | null, http: string | null, error: string): NodeStatus {
   const unknown = { term: null, leader: null, commit: null, applied: null, lag: null, snapshot: null };
-  return { id, role, ...unknown, address, http, reachable: false, error, unfitReason: null, exposedAddress: null };
+  const findings = { unfitReason: null, exposedAddress: null, comparison: null };
+  return { id, role, ...unknown, address, http, reachable: false, error, ...findings };
 }
 
 const COLUMNS = [
@@ -157,12 +162,20 @@ const COLUMNS = [
 /** Prints the rows. Returns the exit code. */
 function show(context: ClientContext, nodes: readonly NodeStatus[]): number {
   print(context, nodes, () => table(COLUMNS, nodes.map(cellsOf), context.terminal.style));
+  const comparison = verdictAmong(nodes.map((node) => node.comparison));
+  if (comparison !== null && context.flags.json !== true) context.notes.line(comparisonNote(comparison, context.notes));
   const exposed = nodes.filter(({ exposedAddress }) => exposedAddress !== null).map(({ id }) => id);
   if (exposed.length > 0 && context.flags.json !== true)
     context.notes.line(`Warning: the Raft port is open on ${exposed.join(", ")}: ${EXPOSURE_ADVICE}.`);
   return nodes.some(({ id, role }) => role === "leader" && nodes.some(({ leader }) => leader === id))
     ? EXIT.ok
     : EXIT.unavailable;
+}
+
+function comparisonNote(comparison: Comparison, { style }: Terminal): string {
+  const line = verdictLine(comparison, Date.now());
+  if (comparison.verdict !== "differ") return line;
+  return style("bad", line) + (comparison.difference === null ? "" : " `rxraft compare` shows the values.");
 }
 
 function cellsOf(node: NodeStatus): Cell[] {

@@ -1,5 +1,6 @@
 import type { Versions } from "../core/configuration.js";
 import type { RaftMetrics } from "../events/metrics.js";
+import { EVOLUTION_FORMAT } from "../store/evolution/changes.js";
 import { type ClientCommand, print } from "./client-command.js";
 import { EXIT } from "./terminal.js";
 
@@ -32,7 +33,8 @@ export function adviceOnVersions(nodes: readonly RaftMetrics[]): string | null {
   const { own, agreed, heldBackBy } = leader.versions;
   const inUse = `The cluster uses version ${agreed.machine} of the application and format ${agreed.format} of rxraft.`;
   if (heldBackBy.length > 0) return `${inUse} Not upgraded yet, or silent: ${heldBackBy.join(", ")}.`;
-  return own.format > agreed.format
-    ? `${inUse} Every member reads format ${own.format}; run \`rxraft upgrade\` once you no longer want to go back.`
-    : null;
+  if (own.format <= agreed.format) return null;
+  const advice = `${inUse} Every member reads format ${own.format}; run \`rxraft upgrade\` once you no longer want to go back.`;
+  const gainsInitial = agreed.format < EVOLUTION_FORMAT && own.format >= EVOLUTION_FORMAT;
+  return gainsInitial ? `${advice} For a store, that makes \`initial\` a fact of the cluster.` : advice;
 }
