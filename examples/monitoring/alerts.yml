@@ -16,6 +16,22 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} has stopped, or needs a newer version"
           description: Read the last error in its log, then restart or upgrade the node.
+      - alert: RxraftStatesDiffer
+        expr: max by (job) (rxraft_comparison_differs) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The members of {{ $labels.job }} have different states"
+          description: "`rxraft compare` shows where. They run different code, or code that is not deterministic."
+      # Lengthen the offset if a check of your whole state takes more than 15 minutes.
+      - alert: RxraftStatesUnchecked
+        expr: >-
+          max by (job) (rxraft_comparison_equal_index) < max by (job) (rxraft_log_applied_index offset 15m)
+          unless max by (job) (rxraft_comparison_differs) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Changes in {{ $labels.job }} have not been compared on all members for over 30 minutes"
+          description: "`rxraft status` names the members that are left out, and says why."
       - alert: RxraftPeerUnreachable
         expr: rxraft_peer_unreachable == 1
         for: 3m

@@ -1,7 +1,7 @@
 import type { Subscription } from "rxjs";
 import type { StorageUsage } from "../base/ports.js";
 import { membersOf, type Versions } from "../core/configuration.js";
-import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
+import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
 import type { PeerMetrics, RaftCounters, RaftMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
@@ -65,6 +65,25 @@ export const READINGS: readonly Reading[] = [
     "",
     "1 while the Raft port is open to other machines without a secret or certificates.",
     (m) => (m.exposedAddress ?? null) !== null,
+  ),
+  compared(
+    "differs",
+    "",
+    "1 while members have different states, or a replay has changed.",
+    (c) => c.verdict === "differ",
+  ),
+  compared("outvoted", "", "1 while a majority has another state than this node.", (c, id) => c.outvoted.includes(id)),
+  compared(
+    "equal_index",
+    "",
+    "The last entry at which all members were equal; 0 if none is known.",
+    (c) => c.equalIndex,
+  ),
+  compared(
+    "unchecked_members",
+    "{node}",
+    "Members that the latest check has not covered.",
+    (c) => Object.keys(c.unchecked).length,
   ),
   gauge("has_leader", "", "1 if the node knows a leader.", (m) => m.leaderId !== null),
   gauge("is_leader", "", "1 if the node is the leader.", (m) => m.leadership !== null),
@@ -200,6 +219,17 @@ function gauge(name: string, unit: string, help: string, read: (metrics: RaftMet
 /** A gauge without a value, unless the node has a data directory. */
 function size(name: string, help: string, field: keyof StorageUsage): Reading {
   return { type: "gauge", name, unit: "By", help, read: ({ storage }) => (storage ? [[storage[field]]] : []) };
+}
+
+/** A gauge without a value, unless the node compares its state. */
+function compared(
+  name: string,
+  unit: string,
+  help: string,
+  of: (comparison: Comparison, id: string) => number | boolean,
+): Reading {
+  const read: Reading["read"] = ({ comparison, nodeId }) => (comparison ? [[Number(of(comparison, nodeId))]] : []);
+  return { type: "gauge", name: `comparison.${name}`, unit, help, read };
 }
 
 function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {

@@ -5,9 +5,11 @@ import { HttpService } from "../../lib/server/http.js";
 import { Quota } from "../../lib/server/quota.js";
 import { metricsText } from "../../lib/telemetry/metrics-text.js";
 import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import { NOTES, SHOUTED_NOTES } from "../ops/served-cluster.js";
 import { defined } from "../support/defined.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
+import { RolloutCluster } from "../support/rollout-cluster.js";
 
 let cluster: MemoryCluster;
 let leader: NodeRun;
@@ -21,6 +23,7 @@ beforeEach(async () => {
   await cluster.advance(300);
 });
 afterEach(() => cluster.stop());
+afterEach(() => jest.restoreAllMocks());
 
 const linesOf = (text: string): string[] => text.split("\n").filter((line) => line !== "");
 
@@ -30,6 +33,34 @@ it("a new leader reports no lag for a peer that has not answered it", async () =
   const next = defined(cluster.others(leader).find(({ node }) => node.metrics.value.role === "leader"));
   const lags = linesOf(metricsText(next.node)()).filter((line) => line.startsWith("rxraft_peer_lag_entries"));
   expect(lags).toEqual([expect.not.stringContaining(`peer="${leader.id}"`)]);
+});
+
+describe("the comparison of states", () => {
+  const comparisonLines = (node: Parameters<typeof metricsText>[0]): string[] =>
+    linesOf(metricsText(node)()).flatMap((line) => /^rxraft_comparison_(.*)/.exec(line)?.[1] ?? []);
+
+  it("shows a difference, the outvoted member and the last equal entry, but no path", async () => {
+    const stores = await RolloutCluster.started(NOTES, { c: SHOUTED_NOTES });
+    await stores.settle();
+    let { index } = stores.store("a").metrics.value.applied;
+    const expected = (id: string, differs: number, outvoted: number, unchecked: number) =>
+      Object.entries({ differs, outvoted, equal_index: index, unchecked_members: unchecked }).map(
+        ([name, value]) => `${name}{node_id="${id}"} ${value}`,
+      );
+    expect(comparisonLines(stores.store("c").node)).toEqual(expected("c", 0, 0, 0));
+    await stores.dispatch(["ann", "hi"]);
+    await stores.settle();
+    index += 1; // the session was opened before the action
+    expect(comparisonLines(stores.store("c").node)).toEqual(expected("c", 1, 1, 0));
+    await stores.stop("c");
+    await stores.dispatch(["bob", "hi"]);
+    await stores.settle();
+    expect(comparisonLines(stores.store("a").node)).toEqual(expected("a", 1, 0, 1));
+  });
+
+  it("has no series on a node that compares nothing, so that no alert calls it unchecked", () => {
+    expect(comparisonLines(leader.node)).toEqual([]);
+  });
 });
 
 describe("forwarded proposals", () => {
@@ -135,7 +166,8 @@ describe("the files for operators", () => {
 
   it.each(["grafana-dashboard.json", "alerts.yml"])("%s queries only metrics that exist", async (file) => {
     const queried = defined(readFileSync(`examples/monitoring/${file}`, "utf8").match(/rxraft_\w+/g));
-    const text = metricsText(leader.node)() + (await served());
+    const store = (await RolloutCluster.started(NOTES)).store("a");
+    const text = metricsText(leader.node)() + metricsText(store.node)() + (await served());
     expect(text.match(/^\w+/gm)).toEqual(expect.arrayContaining([...queried]));
   });
 
