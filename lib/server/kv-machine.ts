@@ -170,15 +170,18 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     }
   }
 
-  /** The values are never changed in place, so the page needs no copy. A path is `state.<key>.value`. */
+  /**
+   * The values are never changed in place, so the page needs no copy. A path is `state.<key>.value`. `next` follows from
+   * the page's own keys. If it were the next key, a member that lacks that key would differ at no path of this page.
+   */
   comparable(from: unknown = ""): Page {
     const data = Object.create(null) as Record<string, Stored>; // a key may be `__proto__`
     let [count, bytes] = [0, 0];
     for (const [key, stored] of this.#entries.entriesFrom(String(from))) {
-      if (count === KV_LIMITS.maxPageEntries || bytes >= COMPARED_PAGE_BYTES) return new StablePage(data, key);
       data[key] = stored;
       count += 1;
       bytes += stored.value.length;
+      if (count === KV_LIMITS.maxPageEntries || bytes >= COMPARED_PAGE_BYTES) return new StablePage(data, `${key}\0`);
     }
     return new StablePage(data);
   }
