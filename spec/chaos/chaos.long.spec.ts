@@ -62,9 +62,11 @@ describe("npm run chaos", () => {
         expect.stringMatching(/^each of [\d,]+ dispatches took effect once and got its own result$/),
         expect.stringMatching(/^[\d,]+ fencing tokens never went back, and none of [\d,]+ finished slots/),
         ...(remotes === 0 ? [] : [expect.stringMatching(/^[\d,]+ grants of 3 locks never overlapped/) as string]),
+        "no member has reported a difference, and the last states are equal",
         expect.stringMatching(/^[\d,]+ calls on [\d,]+ keys are linearizable$/),
       ]);
       expect(report.events.gaps).toBe(0);
+      expect(Math.min(report.equalVerdicts.keys, report.equalVerdicts.store)).toBeGreaterThan(1);
       for (const operation of [
         "get",
         "put",

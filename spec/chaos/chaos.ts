@@ -10,6 +10,7 @@ import { Progress } from "../support/tool.js";
 import { converge, foldProblems, judgeHistory, readBack } from "./checks.js";
 import { Clients } from "./clients.js";
 import { ChaosCluster, type MemberPlan } from "./cluster.js";
+import { Comparisons } from "./comparisons.js";
 import { EventWatch } from "./events.js";
 import type { FaultContext } from "./fault-context.js";
 import { FAULTS } from "./faults.js";
@@ -52,6 +53,7 @@ export class Chaos {
   readonly #http = new HttpClient(SOCKETS_PER_NODE, REQUEST_TIMEOUT_MS);
   readonly #admin = new HttpClient(SOCKETS_PER_NODE, ADMIN_TIMEOUT_MS);
   readonly #events = new EventWatch();
+  readonly #comparisons = new Comparisons((sentence) => this.#problem(sentence));
   readonly #history = new History<KeyValueOperation, KeyValueResult>();
   readonly #acknowledgements: Acknowledgements;
   readonly #failovers: Failovers;
@@ -88,6 +90,7 @@ export class Chaos {
       client: this.#admin,
       onDied: (sentence) => this.#problem(sentence),
       onRecord: (record) => this.#store.record(record),
+      onFinding: (finding) => this.#comparisons.add(finding),
     });
     this.#store = new StoreClients(this.#cluster, flags.seed);
     this.#remotes = new Remotes({
@@ -236,13 +239,15 @@ export class Chaos {
 
   async #judge(): Promise<void> {
     // The remote stores show their progress meanwhile. They must have stopped before the tickets are counted.
-    const [remotes] = await Promise.all([this.#remotes.judge(SERVES_WITHIN_MS), this.#judgeKeys()]);
+    const [remotes, lastKeyIndex] = await Promise.all([this.#remotes.judge(SERVES_WITHIN_MS), this.#judgeKeys()]);
     for (const { problems, verified } of [await this.#store.judge(SERVES_WITHIN_MS), remotes]) {
       for (const problem of problems) this.#problem(problem);
       this.#verified.push(...verified);
     }
+    await this.#comparisons.untilEqual(lastKeyIndex, AbortSignal.timeout(SERVES_WITHIN_MS));
     await this.#followAll();
     await this.#stopInOrder();
+    this.#verified.push(...this.#comparisons.verified);
     const { calls } = this.#history;
     const { keys } = this.#clients.registers;
     this.#parts.terminal.progress(`checking whether ${number(calls.length)} calls are linearizable`);
@@ -251,10 +256,11 @@ export class Chaos {
     else this.#verified.push(`${number(calls.length)} calls on ${number(keys.length)} keys are linearizable`);
   }
 
-  async #judgeKeys(): Promise<void> {
+  /** Resolves with the index of the last change of a key. */
+  async #judgeKeys(): Promise<number> {
     const { members } = this.#cluster;
     const { ledger, registers } = this.#clients;
-    const { keys } = await converge(this.#admin, members, SERVES_WITHIN_MS);
+    const { keys, index } = await converge(this.#admin, members, SERVES_WITHIN_MS);
     this.#verified.push(`the same ${number(keys)} keys on all nodes`);
     for (const problem of ledger.doubles) this.#problem(problem);
     for (const member of members)
@@ -266,6 +272,7 @@ export class Chaos {
     const folds = await foldProblems(this.#cluster);
     for (const problem of folds) this.#problem(problem);
     if (folds.length === 0) this.#verified.push("the metrics of each node are the fold of its events");
+    return index;
   }
 
   /** Waits until an event of each node's current run has arrived, because a lost stream takes a moment to reconnect. */
@@ -361,6 +368,7 @@ export class Chaos {
         messagesRejected: events.count("MessageRejected"),
         snapshotsInstalled: events.count("SnapshotInstalled"),
       },
+      equalVerdicts: this.#comparisons.equalVerdicts,
       verified: this.#verified,
       problems: this.#problems,
     };

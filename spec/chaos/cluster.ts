@@ -12,6 +12,7 @@ import type { HttpClient } from "../../lib/cli/http-client.js";
 import { messageOf } from "../../lib/cli/terminal.js";
 import type { NodeInfo } from "../../lib/core/configuration.js";
 import { HTTP_LABEL } from "../../lib/ops/member-report.js";
+import type { Finding } from "./comparisons.js";
 import type { Guard } from "./guard.js";
 import type { Network } from "./network.js";
 import type { ChildAnswer, ChildMessage, ChildOptions, ChildOrder } from "./node.js";
@@ -30,6 +31,7 @@ interface ChaosClusterParts {
   /** Called with a sentence when a process ends unexpectedly. */
   readonly onDied: (sentence: string) => void;
   readonly onRecord: (record: JobRecord) => void;
+  readonly onFinding: (finding: Finding) => void;
 }
 
 /** The current members and their processes. Each process is behind a proxy. */
@@ -83,6 +85,7 @@ export class ChaosCluster {
     process.onMessage((message) => {
       const answer = message as ChildMessage;
       if (answer.type === "record") this.#parts.onRecord(answer.record);
+      else if (answer.type === "finding") this.#parts.onFinding(answer.finding);
       else if (answer.type !== "ready") this.#answers.get(answer.request)?.(answer);
     });
     await ready;

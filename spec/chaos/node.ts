@@ -1,9 +1,11 @@
 import { isDeepStrictEqual } from "node:util";
 import { messageOf } from "../../lib/cli/terminal.js";
+import type { RaftEvent } from "../../lib/core/events.js";
 import type { NewNode } from "../../lib/core/membership.js";
 import { reduceMetrics } from "../../lib/events/metrics-fold.js";
 import { initialMetrics, type RaftMetrics } from "../../lib/events/metrics.js";
 import { type KvNode, type KvStateMachine, openKvServer } from "../../lib/server/kv-server.js";
+import { type Finding, findingOf, type Workload } from "./comparisons.js";
 import { type SessionAnswer, SessionedStore, SessionHost, type SessionWrite } from "./sessions.js";
 import type { JobRecord } from "./store-checks.js";
 import { type StoreAnswer, StoreHost, type StoreOptions, type StoreOrder } from "./store-host.js";
@@ -43,7 +45,10 @@ export type ChildAnswer =
 
 /** Everything that a node's process sends. */
 export type ChildMessage =
-  ChildAnswer | { readonly type: "ready" } | { readonly type: "record"; readonly record: JobRecord };
+  | ChildAnswer
+  | { readonly type: "ready" }
+  | { readonly type: "record"; readonly record: JobRecord }
+  | { readonly type: "finding"; readonly finding: Finding };
 
 const STOP_TIMEOUT_MS = 10_000;
 
@@ -58,6 +63,7 @@ async function main(): Promise<number> {
   const { id, clusterId, peers, listen, dataDir, httpPort, snapshotEntries, keepEntries } = options;
   const store = await StoreHost.open(options.store, {
     onRecord: (record) => send({ type: "record", record }),
+    onEvent: (event) => sendFinding("store", event),
     onJobError: (error) => say(`a job of the store reported: ${messageOf(error)}`),
     onFailed: fail,
   });
@@ -95,6 +101,7 @@ function handleRequests(node: KvNode, store: StoreHost, onFailed: (error: unknow
   node.events.subscribe({
     next: (event) => {
       folded = reduceMetrics(folded, event);
+      sendFinding("keys", event);
       if (blockMs === 0) return;
       const ms = blockMs;
       blockMs = 0;
@@ -110,6 +117,11 @@ function handleRequests(node: KvNode, store: StoreHost, onFailed: (error: unknow
       void store.handle(order.order).then((answer) => send({ type: "stored", request: order.request, answer }));
     else send({ type: "folded", request: order.request, difference: difference(node.metrics.value, folded) });
   });
+}
+
+function sendFinding(workload: Workload, event: RaftEvent): void {
+  const finding = findingOf(workload, event);
+  if (finding !== null) send({ type: "finding", finding });
 }
 
 function send(message: ChildMessage): void {

@@ -1,5 +1,6 @@
 import type { Acknowledgements } from "../../lib/cli/check/writes.js";
 import { number, type Style } from "../../lib/cli/terminal.js";
+import type { Workload } from "./comparisons.js";
 import type { RemoteFaultKind } from "./remote-faults.js";
 import type { FaultKind } from "./schedule.js";
 
@@ -47,6 +48,8 @@ export interface ChaosReport {
     readonly messagesRejected: number;
     readonly snapshotsInstalled: number;
   };
+  /** At how many entries all members have found their states equal. */
+  readonly equalVerdicts: Readonly<Record<Workload, number>>;
   /** The checks that passed at the end. */
   readonly verified: readonly string[];
   /** The guarantees that were broken, in sentences. Empty if every check has passed. */
@@ -100,6 +103,10 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
     row(
       "events",
       `${number(events.received)} received in ${events.runs} runs, ${events.terms} terms with a leader; gaps: ${events.gaps}`,
+    ),
+    row(
+      "compared",
+      `${number(report.equalVerdicts.keys)} equal verdicts on the keys, ${number(report.equalVerdicts.store)} on the store`,
     ),
     ...report.verified.map((text) => row("verified", text)),
     ...problems.slice(0, MAX_PROBLEMS).map((problem) => row(style("bad", "problem"), problem)),

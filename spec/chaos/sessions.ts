@@ -1,3 +1,4 @@
+import type { Page } from "../../lib/base/comparable.js";
 import { ProposalIndeterminateError, SessionExpiredError } from "../../lib/base/errors.js";
 import type { Committed, StateMachine } from "../../lib/base/ports.js";
 import { messageOf } from "../../lib/cli/terminal.js";
@@ -121,6 +122,11 @@ export class SessionedStore implements StateMachine<StoreCommand, StoreResult, K
   query(query: KvQuery): KvAnswer | Promise<KvAnswer> {
     if (this.#machine.query === undefined) throw new TypeError("KvMachine has no query()");
     return this.#machine.query(query);
+  }
+
+  comparable(from?: unknown): Page {
+    if (this.#machine.comparable === undefined) throw new TypeError("KvMachine has no comparable()");
+    return this.#machine.comparable(from);
   }
 
   snapshot(): AsyncIterable<Uint8Array> {

@@ -8,6 +8,7 @@ import {
   onSchedule,
   openReplicated,
   ProposalIndeterminateError,
+  type RaftEvent,
   type ReplicatedStore,
   StorageError,
   whileLeader,
@@ -16,7 +17,7 @@ import { storeHandler } from "../../lib/ops/index.js";
 import { machineTime } from "./machine-time.js";
 import type { Drawn, JobRecord, Tickets } from "./store-checks.js";
 
-/** Where the store of a process is. Every other option of its node has its default. */
+/** Where the store of a process is. Every other option of its node has its default, except for `reporter`. */
 export interface StoreOptions {
   readonly id: string;
   /** Null for a node that waits until the cluster adds it. */
@@ -41,6 +42,7 @@ export type StoreAnswer =
 
 export interface StoreListener {
   onRecord(record: JobRecord): void;
+  onEvent(event: RaftEvent): void;
   onJobError(error: unknown): void;
   onFailed(error: unknown): void;
 }
@@ -56,7 +58,7 @@ export class StoreHost {
 
   static async open({ peers, httpPort, ...node }: StoreOptions, listener: StoreListener): Promise<StoreHost> {
     const store = await openReplicated<Tickets, string, Drawn>({
-      node: { ...node, ...(peers === null ? {} : { peers }) },
+      node: { ...node, ...(peers === null ? {} : { peers }), reporter: (event) => listener.onEvent(event) },
       initial: { count: 0, draws: {} },
       reducer: ({ count, draws }, drawer) => ({
         count: count + 1,
