@@ -8,6 +8,7 @@ import { bundle } from "./parts/clients/bundle.js";
 import { remoteDispatch } from "./parts/clients/dispatch.js";
 import { handOver, heldLocks } from "./parts/clients/locks.js";
 import { liveState } from "./parts/clients/state.js";
+import { comparison } from "./parts/comparison.js";
 import { delays, stalls } from "./parts/delays.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
@@ -33,6 +34,7 @@ const PARTS = [
   { name: "large", measure: largeCommands, title: "commands of 64 KiB, beside an earlier release" },
   { name: "keys", measure: manyKeys, title: "a million keys" },
   { name: "subscriber", measure: subscriber, title: "the cost of events" },
+  { name: "compare", measure: comparison, title: "the cost of comparing the members' states" },
   { name: "delays", measure: delays, title: "slow disks and slow links" },
   { name: "stalls", measure: stalls, title: "a blocked application and stalled disks" },
   { name: "restart", measure: restart, title: "a restart with a million entries" },

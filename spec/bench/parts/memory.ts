@@ -61,7 +61,7 @@ export async function longestStep(stage: Stage): Promise<void> {
   );
 }
 
-function startInProcess(stage: Stage, build: string): Promise<Program<InProcessOrders>> {
+export function startInProcess(stage: Stage, build: string): Promise<Program<InProcessOrders>> {
   const script = fileURLToPath(new URL("../programs/in-process.js", import.meta.url));
   return stage.startNode<InProcessOrders>(script, [urlOf(build)]).ready();
 }

@@ -8,6 +8,7 @@ export interface NodeOptions {
   readonly isolate?: boolean;
   readonly secret?: string;
   readonly snapshotPolicy?: null;
+  readonly compare?: false;
 }
 
 interface Application {
@@ -25,7 +26,7 @@ interface Put<Value> {
 }
 
 /** What a member runs. Each gets the library as an argument, because the benchmark can measure any build. */
-export const APPLICATIONS = { dispatch: openSum, propose: openMap, tables: openTables };
+export const APPLICATIONS = { dispatch: openSum, propose: openMap, tables: openTables, records: openRecords };
 
 /** A table has 1,000 records, which encode to this size. */
 export const TABLE_BYTES = 100_000;
@@ -68,7 +69,26 @@ async function openTables({ openReplicated }: typeof Library, node: NodeOptions)
   return { node: store.node, writer: (bytes) => () => store.dispatch(bytes, { timeoutMs: 60_000 }) };
 }
 
-export function tableFrom(firstId: number): unknown {
+/** A store with a record for each key, in groups of 100. Each write replaces a record, so no check finds an old group. */
+async function openRecords({ openReplicated }: typeof Library, node: NodeOptions): Promise<Application> {
+  type Groups = Readonly<Record<string, readonly { readonly text: string; readonly writes: number }[]>>;
+  const reducer = (groups: Groups, { key, value }: Put<string>): Groups => {
+    const [name, at] = [key.slice(0, -2), Number(key.slice(-2))];
+    const group = groups[name]?.slice() ?? Array.from({ length: 100 }, () => ({ text: "", writes: 0 }));
+    group[at] = { text: value, writes: (group[at]?.writes ?? 0) + 1 };
+    return { ...groups, [name]: group };
+  };
+  const store = await openReplicated({ node, reducer, initial: {} });
+  return {
+    node: store.node,
+    writer(valueBytes) {
+      const value = "v".repeat(valueBytes);
+      return (key) => store.dispatch({ type: "put", key, value });
+    },
+  };
+}
+
+export function tableFrom(firstId: number): object[] {
   return Array.from({ length: RECORDS }, (_, i) => ({ id: firstId + i, text: `${firstId + i}`.padEnd(84, ".") }));
 }
 

@@ -1,11 +1,15 @@
 // Three nodes in this process, with memory storage and transport, and a state machine that keeps nothing.
 import { type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
+import { limitsOf } from "../../../lib/base/limits.js";
+import { internalsOf } from "../../../lib/events/internals.js";
 import type * as Library from "../../../lib/index.js";
 import { closedLoop, type LoadOrder, PAYLOAD_BYTES, timeOf } from "../load.js";
 import { obey } from "../orders.js";
 import { tableFrom } from "./applications.js";
 
 export type InProcessOrders = typeof ORDERS;
+
+const PATIENCE_MS = 120_000;
 
 const library = (await import(`${process.argv[2] ?? ""}index.js`)) as typeof Library;
 
@@ -68,12 +72,7 @@ const ORDERS = {
   /** How long a snapshot of 100 MB, and a burst of slow actions, block the event loop of a store at most, ms. */
   async longestSteps() {
     const store = await library.openReplicated({
-      node: {
-        id: "a",
-        peers: { a: "a" },
-        storage: new library.MemoryStorage(),
-        transport: new library.MemoryNetwork().transport(),
-      },
+      node: loneNode(),
       reducer: (state: readonly unknown[], ms: number) => {
         for (const until = performance.now() + ms; performance.now() < until;);
         return state;
@@ -86,7 +85,39 @@ const ORDERS = {
     await new Promise(setImmediate); // the calls themselves are the application's step
     return [snapshotMs, await longestStepDuring(burst)];
   },
+
+  /** Checks a new state of 100 MB, and again after one of its 1,000 tables has changed. All times are in ms. */
+  async checkSteps({ hasDates }: { hasDates: boolean }) {
+    const tableAt = (at: number): object[] =>
+      tableFrom(1_000 * at).map((row) => (hasDates ? { ...row, seenAt: new Date(at) } : row));
+    const store = await library.openReplicated({
+      node: loneNode(),
+      reducer: (tables: readonly object[][], change: "fill" | "one") =>
+        change === "fill" ? Array.from({ length: 1_000 }, (_, at) => tableAt(at)) : tables.with(0, tableAt(-1)),
+      initial: [],
+    });
+    const checks = [];
+    for (const change of ["fill", "one"] as const) {
+      const { index } = await store.dispatch(change, { timeoutMs: PATIENCE_MS });
+      const startedAt = performance.now();
+      const stepMs = await longestStepDuring(checkNow(store.node, index));
+      checks.push({ stepMs, wholeMs: performance.now() - startedAt });
+    }
+    await store.stop();
+    return checks;
+  },
 };
+
+function loneNode() {
+  const transport = new library.MemoryNetwork().transport();
+  return { id: "a", peers: { a: "a" }, storage: new library.MemoryStorage(), transport };
+}
+
+/** Does what `rxraft compare` does, because the next regular check may be a minute away. */
+async function checkNow({ metrics }: Pick<Library.RaftNode<never, unknown>, "metrics">, index: number): Promise<void> {
+  const compared = await internalsOf(metrics)?.compareNow?.(limitsOf("compare", {}, PATIENCE_MS, performance));
+  if ((compared?.comparison.equalIndex ?? 0) < index) throw new Error(`no check: ${JSON.stringify(compared)}`);
+}
 
 /** The longest time between two turns of the event loop, without garbage collection, until the promise is settled. */
 async function longestStepDuring(work: Promise<unknown>): Promise<number> {

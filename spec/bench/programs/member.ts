@@ -43,6 +43,7 @@ let loneWriter: ReturnType<typeof startWriter> | undefined;
 const ORDERS = {
   leads: () => node.metrics.value.leadership?.established === true,
   term: () => node.metrics.value.term,
+  equalIndex: () => node.metrics.value.comparison?.equalIndex ?? 0,
   load: (order: LoadOrder) => closedLoop(order, nextWrite(order.keys, order.valueBytes)),
 
   /** Makes exactly `count` writes. */
