@@ -14,10 +14,12 @@ export function verdictAmong(known: readonly (Comparison | null | undefined)[]):
   return known.flatMap((each) => each ?? []).sort((a, b) => differs(b) - differs(a) || b.time - a.time)[0] ?? null;
 }
 
-/** Such as "The states are equal at entry 12 (3 s ago)." */
+/** Such as "The states are equal at entry 12. Checked 3 s ago." */
 export function verdictLine(comparison: Comparison, nowMs: number): string {
   const sentence = capitalized(printable(describeComparison(comparison)));
-  return `${sentence} (${duration(1000 * Math.max(1, Math.round((nowMs - comparison.time) / 1000)))} ago).`;
+  const isChecked = comparison.verdict !== "unchecked" || Object.keys(comparison.unchecked).length > 0;
+  const seconds = Math.max(1, Math.round((nowMs - comparison.time) / 1000));
+  return isChecked ? `${sentence}. Checked ${duration(1000 * seconds)} ago.` : `${sentence}.`;
 }
 
 /** Returns a copy with the node ids marked for highlighting (see `named`). */

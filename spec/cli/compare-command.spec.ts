@@ -124,11 +124,11 @@ describe("rxraft status", () => {
   it("has the verdict and its age", async () => {
     served = await ServedCluster.open(NOTES, { c: SHOUTED_NOTES });
     await served.stores.settle();
-    expect(await noteAfter(180_000)).toBe(`The states are equal at entry ${appliedIndex()} (3 min ago).`);
+    expect(await noteAfter(180_000)).toBe(`The states are equal at entry ${appliedIndex()}. Checked 3 min ago.`);
     await served.stores.dispatch(["ann", "hi"]);
     await served.stores.settle();
     expect(await noteAfter(2_000)).toBe(
-      "The states differ at state.ann: a, b against c; outvoted: c (2 s ago). `rxraft compare` shows the values.",
+      "The states differ at state.ann: a, b against c; outvoted: c. Checked 2 s ago. `rxraft compare` shows the values.",
     );
     const { out, notes } = await run("status", ["a"], { json: true });
     expect([JSON.parse(out), notes]).toMatchObject([

@@ -40,7 +40,7 @@ describe("the page", () => {
     expect(accountOf(cluster.events)).toEqual({
       frames,
       headline: expect.stringMatching(/^good: Healthy/),
-      verdict: `The states are equal at entry ${cluster.store("a").metrics.value.applied.index} (3 s ago).`,
+      verdict: `The states are equal at entry ${cluster.store("a").metrics.value.applied.index}. Checked 3 s ago.`,
       incidents: [],
     });
   });
@@ -52,7 +52,7 @@ describe("the page", () => {
     const difference = expect.stringMatching(/^error: The members' states differ at state.ann: a, b against c \(entry/);
     expect(accountOf(cluster.events)).toMatchObject({
       headline: expect.stringMatching(/^error: The states differ: node . leads$/),
-      verdict: "The states differ at state.ann: a, b against c; outvoted: c (3 s ago).",
+      verdict: "The states differ at state.ann: a, b against c; outvoted: c. Checked 3 s ago.",
       incidents: [difference],
     });
     await cluster.start("c", NOTES);
@@ -92,7 +92,7 @@ describe("the page", () => {
     await cluster.settle();
     const history = new History();
     for (const id of cluster.ids) history.add(id, { type: "Connected", clockOffsetMs: -60_000 }, 0);
-    expect(accountOf(cluster.events, history).verdict).toContain("(3 s ago)");
+    expect(accountOf(cluster.events, history).verdict).toContain("Checked 3 s ago");
   });
 
   it("takes the metrics of an older release, which have no verdict", () => {
