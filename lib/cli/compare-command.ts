@@ -14,7 +14,7 @@ import { type ClusterClient, jsonOf, refusalOf, REPLY_MARGIN_MS } from "./cluste
 import { NO_ANSWER_ADVICE, type Survey, survey } from "./status-command.js";
 import { CliError, EXIT, messageOf, type Style } from "./terminal.js";
 
-const VERDICT_EXIT = { equal: EXIT.ok, differ: 5, unchecked: 6 } as const;
+const VERDICT_EXIT = { equal: EXIT.ok, differ: EXIT.differ, unchecked: EXIT.unchecked } as const;
 const VERDICT_TONE = { equal: "good", differ: "bad", unchecked: "notice" } as const;
 const RETRY_MS = 200;
 
@@ -65,7 +65,7 @@ function bestOf({ answers }: Survey): string | null {
   const best = led.find(({ metrics }) => metrics.nodeId === led[0]?.metrics.leaderId) ?? led[0];
   if (best === undefined || best.metrics.comparison !== undefined) return best?.endpoint ?? null;
   const problem = `node ${best.metrics.nodeId} runs an older rxraft, which compares nothing; upgrade all members`;
-  throw new CliError(printable(problem), VERDICT_EXIT.unchecked);
+  throw new CliError(printable(problem), EXIT.unchecked);
 }
 
 async function compareAt(endpoint: string, cluster: ClusterClient, timeoutMs: number): Promise<Compared> {
@@ -77,7 +77,7 @@ async function compareAt(endpoint: string, cluster: ClusterClient, timeoutMs: nu
     });
   // An error that comes late has the status 200.
   const { code, message } = refusalOf(reply);
-  if (code === "not_comparable") throw new CliError(printable(message), VERDICT_EXIT.unchecked);
+  if (code === "not_comparable") throw new CliError(printable(message), EXIT.unchecked);
   if (code === "timeout" || code === "not_running") throw new CliError(printable(message), EXIT.unavailable);
   const body = jsonOf(reply) as Partial<Compared> | null;
   if (body?.comparison === undefined) throw new CliError(printable(message));

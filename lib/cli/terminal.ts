@@ -94,6 +94,10 @@ export const EXIT = Object.freeze({
   unavailable: 3,
   /** The request may or may not have taken effect. */
   indeterminate: 4,
+  /** `compare` has found a difference. */
+  differ: 5,
+  /** `compare` has not covered all members. */
+  unchecked: 6,
   /** Ended by Ctrl-C or by another signal. */
   interrupted: 130,
 });

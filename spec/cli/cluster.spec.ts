@@ -65,7 +65,9 @@ describe("rxraft cluster", () => {
       return [await asked.ended, asked.output];
     };
     const matching = (pattern: RegExp): string => expect.stringMatching(pattern) as string;
-    expect(await ask("status")).toEqual([0, matching(/^id .*\na .* yes\nb .* yes\nc .* yes\n$/)]);
+    expect(await ask("compare")).toEqual([0, matching(/^the states are equal at entry \d+\n$/)]);
+    const status = /^id .*\na .* yes\nb .* yes\nc .* yes\nThe states are equal at entry \d+\. Checked .* ago\.\n$/;
+    expect(await ask("status")).toEqual([0, matching(status)]);
     expect(await ask("put", "from", "the command line")).toEqual([0, matching(/^revision \d+\n$/)]);
     expect(await ask("get", "from")).toEqual([0, "the command line"]);
     expect(await ask("get", "nothing")).toEqual([1, 'rxraft: there is no key "nothing"\n']);
