@@ -6,7 +6,7 @@ export function preview(value: unknown, room = MAX_TEXT): string {
   const kind = kindOfCopied(value);
   if (typeof value === "string") return JSON.stringify(value.slice(0, room));
   if (kind === "date") return (value as Date).toISOString();
-  if (kind === "bytes") return `bytes ${hexOf((value as Uint8Array).subarray(0, room >>> 1))}`;
+  if (kind === "bytes") return `bytes ${textOrHex((value as Uint8Array).subarray(0, room >>> 1))}`;
   if (kind !== "array" && kind !== "object") return String(value);
   const children = value as Readonly<Record<string | number, unknown>>;
   let text = "";
@@ -18,6 +18,8 @@ export function preview(value: unknown, room = MAX_TEXT): string {
   return kind === "array" ? `[${text}]` : `{${text}}`;
 }
 
-function hexOf(bytes: Uint8Array): string {
+function textOrHex(bytes: Uint8Array): string {
+  const text = new TextDecoder().decode(bytes, { stream: true }); // the last character may be cut
+  if (!/(?![\r\n])[\p{Cc}\uFFFD]/u.test(text) && text !== "") return JSON.stringify(text);
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

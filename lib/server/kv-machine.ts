@@ -5,6 +5,7 @@ import { Subject } from "rxjs";
 import { type Page, StablePage } from "../base/comparable.js";
 import { checkCommandFormat } from "../base/formats.js";
 import type { Committed, StateMachine } from "../base/ports.js";
+import { digestOf } from "../codec/digest.js";
 import type { CoordinatedMachine } from "../coordination/desk.js";
 import {
   type CoordinationCommand,
@@ -173,6 +174,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   /**
    * The values are never changed in place, so the page needs no copy. A path is `state.<key>.value`. `next` follows from
    * the page's own keys. If it were the next key, a member that lacks that key would differ at no path of this page.
+   * A page ends where a key's hash says so. So a member that lacks a key has no other key in its place.
    */
   comparable(from: unknown = ""): Page {
     const data = Object.create(null) as Record<string, Stored>; // a key may be `__proto__`
@@ -181,7 +183,10 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
       data[key] = stored;
       count += 1;
       bytes += stored.value.length;
-      if (count === KV_LIMITS.maxPageEntries || bytes >= COMPARED_PAGE_BYTES) return new StablePage(data, `${key}\0`);
+      const share = Math.max(1 / KV_LIMITS.maxPageEntries, stored.value.length / COMPARED_PAGE_BYTES);
+      const isLast = (digestOf(key).high >>> 0) / 2 ** 32 < share;
+      if (isLast || count === 8 * KV_LIMITS.maxPageEntries || bytes >= 8 * COMPARED_PAGE_BYTES)
+        return new StablePage(data, `${key}\0`);
     }
     return new StablePage(data);
   }

@@ -19,7 +19,7 @@ class FaultyMachine extends KvMachine {
   }
 }
 
-describe("the key-value service with 2,500 keys, which are three pages", () => {
+describe("the key-value service with 2,500 keys, which are several pages", () => {
   const command = new ClientFixture();
   let cluster: KvCluster;
   const put = (key: string, byte: number): KvCommand => ({ type: "put", key, value: Uint8Array.of(byte) });
@@ -54,6 +54,12 @@ describe("the key-value service with 2,500 keys, which are three pages", () => {
     expect(comparison).toMatchObject({ verdict: "equal", difference: null, outvoted: [] });
   });
 
+  it("shows a value that is text as text", async () => {
+    await propose({ type: "put", key: "K1000", value: new TextEncoder().encode("grün") });
+    expect((await compare()).values).toEqual({ a: 'bytes "grün"', c: "bytes 09" });
+    await propose(put("K1000", KEPT));
+  });
+
   it.each([
     ["K1000", "state.K1000"],
     ["K1999", "state.K1999"],
@@ -82,8 +88,7 @@ describe("the key-value service with 2,500 keys, which are three pages", () => {
     expect(await compare()).toMatchObject({ code: 0, comparison: { verdict: "equal" } });
   });
 
-  // The page of c then has one more key at its end, and the search may take that for the difference.
-  it.failing("names the key that a member lacks, even among keys with the same beginning", async () => {
+  it("names the key that a member lacks, even among keys with the same beginning", async () => {
     const keys = Array.from({ length: 1500 }, (_, i) => `A/${1000 + i}`);
     await cluster.server("a").node.proposeBatch(keys.map((key) => put(key, KEPT)));
     const paths = [];
