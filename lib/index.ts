@@ -160,3 +160,4 @@ export type { SessionLimits } from "./store/sessions/session-table.js";
 export { MemoryDisk } from "./storage/memory-disk.js";
 export { MemoryStorage } from "./storage/memory.js";
 export { MemoryNetwork, MemoryTransport } from "./transport/memory.js";
+export { Table } from "./table/table.js";

@@ -2,6 +2,7 @@ import { concatBytes } from "../base/chunks.js";
 import { EncodingError } from "../base/errors.js";
 import { EXTENSION } from "./encoder.js";
 import { MAX_DEPTH } from "./plain-data.js";
+import type { RowsBuilder } from "./rows.js";
 
 /** An array or map whose children are being read. */
 interface OpenContainer {
@@ -12,6 +13,8 @@ interface OpenContainer {
   added: number;
   /** The key whose value comes next; null if a key comes next. Arrays don't use it. */
   key: string | null;
+  /** Null unless the array has turned out to be a table. `container` then holds the latest key. */
+  readonly rows: RowsBuilder | null;
 }
 
 /** Refuses invalid UTF-8, and keeps a leading U+FEFF. */
@@ -60,10 +63,12 @@ export class Decoder {
   /**
    * @param maxValues the most values and map keys of one input. It limits the memory that decoding uses.
    * @param mode `frozen` freezes all arrays and objects of the result. Each `Uint8Array` is a copy in both modes.
+   * @param newTable without it, a table is refused.
    */
   constructor(
     private readonly maxValues: number,
     private readonly mode: "copies" | "frozen",
+    private readonly newTable?: () => RowsBuilder,
   ) {}
 
   /**
@@ -139,7 +144,17 @@ export class Decoder {
     if (this.#values > this.maxValues) throw this.#malformed(`more than ${this.maxValues} values`);
     if (token >= 0x80 && token < 0xa0) this.#openContainer(token < 0x90, token & 0x0f);
     else if (token >= 0xdc && token < 0xe0) this.#openContainer(token >= 0xde, this.#headerNumber(body));
+    else if (token === 0xd4 && this.#bytes[body] === EXTENSION.table) this.#openTable();
     else this.#add(this.#readScalar(token, body, end));
+  }
+
+  /** Turns the array that has just begun into a table. */
+  #openTable(): void {
+    const open = this.#open;
+    const isFirst = open?.added === 0 && Array.isArray(open.container) && open.count % 2 === 1;
+    if (!isFirst || this.newTable === undefined) throw this.#malformed("table that is not allowed");
+    this.#open = { ...open, depth: 0, container: [], rows: this.newTable() };
+    this.#add(null);
   }
 
   #openContainer(isMap: boolean, count: number): void {
@@ -147,15 +162,17 @@ export class Decoder {
     if (depth > MAX_DEPTH) throw this.#malformed(`nested deeper than ${MAX_DEPTH}`);
     const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
     if (count === 0) this.#add(this.#closed(container));
-    else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null };
+    else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null, rows: null };
   }
 
   /** Adds a value to the innermost container. If this completes the container, adds the container to its parent. */
   #add(value: unknown): void {
     for (let open = this.#open; open !== null; open = this.#open) {
-      const { container, key } = open;
+      const { container, key, rows } = open;
       if (Array.isArray(container)) {
-        container[open.added] = value;
+        if (rows === null) container[open.added] = value;
+        else if (open.added % 2 === 1) container[0] = value;
+        else if (open.added > 0) rows.add(container[0], value);
       } else if (key !== null) {
         container[key] = value;
         open.key = null;
@@ -167,7 +184,7 @@ export class Decoder {
       }
       open.added += 1;
       if (open.added < open.count) return;
-      value = this.#closed(container);
+      value = rows === null ? this.#closed(container) : rows.finish();
       this.#open = open.parent;
     }
     this.#isComplete = true;

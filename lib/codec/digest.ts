@@ -1,5 +1,6 @@
 import { type Pattern, patternsBelow } from "./path.js";
 import { kindOfCopied, MAX_DEPTH, notPlainData, problemOf, TOO_DEEP } from "./plain-data.js";
+import { type Hash, type Key, nameOf, Rows } from "./rows.js";
 
 /** Remembers the digests of large arrays and objects that never change, so that a new state costs only what is new. */
 export type DigestCache = WeakMap<object, readonly [high: number, low: number]>;
@@ -9,13 +10,28 @@ const VALUE_WORK = 16;
 /** A smaller container is walked again, because an entry of the cache costs about 100 bytes. */
 const MIN_CACHED_WORK = 4_096;
 
-const TAG = { text: 1, number: 2, constant: 3, date: 4, bytes: 5, object: 6, array: 7, key: 8, end: 9 } as const;
+const TAG = {
+  text: 1,
+  number: 2,
+  constant: 3,
+  date: 4,
+  bytes: 5,
+  object: 6,
+  array: 7,
+  key: 8,
+  end: 9,
+  table: 10,
+} as const;
+/** Holds a number only while its bits are read. */
+const NUMBER = new DataView(new ArrayBuffer(8));
 
 /** An array or object whose children are being hashed. */
 interface OpenContainer {
   readonly container: Readonly<Record<string | number, unknown>>;
   /** Null for an array. */
   readonly keys: readonly string[] | null;
+  /** Null unless it is a table. Each row is hashed as an array of its key and itself. */
+  readonly rows: Iterator<readonly [Key, unknown]> | null;
   readonly count: number;
   readonly ignored: readonly Pattern[];
   readonly workBefore: number;
@@ -39,7 +55,6 @@ export class Digest {
   /** How many dates and bytes were met. They can't be frozen, so nothing that contains them is cached. */
   #mutables = 0;
   readonly #stack: OpenContainer[] = [];
-  readonly #number = new DataView(new ArrayBuffer(8));
 
   /** @param cache only for values that never change. */
   constructor(private readonly cache?: DigestCache) {}
@@ -61,7 +76,8 @@ export class Digest {
     while (stack.length > 0 && this.work < workLimit) {
       const open = stack[stack.length - 1] as OpenContainer;
       if (open.done === open.count) this.#close(open);
-      else this.#takeChild(open);
+      else if (open.rows === null) this.#takeChild(open);
+      else this.#takeRow(open, open.rows.next().value as [Key, unknown]);
     }
     return stack.length === 0;
   }
@@ -76,11 +92,19 @@ export class Digest {
     if (this.#enter(child, ignored ?? open.ignored)) this.#addTo(open);
   }
 
+  #takeRow(open: OpenContainer, entry: readonly [Key, unknown]): void {
+    const ignored = patternsBelow(open.ignored, nameOf(entry[0]))?.map((pattern) => ["1", ...pattern]);
+    open.done += 1;
+    this.work += VALUE_WORK;
+    if (ignored !== undefined && this.#enter(entry, ignored)) this.#addTo(open);
+  }
+
   /** Returns true if the value is hashed, and false if it is a container that has been opened. */
   #enter(value: unknown, ignored: readonly Pattern[]): boolean {
     if (typeof value === "string") this.#hashText(value, TAG.text);
     else if (typeof value === "number") this.#hashNumber(value, TAG.number);
     else {
+      if (value instanceof Rows) return this.#enterTable(value, ignored);
       const kind = kindOfCopied(value);
       if (kind === null) throw this.#refusal(problemOf(value));
       if (kind === "array" || kind === "object") return this.#open(value as object, ignored);
@@ -92,18 +116,27 @@ export class Digest {
     return true;
   }
 
+  /** Only ignored paths make it walk the rows. */
+  #enterTable(table: Rows, ignored: readonly Pattern[]): boolean {
+    if (ignored.length > 0) return this.#open(table, ignored);
+    this.#finish(table.sum.high ^ TAG.table, table.sum.low, 0);
+    return true;
+  }
+
   #open(container: object, ignored: readonly Pattern[]): boolean {
     const known = ignored.length === 0 ? this.cache?.get(container) : undefined;
     if (known !== undefined) {
       [this.high, this.low] = known;
       return true;
     }
-    if (this.#stack.length >= MAX_DEPTH) throw this.#refusal(TOO_DEEP);
-    const keys = Array.isArray(container) ? null : Object.keys(container);
+    if (this.#stack.length > 2 * MAX_DEPTH) throw this.#refusal(TOO_DEEP); // a row counts its depth anew
+    const table = container instanceof Rows ? container : null;
+    const keys = Array.isArray(container) || table !== null ? null : Object.keys(container);
     this.#stack.push({
       container: container as OpenContainer["container"],
       keys,
-      count: (keys ?? (container as unknown[])).length,
+      rows: table?.[Symbol.iterator]() ?? null,
+      count: table?.size ?? (keys ?? (container as unknown[])).length,
       ignored,
       workBefore: this.work,
       mutablesBefore: this.#mutables,
@@ -163,8 +196,8 @@ export class Digest {
 
   #hashNumber(number: number, tag: number): void {
     if (Number.isNaN(number)) return this.#hashText("NaN", TAG.constant); // NaN has many bit patterns
-    this.#number.setFloat64(0, number + 0); // -0 + 0 is 0
-    const [first, second] = [this.#number.getInt32(0), this.#number.getInt32(4)];
+    NUMBER.setFloat64(0, number + 0); // -0 + 0 is 0
+    const [first, second] = [NUMBER.getInt32(0), NUMBER.getInt32(4)];
     this.#finish(second ^ mix((first + tag) | 0), (first + mix(second ^ ~tag)) | 0, 0);
   }
 
@@ -184,6 +217,11 @@ export function digestOf(value: unknown, ignored: readonly Pattern[] = [], cache
   const digest = new Digest(cache).begin(value, ignored);
   digest.step(Infinity);
   return digest;
+}
+
+/** What a row adds to the `sum` of its table. */
+export function digestOfRow(key: Key, row: unknown): Hash {
+  return digestOf([key, row]);
 }
 
 function stirHigh(hash: number, code: number): number {

@@ -1,9 +1,13 @@
 import { EncodingError } from "../base/errors.js";
 import { Output } from "./output.js";
 import { HOLE, isBuffer, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP } from "./plain-data.js";
+import { Rows } from "./rows.js";
 
-/** The MessagePack extension types that rxraft uses. Only `timestamp` is part of the MessagePack standard. */
-export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, buffer: 2, timestamp: 0xff });
+/**
+ * The MessagePack extension types that rxraft uses. Only `timestamp` is part of the MessagePack standard. A table
+ * is an array of the extension `table`, and then of each key and its row.
+ */
+export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, buffer: 2, table: 3, timestamp: 0xff });
 
 /** Half of a surrogate pair, as in `"😀".slice(1)`. UTF-8 has no encoding for it. */
 const LONE_SURROGATE = /\p{Surrogate}/u;
@@ -14,6 +18,10 @@ interface OpenContainer {
   readonly container: Readonly<Record<string | number, unknown>>;
   /** Null for an array. */
   readonly keys: readonly string[] | null;
+  /** Null unless it is a table. */
+  readonly cells: Iterator<unknown> | null;
+  /** A row counts its depth anew, so that a table may be anywhere in a state. */
+  readonly depth: number;
   readonly count: number;
   written: number;
 }
@@ -26,7 +34,7 @@ export class Encoder {
   readonly #out = new Output();
   readonly #stack: OpenContainer[] = [];
   #values = 0;
-  #keepsBuffers = false;
+  #isState = false;
 
   /**
    * @param maxValues the limit on the total number of nested values and object keys in one input.
@@ -49,8 +57,8 @@ export class Encoder {
   }
 
   /** Like `encode`, but yields the result in slices. Each slice except the last has at least `sliceBytes` bytes. */
-  *slices(value: unknown, sliceBytes: number, keepsBuffers = false): Generator<Uint8Array> {
-    this.#keepsBuffers = keepsBuffers;
+  *slices(value: unknown, sliceBytes: number, isState = false): Generator<Uint8Array> {
+    this.#isState = isState;
     this.#begin(value, 0, Infinity);
     do yield this.#nextSlice(sliceBytes);
     while (this.#stack.length > 0);
@@ -77,8 +85,9 @@ export class Encoder {
   }
 
   #writeChild(open: OpenContainer): void {
-    const { container, keys, written } = open;
+    const { container, keys, cells, written } = open;
     open.written += 1;
+    if (cells !== null) return this.#write(cells.next().value);
     if (keys === null) {
       const child = container[written];
       if (child === undefined && !(written in container)) throw this.#refusal(HOLE);
@@ -115,19 +124,29 @@ export class Encoder {
       case "date":
         return this.#writeDate(Number(value));
       case null:
+        if (this.#isState && value instanceof Rows) return this.#openTable(value);
         throw this.#refusal(problemOf(value));
     }
   }
 
   #open(container: unknown, keys: readonly string[] | null, count: number): void {
-    if (this.#stack.length >= MAX_DEPTH) throw this.#refusal(TOO_DEEP);
+    const stack = this.#stack;
+    const depth = stack.length === 0 ? 1 : (stack[stack.length - 1] as OpenContainer).depth + 1;
+    if (depth > MAX_DEPTH) throw this.#refusal(TOO_DEEP);
     this.#values += keys === null ? count : 2 * count;
     if (this.#values > this.maxValues)
       throw new EncodingError(`the value has more than ${this.maxValues} parts; split it, or pass it as a Uint8Array`);
     if (count < 16) this.#out.byte((keys === null ? 0x90 : 0x80) + count);
     else if (count <= 0xffff) this.#writeHeader(keys === null ? 0xdc : 0xde, 2, count);
     else this.#writeHeader(keys === null ? 0xdd : 0xdf, 4, count);
-    this.#stack.push({ container: container as OpenContainer["container"], keys, count, written: 0 });
+    stack.push({ container: container as OpenContainer["container"], keys, cells: null, depth, count, written: 0 });
+  }
+
+  #openTable(table: Rows): void {
+    const count = 2 * table.size;
+    this.#writeHeader(0xdd, 4, 1 + count);
+    this.#writeHeader(0xd4, 2, EXTENSION.table << 8);
+    this.#stack.push({ container: {}, keys: null, cells: cellsOf(table), depth: 0, count, written: 0 });
   }
 
   #writeNumber(value: number): void {
@@ -200,7 +219,7 @@ export class Encoder {
 
   #writeBytes(bytes: Uint8Array): void {
     const out = this.#out;
-    const isExtension = this.#keepsBuffers && isBuffer(bytes);
+    const isExtension = this.#isState && isBuffer(bytes);
     out.reserve(6 + bytes.length, bytes.length);
     this.#writeShortest(isExtension ? 0xc7 : 0xc4, bytes.length);
     if (isExtension) out.byte(EXTENSION.buffer);
@@ -237,5 +256,12 @@ export class Encoder {
       ["value", ...this.#stack.map(({ keys, written }) => keys?.[written - 1] ?? written - 1)],
       problem,
     );
+  }
+}
+
+function* cellsOf(table: Rows): Generator {
+  for (const [key, row] of table) {
+    yield key;
+    yield row;
   }
 }

@@ -3,6 +3,7 @@ import { bytesCodec, type Codec, encodeToBytes } from "../base/ports.js";
 import { Decoder } from "./decoder.js";
 import { Encoder } from "./encoder.js";
 import { isSet, type kindOf, kindOfCopied } from "./plain-data.js";
+import type { RowsBuilder } from "./rows.js";
 
 /** The most values and keys that a command may have. */
 const MAX_COMMAND_VALUES = 1_000_000;
@@ -117,10 +118,10 @@ function encodeAndCopy<T>(codec: Codec<T>, command: T, headBytes: number): Uint8
  * Like `msgpackCodec().encode`, but yields the bytes in slices and does not limit the size of `value`. Slices are
  * encoded on demand, so `value` must not change until the iteration ends. A single string or `Uint8Array` is never
  * split.
- * @param keepsBuffers makes `decodeFrozen` return a `Buffer` as a `Buffer`. Only builds of format 1 can read that.
+ * @param isState takes tables, and makes `decodeFrozen` return a `Buffer` as a `Buffer`.
  */
-export function encodeInSlices(value: unknown, keepsBuffers = false): Iterable<Uint8Array> {
-  return new Encoder(Infinity).slices(value, SLICE_BYTES, keepsBuffers);
+export function encodeInSlices(value: unknown, isState = false): Iterable<Uint8Array> {
+  return new Encoder(Infinity).slices(value, SLICE_BYTES, isState);
 }
 
 /** Like `msgpackCodec().decode`, but deeply freezes the value. */
@@ -130,13 +131,13 @@ export function frozenDecoder(): (bytes: Uint8Array) => unknown {
 }
 
 /** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
-export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>): Promise<unknown> {
-  const decoder = new Decoder(Infinity, "frozen");
+export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>, newTable?: () => RowsBuilder): Promise<unknown> {
+  const decoder = new Decoder(Infinity, "frozen", newTable);
   for await (const chunk of chunks) decoder.push(chunk);
   return decoder.end();
 }
 
 /** Like `decodeFrozen`, for bytes that are at hand. */
-export function decodeFrozenAtOnce(bytes: Uint8Array): unknown {
-  return new Decoder(Infinity, "frozen").decode(bytes);
+export function decodeFrozenAtOnce(bytes: Uint8Array, newTable?: () => RowsBuilder): unknown {
+  return new Decoder(Infinity, "frozen", newTable).decode(bytes);
 }

@@ -1,4 +1,4 @@
-import { freezeState, kindOf, MAX_DEPTH } from "./plain-data.js";
+import { freezeState, kindOf, MAX_DEPTH, type Tolerance } from "./plain-data.js";
 
 /**
  * From this format of rxraft on, a reducer may return objects without a prototype. An older action that returns one stays
@@ -14,11 +14,11 @@ function lacksPrototype(value: object): boolean {
  * Like `freezeState`, but the result has an ordinary copy of each object without a prototype, as `Object.groupBy` makes
  * it. A snapshot does the same, so all nodes have the same state.
  */
-export function freezeWithPrototypes<S>(state: S, previous?: S, tolerated?: Pick<WeakSet<object>, "has">): S {
+export function freezeWithPrototypes<S>(state: S, previous?: S, tolerated?: Tolerance): S {
   let needsCopy = false as boolean;
   const has = (value: object): boolean =>
     tolerated?.has(value) === true || (lacksPrototype(value) && (needsCopy = true));
-  freezeState(state, previous, { has });
+  freezeState(state, previous, { ...tolerated, has });
   return needsCopy ? freezeState(visit(state, previous, 0, new Map()) as S, previous, tolerated) : state;
 }
 

@@ -1,19 +1,19 @@
 import { kindOfCopied } from "../codec/plain-data.js";
+import { childrenOf, containerKindOf } from "./children.js";
 import { MAX_TEXT } from "./messages.js";
 
 /** Writes the beginning of plain data for people, much like JSON. The result may be a little longer than `room`. */
 export function preview(value: unknown, room = MAX_TEXT): string {
-  const kind = kindOfCopied(value);
+  const kind = containerKindOf(value) ?? kindOfCopied(value);
   if (typeof value === "string") return JSON.stringify(value.slice(0, room));
   if (kind === "date") return (value as Date).toISOString();
   if (kind === "bytes") return `bytes ${textOrHex((value as Uint8Array).subarray(0, room >>> 1))}`;
   if (kind !== "array" && kind !== "object") return String(value);
-  const children = value as Readonly<Record<string | number, unknown>>;
   let text = "";
-  for (const key of Array.isArray(value) ? value.keys() : Object.keys(children)) {
+  for (const [key, child] of childrenOf(value)) {
     if (text.length >= room) break;
     const label = kind === "array" ? "" : `${preview(key, room)}: `;
-    text += `${text === "" ? "" : ", "}${label}${preview(children[key], room - text.length - 1)}`;
+    text += `${text === "" ? "" : ", "}${label}${preview(child, room - text.length - 1)}`;
   }
   return kind === "array" ? `[${text}]` : `{${text}}`;
 }

@@ -3,7 +3,7 @@ import { isPromise } from "../base/ports.js";
 import { Digest, type DigestCache, digestOf } from "../codec/digest.js";
 import { msgpackCodec } from "../codec/index.js";
 import { type Pattern, patternsBelow } from "../codec/path.js";
-import { kindOfCopied } from "../codec/plain-data.js";
+import { type Child, childrenOf, containerKindOf } from "./children.js";
 import { type Request, shortened, type Survey } from "./messages.js";
 import { preview } from "./preview.js";
 
@@ -25,8 +25,8 @@ export class Sample {
   private pauseAt = STEP_WORK;
   /** The value that the surveys have led to. */
   private place: { readonly value: unknown; readonly ignored: readonly Pattern[] };
-  /** The key of the first child in each part of the latest survey, by its position. */
-  private firstKeys = new Map<number, string | number>();
+  /** The first child in each part of the latest survey, by its position. */
+  private firstChildren = new Map<number, Child>();
 
   /** @throws the error of `comparable`, or an error that says what is wrong with its page. */
   constructor(comparable: Comparable, from: unknown, ignored: readonly Pattern[], cache: DigestCache) {
@@ -51,22 +51,22 @@ export class Sample {
   *survey({ enter, low, high }: Extract<Request, { type: "survey" }>): Steps<Survey> {
     const key = enter === null ? null : this.enter(enter);
     const { value, ignored } = this.place;
-    const kind = kindOfCopied(value);
-    if (kind !== "array" && kind !== "object") return { key, kind: "other", parts: [] };
-    const children = value as Readonly<Record<string | number, unknown>>;
+    const kind = containerKindOf(value);
+    if (kind === null) return { key, kind: "other", parts: [] };
     const parts = new Array<Part | null>(PARTS).fill(null);
-    for (const name of Array.isArray(value) ? value.keys() : Object.keys(children)) {
+    for (const entry of childrenOf(value)) {
+      const [name] = entry;
       const position = this.positionOf(name);
       if (this.isPauseDue()) yield;
       if (position < low || position > high) continue;
       const below = patternsBelow(ignored, name);
-      const child = below === null ? undefined : children[name];
+      const child = below === null ? undefined : entry[1];
       if (child === undefined && kind === "object") continue;
       yield* this.hashOf([position, child], below?.map((pattern) => ["1", ...pattern]) ?? []);
       const at = Math.floor(((position - low) / (high - low + 1)) * PARTS);
-      parts[at] = added(parts[at] ?? null, position, name, this.hash);
+      parts[at] = added(parts[at] ?? null, position, entry, this.hash);
     }
-    this.firstKeys = new Map(parts.flatMap((part) => (part === null ? [] : [[part.first, part.firstKey]])));
+    this.firstChildren = new Map(parts.flatMap((part) => (part === null ? [] : [[part.first, part.firstChild]])));
     const summaries = parts.map(
       (part) => part && { sum: `${part.high} ${part.low}`, first: part.first, last: part.last },
     );
@@ -78,12 +78,8 @@ export class Sample {
   }
 
   private enter(position: number): string | null {
-    const key = this.firstKeys.get(position);
-    const { value, ignored } = this.place;
-    this.place =
-      key === undefined
-        ? { value: undefined, ignored: [] }
-        : { value: (value as Record<string | number, unknown>)[key], ignored: patternsBelow(ignored, key) ?? [] };
+    const [key, value] = this.firstChildren.get(position) ?? [];
+    this.place = { value, ignored: key === undefined ? [] : (patternsBelow(this.place.ignored, key) ?? []) };
     return key === undefined ? null : shortened(String(key));
   }
 
@@ -111,19 +107,19 @@ interface Part {
   readonly high: number;
   readonly low: number;
   readonly first: number;
-  readonly firstKey: string | number;
+  readonly firstChild: Child;
   readonly last: number;
 }
 
-function added(part: Part | null, position: number, key: string | number, { high, low }: Digest): Part {
-  if (part === null) return { high, low, first: position, firstKey: key, last: position };
-  const first = position < part.first ? { first: position, firstKey: key } : part;
+function added(part: Part | null, position: number, child: Child, { high, low }: Digest): Part {
+  if (part === null) return { high, low, first: position, firstChild: child, last: position };
+  const first = position < part.first ? { first: position, firstChild: child } : part;
   const last = Math.max(part.last, position);
   return {
     high: (part.high + high) | 0,
     low: (part.low + low) | 0,
     first: first.first,
-    firstKey: first.firstKey,
+    firstChild: first.firstChild,
     last,
   };
 }

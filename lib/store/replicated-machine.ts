@@ -6,6 +6,7 @@ import type { Codec, Committed, StateMachine } from "../base/ports.js";
 import { decodeFrozen, encodeInSlices, msgpackCodec } from "../codec/index.js";
 import { freezeWithPrototypes, PROTOTYPE_FORMAT } from "../codec/prototypes.js";
 import type { LogIndex } from "../core/entry.js";
+import { tableBuilder } from "../table/table.js";
 import { checkedState, synchronous } from "./checked-state.js";
 import type { StateChange } from "./evolution/changes.js";
 import { Evolution, type Program } from "./evolution/evolution.js";
@@ -222,7 +223,9 @@ export function storeMachine<S, A>(
       try {
         const head = await readHead(reader);
         state =
-          coded === null ? ((await decodeFrozen(reader.rest())) as S) : coded.decodeOwn(await allBytes(reader.rest()));
+          coded === null
+            ? ((await decodeFrozen(reader.rest(), tableBuilder)) as S)
+            : coded.decodeOwn(await allBytes(reader.rest()));
         ({ index } = head);
         guard?.reset();
         evolution.restore(head.lineage);

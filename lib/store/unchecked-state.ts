@@ -1,4 +1,5 @@
-import { freezeState, isBuffer, kindOf } from "../codec/plain-data.js";
+import { warn } from "../base/warning.js";
+import { freezeState, isBuffer, kindOf, type Tolerance } from "../codec/plain-data.js";
 import { freezeWithPrototypes } from "../codec/prototypes.js";
 
 /**
@@ -16,7 +17,16 @@ export class StateGuard {
   /** What unchecked actions have put into the state although it is not plain data, such as a `Buffer`. */
   private readonly tolerated = new WeakSet<object>();
 
-  private readonly withBuffers = { has: (value: object): boolean => isBuffer(value) || this.tolerated.has(value) };
+  private hasAdvised = false;
+
+  private readonly withBuffers: Tolerance = {
+    has: (value) => isBuffer(value) || this.tolerated.has(value),
+    onLargeCopy: (path, keys) => {
+      if (this.hasAdvised) return;
+      this.hasAdvised = true;
+      warn("RXRAFT_LARGE_OBJECT", `an action has copied all ${keys} keys of ${path}; a Table would be much faster`);
+    },
+  };
 
   /** Returns the state for an unchecked action. */
   thawed<S>(state: S): S {

@@ -5,6 +5,7 @@ import { digestOf } from "../../codec/digest.js";
 import { decodeFrozenAtOnce, encodeInSlices } from "../../codec/index.js";
 import { isBuffer } from "../../codec/plain-data.js";
 import { freezeWithPrototypes } from "../../codec/prototypes.js";
+import { tableBuilder } from "../../table/table.js";
 import { MAX_WHOLE_STATE_BYTES } from "./changes.js";
 
 /** The two kinds of state: frozen plain data, and anything that a `stateCodec` encodes. */
@@ -32,7 +33,7 @@ export function frozenForm<S>(): StateForm<S> {
       }
       return concatBytes(slices);
     },
-    decode: (bytes) => decodeFrozenAtOnce(bytes) as S,
+    decode: (bytes) => decodeFrozenAtOnce(bytes, tableBuilder) as S,
     changed: (state, change) => freezeWithPrototypes(change(state), state, { has: isBuffer }),
     digestOf: (state) => digestOf(state).text,
     pageOf: (state) => new StablePage(state, undefined, true),

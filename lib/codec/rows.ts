@@ -1,0 +1,32 @@
+/** A key of a `Table`: a finite number, a string, or a flat array of them. */
+export type Key = number | string | readonly (number | string)[];
+
+/** A 64-bit hash, or a sum of such hashes. */
+export interface Hash {
+  readonly high: number;
+  readonly low: number;
+}
+
+/** What encoder and digest know of a `Table`. They don't import the class, so that no client loads its tree. */
+export abstract class Rows {
+  /** The number of rows. */
+  abstract readonly size: number;
+  /**
+   * The sum of the hashes of all rows with their keys. So a comparison of members never walks a table.
+   * @internal
+   */
+  abstract readonly sum: Hash;
+  abstract [Symbol.iterator](): Iterator<readonly [Key, unknown]>;
+}
+
+/** Takes the rows of a snapshot in the order of their keys, and then makes their table. */
+export interface RowsBuilder {
+  /** @throws if the key is no key. */
+  add(key: unknown, row: unknown): void;
+  finish(): Rows;
+}
+
+/** Stands for a key in a path, such as `ann/3` in `state.todos.ann/3.title`. */
+export function nameOf(key: Key): string {
+  return typeof key === "object" ? key.join("/") : String(key);
+}
