@@ -15,6 +15,8 @@ export type CommandView<C> = MonoTypeOperatorFunction<Committed<C>>;
 export interface CommandGate {
   holds(command: unknown): boolean;
   whenOpen(command: unknown, limits: Limits): Promise<void>;
+  /** Resolves once the state machine has written what a new format lets it write. */
+  afterUpgrade(limits: Limits): Promise<void>;
 }
 
 /** Gets each node that is created with a state machine, before the node starts. */

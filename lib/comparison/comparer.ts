@@ -60,7 +60,8 @@ export class Comparer implements Inspector {
     private readonly stream: Pick<EventStream, "fold" | "folds" | "failures">,
   ) {
     const { fold, folds, failures } = stream;
-    this.context = { ...parts, fold, codec: new MessageCodec(), onError: failures.ofListener(), steward: null };
+    const run = digestOf([parts.resolved.runId, parts.clock.wallTime()]).text;
+    this.context = { ...parts, run, fold, codec: new MessageCodec(), onError: failures.ofListener(), steward: null };
     this.witness = new Witness(this.context, () => ({
       isOutvoted: this.isOutvoted,
       isReplayChanged: this.changedAt !== null,
@@ -93,6 +94,12 @@ export class Comparer implements Inspector {
 
   employ(steward: Steward): void {
     this.context.steward = steward;
+  }
+
+  /** Call it when the state has been logged. A replay may then take another way to it. */
+  forgetDigest(): void {
+    this.witness.digest = null;
+    this.context.order({ type: "remember", digest: null });
   }
 
   /** An event of the replay follows `NodeStarted`. */
@@ -195,11 +202,11 @@ export class Comparer implements Inspector {
   }
 
   private ask(): void {
-    const { codec, fold, order, resolved } = this.context;
+    const { codec, fold, order, run } = this.context;
     const { leaderId } = fold.current;
     const ticket = this.callers.size > 0 ? this.lastTicket : 0;
     if (leaderId !== null)
-      order({ type: "send", to: [leaderId], payload: codec.encode({ type: "ask", runId: resolved.runId, ticket }) });
+      order({ type: "send", to: [leaderId], payload: codec.encode({ type: "ask", runId: run, ticket }) });
   }
 
   private askLater(): void {

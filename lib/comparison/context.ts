@@ -10,6 +10,8 @@ import type { Delay, MessageCodec } from "./messages.js";
 /** What the parts of a node's comparison share. */
 export interface Context {
   readonly resolved: ResolvedOptions;
+  /** Changes with each start, unlike a `runId` that the application has chosen. */
+  readonly run: string;
   readonly clock: Clock;
   readonly fold: Pick<MetricsFold, "current">;
   readonly codec: MessageCodec;
@@ -29,8 +31,11 @@ export interface Steward {
   readonly hasWork: boolean;
   /** See `Standing.needsSnapshot`. */
   readonly needsSnapshot: boolean;
-  /** Shows the state after a migration; 0 leaves it as it is. @throws if the migration does. */
-  tryOut(migration: number): Comparable;
+  /**
+   * Shows the state after a migration. In a trial, 0 leaves it as it is; null is for a check.
+   * @throws if the migration does, or if the state is known to be wrong.
+   */
+  comparableAfter(migration: number | null): Comparable;
   /** Called on the leader after all pages are checked. Resolves with the reason why a migration waits, if one does. */
   act(lead: Lead): Promise<Delay | null>;
 }
@@ -40,6 +45,8 @@ export interface Lead {
   readonly comparison: Omit<Comparison, "time">;
   /** The members that have not answered. */
   readonly silent: readonly NodeId[];
+  /** Says which member knows that its state is wrong, and why. */
+  readonly problem: string | null;
   /** True if a member can't show its state, or has `compare: false`. */
   readonly isIncomparable: boolean;
   /** The newest migration of each member that has answered. */

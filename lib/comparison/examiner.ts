@@ -4,7 +4,7 @@ import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import { placeOf } from "../events/comparison-text.js";
 import type { Context, Lead, TrialFailure } from "./context.js";
 import { type Check, Inquiry } from "./inquiry.js";
-import type { Delay, Verdict } from "./messages.js";
+import type { CheckAnswer, Delay, Verdict } from "./messages.js";
 import { Pass } from "./pass.js";
 
 /** The leader rests this many times as long as the slowest member has worked. So checks take 2 % of a thread. */
@@ -13,6 +13,8 @@ const PASS_REST_MS = 1_000;
 const PAGE_REST_MS = 100;
 /** After a trial, the leader takes commands for at least this many times as long as it has held them back. */
 const HOLD_REST_FACTOR = 10;
+/** That rest doubles with each further trial that times out. */
+const MAX_DOUBLINGS = 5;
 
 const ENDED = new Error("the leadership has ended");
 
@@ -34,6 +36,8 @@ export class Examiner {
   private phase: "working" | "resting" | "idle" = "working";
   private wake = (): void => undefined;
   private heldMs = 0;
+  /** How many trials have timed out in a row. */
+  private timeouts = 0;
 
   /** @param known what this member has last heard of an earlier leader. */
   constructor(
@@ -130,6 +134,7 @@ export class Examiner {
     const lead: Lead = {
       ...this.known,
       silent: pass.members.filter((id) => !pass.heard.includes(id)),
+      problem: problemIn(pass.answers),
       isIncomparable: [...pass.answers.values()].some(({ page }) => page.kind === "incomparable"),
       migrations: new Map([...pass.answers].map(([id, { migration }]) => [id, migration])),
       runs: digestOf(Object.fromEntries(this.runs)).text,
@@ -152,7 +157,8 @@ export class Examiner {
     let failure = await this.tryOnAll(members, migration);
     if (!this.inquiry.release(failure === null ? commandOf() : null))
       failure ??= { reason: "timedOut", detail: "it took longer than requestTimeoutMs" };
-    this.heldMs = clock.now() - startedAt;
+    this.timeouts = failure?.reason === "timedOut" ? Math.min(this.timeouts + 1, MAX_DOUBLINGS) : 0;
+    this.heldMs = (clock.now() - startedAt) * 2 ** Math.max(0, this.timeouts - 1);
     this.isAsked ||= failure === null || failure.reason === "timedOut";
     return failure;
   }
@@ -162,8 +168,8 @@ export class Examiner {
     do {
       const check = await this.inquiry.check(members, from, migration);
       const silent = members.filter((id) => !check.answers.has(id));
-      for (const [id, { page }] of check.answers)
-        if (page.kind === "threw") return { reason: "threw", detail: `on ${id}, ${page.reason}` };
+      const problem = problemIn(check.answers);
+      if (problem !== null) return { reason: "threw", detail: problem };
       if (silent.length > 0) return { reason: "timedOut", detail: `${silent.join(", ")} did not answer in time` };
       if (check.groups.length > 1) {
         const place = placeOf({ path: await this.inquiry.pathOf(check), groups: check.groups });
@@ -190,4 +196,9 @@ export class Examiner {
     await this.waits.unlessEnded(woken).finally(cancelTimer);
     this.phase = "working";
   }
+}
+
+function problemIn(answers: ReadonlyMap<NodeId, CheckAnswer>): string | null {
+  for (const [id, { page }] of answers) if (page.kind === "threw") return `on ${id}, ${page.reason}`;
+  return null;
 }

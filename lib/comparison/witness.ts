@@ -66,7 +66,7 @@ export class Witness {
   }
 
   private async answer(request: Request, index: LogIndex | null, effort: Effort): Promise<unknown> {
-    const { resolved, steward } = this.context;
+    const { run, steward } = this.context;
     const { sample } = this;
     if (request.type === "show") return sample?.show() ?? null;
     if (request.type === "survey") return sample && this.work(sample, sample.survey(request), effort);
@@ -74,7 +74,7 @@ export class Witness {
     const page = index === null ? null : await this.pageOf(request, index, effort);
     if (index === null || page === null) return null;
     const migration = steward?.newestMigration ?? 0;
-    return { index, runId: resolved.runId, migration, ...this.standing(), page } satisfies CheckAnswer;
+    return { index, runId: run, migration, ...this.standing(), page } satisfies CheckAnswer;
   }
 
   private async pageOf(
@@ -86,7 +86,7 @@ export class Witness {
     let { comparable } = this.context;
     try {
       if (request.trial !== null && steward === null) throw new Error("it is no store of openReplicated");
-      if (request.trial !== null && steward !== null) comparable = steward.tryOut(request.trial);
+      if (steward !== null) comparable = steward.comparableAfter(request.trial);
     } catch (error) {
       return { kind: "threw", reason: shortened(messageOf(error)) };
     }

@@ -404,7 +404,8 @@ export interface EventBodies {
   StateMigrated: { readonly version: number; readonly index: LogIndex };
   /**
    * The members have tried the migration `version`, and the leader has not logged it. Nothing has changed. After `threw`
-   * and `differs`, the next try waits until a member has restarted.
+   * and `differs`, the next try waits until a member has restarted. A node also reports it once if `up` has thrown for
+   * its `state`, which then stays old.
    */
   MigrationFailed: {
     readonly version: number;

@@ -231,7 +231,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
   async upgrade(options: CallOptions = {}): Promise<Versions> {
     const limits = limitsOf("upgrade", options, this.resolved.limits.requestTimeoutMs, this.clock);
-    return this.agreeOn({ machine: 0, format: FORMAT }, limits);
+    const agreed = await this.agreeOn({ machine: 0, format: FORMAT }, limits);
+    await this.gate?.afterUpgrade(limits);
+    return agreed;
   }
 
   stepDown(): void {

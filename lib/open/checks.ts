@@ -111,7 +111,7 @@ export function checkStoreOptions(options: unknown): void {
     problems.push({ option: "reducer", value: reducer, allowed: "a function (state, action) => nextState" });
   if (initial === undefined)
     problems.push({ option: "initial", value: initial, allowed: "the state before the first action, or null" });
-  problems.push(...migrationProblems(options["migrations"], options["version"]));
+  problems.push(...migrationProblems(options));
   problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
   refuse([...problems, ...typeProblems(options)]);
 }

@@ -1,17 +1,15 @@
 import type { BehaviorSubject } from "rxjs";
-import { ByteReader, concatBytes } from "../base/chunks.js";
+import { ByteReader } from "../base/chunks.js";
 import type { Comparable, Page } from "../base/comparable.js";
 import { messageOf } from "../base/errors.js";
 import type { Codec, Committed, StateMachine } from "../base/ports.js";
-import { decodeFrozen, encodeInSlices, msgpackCodec } from "../codec/index.js";
+import { msgpackCodec } from "../codec/index.js";
 import { freezeWithPrototypes, PROTOTYPE_FORMAT } from "../codec/prototypes.js";
 import type { LogIndex } from "../core/entry.js";
-import { tableBuilder } from "../table/table.js";
 import { checkedState, synchronous } from "./checked-state.js";
 import type { StateChange } from "./evolution/changes.js";
 import { Evolution, type Program } from "./evolution/evolution.js";
 import { ShownState } from "./evolution/shown-state.js";
-import { CodedForm, frozenForm } from "./evolution/state-form.js";
 import { readHead, withHead } from "./snapshot-head.js";
 import { StateGuard } from "./unchecked-state.js";
 
@@ -52,7 +50,6 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
 }
 
 interface StoreMachineOptions<S, A> extends Program<S, A> {
-  readonly stateCodec?: Codec<S> | undefined;
   readonly result?: ((state: S, action: A, previous: S) => unknown) | undefined;
   readonly comparable?: ((state: S, from?: unknown) => Page) | undefined;
   /** True if the node writes `initial` and the migrations into the log. No code of the application may see its commands. */
@@ -72,7 +69,7 @@ export interface Evolving<S = unknown, A = unknown> extends Pick<ReplicatedMachi
   /** The state in the shape that the log has given it. */
   stored(): { readonly state: S; readonly index: LogIndex };
   comparable: Comparable;
-  /** See `Steward.tryOut`. */
+  /** See `Steward.comparableAfter`. */
   comparableAfter(migration: number): Comparable;
 }
 
@@ -111,9 +108,9 @@ export function storeMachine<S, A>(
 ): ReplicatedMachine<S, A> & LocalOutcomes & Evolving<S, A> {
   const { stateCodec, result, comparable, probe } = options;
   const initial = stateCodec === undefined ? freezeWithPrototypes(options.initial) : options.initial;
-  const coded = stateCodec === undefined ? null : new CodedForm(stateCodec);
-  const guard = coded === null ? new StateGuard() : null;
-  const evolution = new Evolution({ ...options, initial }, coded ?? frozenForm<S>(), options.logsInitial === true);
+  const isFrozen = stateCodec === undefined;
+  const guard = new StateGuard();
+  const evolution = new Evolution({ ...options, initial }, options.logsInitial === true);
   const shown = new ShownState(evolution);
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new Map<LogIndex, unknown>();
@@ -123,7 +120,7 @@ export function storeMachine<S, A>(
 
   const checked = (next: S, previous: S, { format = 0 }: Committed<A>): S => {
     checkedState(next, "a reducer");
-    if (guard === null) return next;
+    if (!evolution.formOf().isFrozen) return next;
     if (format >= PROTOTYPE_FORMAT) return guard.checkedOrCopied(next, previous);
     return guard.checked(next, previous, format >= BUFFER_FORMAT);
   };
@@ -132,8 +129,7 @@ export function storeMachine<S, A>(
   const accepted = (action: Committed<A>, previous: S, previousVersion: number): Reduced => {
     if (result === undefined) return ACCEPTED;
     try {
-      const before = evolution.upToDate(previous, previousVersion);
-      const value = result(evolution.upToDate(state), action.command, before);
+      const value = evolution.resultOf(result, state, action.command, previous, previousVersion);
       return { ok: true, result: resultCodec.encode(synchronous(value, "`result`")) };
     } catch (error) {
       exceptions.set(index, error);
@@ -143,12 +139,13 @@ export function storeMachine<S, A>(
 
   const reduce = (action: Committed<A>): Reduced => {
     const { version = 0 } = action;
-    if (action.isUnchecked !== true) guard?.freeze(state);
-    else if (guard !== null) state = guard.thawed(state);
-    if (guard === null) evolution.forgetTrial();
-    const reducer = evolution.reducerFor(version);
+    state = evolution.begun(state);
+    if (!evolution.formOf().isFrozen) evolution.forgetTrial();
+    else if (action.isUnchecked === true) state = guard.thawed(state);
+    else guard.freeze(state);
     const previous = state;
     const previousVersion = Math.max(evolution.version, version);
+    const reducer = (evolution.migrationFrom(previousVersion)?.before ?? options.reducer) as typeof options.reducer;
     index = action.index;
     try {
       const next = reducer(previous, action.command);
@@ -164,19 +161,19 @@ export function storeMachine<S, A>(
   const change = (entry: StateChange, at: LogIndex): Reduced => {
     const changed = evolution.apply(entry, stored().state, index, at);
     if (changed === null) return ACCEPTED;
-    if (changed.state !== state) guard?.reset();
+    if (changed.state !== state) guard.reset();
     [state, index] = [changed.state, at];
     return ACCEPTED;
   };
 
   const stored = (): { readonly state: S; readonly index: LogIndex } => {
-    guard?.freeze(state);
+    guard.freeze(state);
     return { state, index };
   };
 
   /** The option `comparable` is of this program, so it gets the state in this program's shape. */
   const pageOf = (of: S, version: number, from: unknown): Page =>
-    comparable === undefined ? evolution.form.pageOf(of) : comparable(evolution.upToDate(of, version), from);
+    comparable === undefined ? evolution.formOf(version).pageOf(of) : comparable(evolution.upToDate(of, version), from);
 
   const machine: ReturnType<typeof storeMachine<S, A>> = {
     current: shown.current,
@@ -184,8 +181,8 @@ export function storeMachine<S, A>(
     stored,
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
-    format: coded === null ? PROTOTYPE_FORMAT : 0,
-    isFrozen: coded === null,
+    format: isFrozen ? PROTOTYPE_FORMAT : 0,
+    isFrozen,
     shortenedForKey: (outcome) =>
       outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) },
     apply(batch: readonly StoreEntry<A>[]): Reduced[] {
@@ -203,7 +200,10 @@ export function storeMachine<S, A>(
     },
     query: () => evolution.upToDate(state),
     comparable(from) {
+      evolution.requireRightBeginning();
       if (evolution.isLogged && index === 0) throw new RangeError("it has applied no action yet");
+      // Such a page would change if `up` is corrected, and that is no difference.
+      if (comparable !== undefined && evolution.pending !== null) throw new RangeError("it waits for a migration");
       return pageOf(stored().state, evolution.version, from);
     },
     comparableAfter(migration) {
@@ -212,23 +212,17 @@ export function storeMachine<S, A>(
       const tried = migration === 0 ? stored().state : evolution.tryNext(stored().state);
       return (from) => pageOf(tried, migration === 0 ? evolution.version : migration, from);
     },
-    // With a custom codec the state is not frozen, so it must be encoded now, before the reducer can change it.
-    snapshot: () =>
-      withHead(
-        { index, lineage: evolution.lineage },
-        coded === null ? encodeInSlices(stored().state, true) : [coded.encodeWhole(state)],
-      ),
+    snapshot() {
+      evolution.requireRightBeginning(); // a snapshot would keep the wrong state for good
+      return withHead({ index, lineage: evolution.lineage }, evolution.formOf().slicesOf(stored().state));
+    },
     async restore(chunks: AsyncIterable<Uint8Array>) {
       const reader = new ByteReader(chunks);
       try {
         const head = await readHead(reader);
-        state =
-          coded === null
-            ? ((await decodeFrozen(reader.rest(), tableBuilder)) as S)
-            : coded.decodeOwn(await allBytes(reader.rest()));
-        ({ index } = head);
-        guard?.reset();
         evolution.restore(head.lineage);
+        [state, index] = [await evolution.formOf().restore(reader.rest()), head.index];
+        guard.reset();
         shown.show(state, index, false);
       } finally {
         await reader.close();
@@ -236,7 +230,7 @@ export function storeMachine<S, A>(
     },
     reset() {
       [state, index] = [initial, 0];
-      guard?.reset();
+      guard.reset();
       evolution.reset();
       shown.show(state, index, false);
     },
@@ -249,10 +243,4 @@ function dropOldest<K>(map: Map<K, unknown>, keep: number): void {
     if (map.size <= keep) return;
     map.delete(key);
   }
-}
-
-async function allBytes(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
-  const parts: Uint8Array[] = [];
-  for await (const chunk of chunks) parts.push(chunk);
-  return concatBytes(parts);
 }

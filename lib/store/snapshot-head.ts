@@ -33,8 +33,8 @@ export async function readHead(reader: ByteReader): Promise<Head> {
   const head = first === HAS_LINEAGE ? await decodeSection(reader) : null;
   const { index, lineage } = fieldsOf(head);
   const { version, origin } = fieldsOf(lineage);
-  const { initial, hasState } = fieldsOf(origin);
-  if (isCount(index) && isCount(version) && typeof initial === "string" && typeof hasState === "boolean")
+  const { initial, hasState, firstMigration } = fieldsOf(origin);
+  if ([index, version, firstMigration].every(isCount) && typeof initial === "string" && typeof hasState === "boolean")
     return head as Head;
   throw new EncodingError("a number in the snapshot is out of range");
 }

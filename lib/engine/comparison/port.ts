@@ -38,7 +38,7 @@ export type ComparisonOrder =
   | { readonly type: "check"; readonly to: readonly NodeId[]; readonly payload: Uint8Array; readonly holdMs: number }
   /** Ends the hold. If it has lasted until now, `command` enters the log before the commands that have waited. */
   | { readonly type: "release"; readonly command: Uint8Array | null }
-  | { readonly type: "remember"; readonly digest: SharedDigest }
+  | { readonly type: "remember"; readonly digest: SharedDigest | null }
   | { readonly type: "standing"; readonly standing: Standing }
   | { readonly type: "report"; readonly event: Report };
 

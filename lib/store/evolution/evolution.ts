@@ -1,10 +1,15 @@
 import { Subject } from "rxjs";
 import { ConfigError, messageOf } from "../../base/errors.js";
+import type { Codec } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
 import type { LogIndex } from "../../core/entry.js";
 import { checkedState } from "../checked-state.js";
 import type { StateChange } from "./changes.js";
 import { fillTheGap, type Migration, type Migrations } from "./migrations.js";
-import type { StateForm } from "./state-form.js";
+import { formOf, type StateForm } from "./state-form.js";
+
+/** A replay that runs `up` this often is worth a warning. */
+const MANY_RESULTS = 1_000;
 
 /** What the log says of `initial`. */
 export interface Origin {
@@ -12,6 +17,8 @@ export interface Origin {
   readonly initial: string;
   /** False if the entry had no state. */
   readonly hasState: boolean;
+  /** The first migration in the log; 0 for none. */
+  readonly firstMigration: number;
 }
 
 /** What a snapshot keeps beside the state. */
@@ -26,6 +33,7 @@ export interface Program<S, A> {
   readonly initial: S;
   readonly version?: number | undefined;
   readonly migrations?: Migrations | undefined;
+  readonly stateCodec?: Codec<S> | undefined;
 }
 
 /**
@@ -42,9 +50,19 @@ export class Evolution<S, A> {
   readonly initial: string;
   /** Emits each entry that has taken effect. */
   readonly changes = new Subject<{ readonly change: StateChange; readonly index: LogIndex }>();
+  /** Emits the error of an `up` that the application has needed for `state`. */
+  readonly failures = new Subject<unknown>();
   /** Null while the state is this node's own `initial`, which needs no migration. */
   private known: number | null = null;
+  /**
+   * What the state goes back to. Without an entry or a snapshot, that is an option: the `initial` of the state's version,
+   * or for want of it the `initial` of a later version, which gives a wrong state.
+   */
+  private source: "stored" | "option" | "laterOption" = "option";
+  private readonly ownForm: StateForm<S>;
+  private readonly earlierForms = new Map<Migration, StateForm<S>>();
   private versionOfActions = 0;
+  private migratedResults = 0;
   private readonly oldest: number;
   private readonly migrations: Migrations;
   /** The latest result of the next migration. The entry that follows a trial must give the very state that was tried. */
@@ -53,11 +71,13 @@ export class Evolution<S, A> {
   /** @param isLogged true if this node writes the entries, too. Other nodes only apply them. */
   constructor(
     readonly program: Program<S, A>,
-    readonly form: StateForm<S>,
     readonly isLogged: boolean,
   ) {
-    this.initial = isLogged ? form.digestOf(program.initial) : "";
+    this.ownForm = formOf(program.stateCodec);
+    this.initial = isLogged ? this.ownForm.digestOf(program.initial) : "";
     this.migrations = program.migrations ?? {};
+    for (const each of Object.values(this.migrations))
+      this.earlierForms.set(each, formOf(each.stateCodec as Codec<S> | null | undefined));
     const versions = Object.keys(this.migrations).map(Number);
     this.oldest = versions[0] ?? 0;
     this.newest = versions.at(-1) ?? 0;
@@ -77,12 +97,46 @@ export class Evolution<S, A> {
     return this.origin && { version: this.version, origin: this.origin };
   }
 
-  /** Call it before each action. Returns the reducer for an action of that version. */
-  reducerFor(actionVersion: number): (state: S, action: A) => S {
-    this.known ??= 0; // an action without an `initial` before it is from before any migration
-    const version = Math.max(this.known, actionVersion);
-    if (version >= this.newest) return this.program.reducer;
-    return this.migration(Math.max(version + 1, this.oldest)).before as (state: S, action: A) => S;
+  /** True if the state depends on this node's option `initial`. */
+  get usesInitial(): boolean {
+    return this.source !== "stored";
+  }
+
+  get hasWrongBeginning(): boolean {
+    return this.source === "laterOption";
+  }
+
+  /** True if this program can't replay the whole log, because it no longer has the first migration. */
+  get lacksFirstMigration(): boolean {
+    const first = this.origin?.firstMigration ?? 0;
+    return first > 0 && this.migrations[first] === undefined;
+  }
+
+  formOf(version = this.version): StateForm<S> {
+    const next = this.migrationFrom(version);
+    return next === null ? this.ownForm : (this.earlierForms.get(next) as StateForm<S>);
+  }
+
+  /** The migration that has the functions of this version; null if they are this program's own. */
+  migrationFrom(version: number): Migration | null {
+    return version >= this.newest ? null : this.migration(Math.max(version + 1, this.oldest));
+  }
+
+  /** Call it before each action. Returns the state to apply it to. Without an entry, a log begins at version 0. */
+  begun(state: S, version = 0): S {
+    if (this.known !== null) return state;
+    this.known = version;
+    const next = this.migrationFrom(version);
+    if (next?.initial !== undefined) return this.formOf().adopted(next.initial as S);
+    if (next !== null) this.source = "laterOption";
+    return state;
+  }
+
+  /** @throws {ConfigError} if the state is wrong, because its replay has begun with the `initial` of a later version. */
+  requireRightBeginning(): void {
+    if (!this.hasWrongBeginning) return;
+    const allowed = "the `initial` of the version before, because the log of this cluster doesn't have it";
+    throw new ConfigError([{ option: `migrations.${this.oldest}.initial`, value: undefined, allowed }]);
   }
 
   /** Call it after each action that the reducer has accepted. */
@@ -97,13 +151,35 @@ export class Evolution<S, A> {
 
   /** Returns the state in this program's shape. @throws if a migration does, or is missing. */
   upToDate(state: S, version = this.version): S {
+    this.requireRightBeginning();
     if (version >= this.newest) return state;
     const next = version === this.version ? this.tryNext(state) : this.migrated(state, version + 1);
     return this.upToDate(next, version + 1);
   }
 
+  /** Returns the result of an action, by the function of its own version if the program has that. */
+  resultOf(
+    own: (state: S, action: A, previous: S) => unknown,
+    state: S,
+    action: A,
+    previous: S,
+    version: number,
+  ): unknown {
+    const next = this.migrationFrom(version);
+    if (next === null) return own(state, action, previous);
+    if (next.result !== undefined) return (next.result as typeof own)(state, action, previous);
+    if ((this.migratedResults += 1) === MANY_RESULTS)
+      warn(
+        "RXRAFT_SLOW_RESULTS",
+        `\`up\` has run for ${MANY_RESULTS} old actions; give the migration their \`result\``,
+      );
+    const before = this.upToDate(previous, version);
+    return own(this.upToDate(state), action, before);
+  }
+
   /** Returns the state after the pending migration, and changes nothing. @throws like `upToDate`. */
   tryNext(state: S): S {
+    this.requireRightBeginning();
     if (this.tried === null || this.tried.from !== state)
       this.tried = { from: state, to: this.migrated(state, this.version + 1) };
     return this.tried.to;
@@ -117,12 +193,14 @@ export class Evolution<S, A> {
     const isInOrder =
       change.type === "initial" ? this.origin === null : this.origin !== null && change.version === this.version + 1;
     if (!isInOrder || (change.after ?? changedAt) !== changedAt) return null;
-    const next = change.type === "initial" ? this.adopted(state, change.state) : this.tryNext(state);
-    const hasState = change.type === "initial" ? change.state !== null : this.origin?.hasState === true;
-    this.restore({
-      version: change.type === "initial" ? change.stateVersion : change.version,
-      origin: { initial: change.initial, hasState },
-    });
+    const next = change.type === "initial" ? this.adopted(state, change) : this.tryNext(state);
+    const { hasState = false, firstMigration = 0 } = this.origin ?? {};
+    this.tried = null;
+    this.known = change.type === "initial" ? change.stateVersion : change.version;
+    this.origin =
+      change.type === "initial"
+        ? { initial: change.initial, hasState: change.state !== null, firstMigration }
+        : { initial: change.initial, hasState, firstMigration: firstMigration || change.version };
     this.changes.next({ change, index });
     return { state: next };
   }
@@ -135,21 +213,27 @@ export class Evolution<S, A> {
   restore(lineage: Lineage | null): void {
     this.known = lineage?.version ?? this.versionOfActions;
     this.origin = lineage?.origin ?? null;
+    this.source = "stored";
     this.tried = null;
   }
 
   reset(): void {
     this.known = this.origin = this.tried = null;
+    this.source = "option";
   }
 
   /** A member that has the logged state already keeps its objects, which a `stateCodec` might not bring back. */
-  private adopted(state: S, logged: Uint8Array | null): S {
-    return logged === null || this.isEncodedAs(state, logged) ? state : this.form.decode(logged);
+  private adopted(state: S, { state: logged, stateVersion }: StateChange & { readonly type: "initial" }): S {
+    if (logged === null) return this.begun(state, stateVersion);
+    const form = this.formOf(stateVersion);
+    const mayBeSame = !this.hasWrongBeginning;
+    this.source = "stored";
+    return mayBeSame && form === this.formOf() && this.isEncodedAs(state, logged) ? state : form.decode(logged);
   }
 
   private isEncodedAs(state: S, bytes: Uint8Array): boolean {
     try {
-      const own = this.form.encode(state, bytes.length);
+      const own = this.formOf().encode(state, bytes.length);
       return own?.length === bytes.length && own.every((byte, at) => byte === bytes[at]);
     } catch {
       return false; // a replay from another `initial` may have made anything
@@ -158,8 +242,9 @@ export class Evolution<S, A> {
 
   private migrated(state: S, version: number): S {
     const up = this.migration(version).up as (old: S) => S;
+    const [from, to] = [this.formOf(version - 1), this.formOf(version)];
     try {
-      return this.form.changed(state, (old) => checkedState(up(old), "`up`"));
+      return to.adopted(checkedState(up(from.lent(state)), "`up`"), from.isFrozen ? state : undefined);
     } catch (cause) {
       const option = `migrations.${version}.up`;
       const error = new ConfigError([{ option, value: up, allowed: "a function that accepts the cluster's state" }]);

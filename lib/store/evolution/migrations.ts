@@ -1,5 +1,6 @@
 import { unknownOptions } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
+import { fieldsOf } from "../../coordination/fields.js";
 import { isRecord } from "../../core/membership.js";
 
 /** Changes the shape of a state once, at the same entry on all members. */
@@ -8,13 +9,20 @@ export interface Migration {
   readonly before: (state: never, action: never) => unknown;
   /** Returns the state in the new shape. Like a reducer, it must be deterministic and leave its argument as it is. */
   readonly up: (old: never) => unknown;
+  /** The `initial` of the version before. Needed only if the log lacks it, because rxraft 0.1.0 has founded the cluster. */
+  readonly initial?: unknown;
+  /** The `result` of the version before. Without it, `result` gets `up(state)`, so each old action runs `up`. */
+  readonly result?: (state: never, action: never, previous: never) => unknown;
+  /** The `stateCodec` of the version before; null if it had none. Required if the next version has one. */
+  readonly stateCodec?: { encode(state: never): Uint8Array; decode(bytes: Uint8Array): unknown } | null;
 }
 
 /** The migrations by the `version` that each leads to. */
 export type Migrations = Readonly<Record<number, Migration>>;
 
 /** Checks the option `migrations`. */
-export function migrationProblems(migrations: unknown, version: unknown = 0): ConfigProblem[] {
+export function migrationProblems(options: Readonly<Record<string, unknown>>): ConfigProblem[] {
+  const { migrations, version = 0 } = options;
   if (migrations === undefined) return [];
   if (!isRecord(migrations))
     return [{ option: "migrations", value: migrations, allowed: "an object such as { 1: { before, up } }" }];
@@ -29,7 +37,15 @@ export function migrationProblems(migrations: unknown, version: unknown = 0): Co
     if (Number(key) !== expected) return refuse(`only after migrations.${expected}. ${fillTheGap(expected)}`);
     if (!isRecord(migration) || typeof migration["before"] !== "function" || typeof migration["up"] !== "function")
       return refuse("{ before: the previous reducer, up: (old) => the state in the new shape }");
-    return unknownOptions(migration, ["before", "up"], option);
+    const { result, stateCodec } = migration;
+    if (result !== undefined && typeof result !== "function") return refuse("only a function as its `result`");
+    const { encode, decode } = fieldsOf(stateCodec);
+    const isCodec = stateCodec === null || (typeof encode === "function" && typeof decode === "function");
+    // The next codec might drop the fields that it doesn't know, on all members alike.
+    const next = fieldsOf(migrations[expected + 1] ?? options)["stateCodec"] ?? null;
+    if (stateCodec === undefined ? next !== null : !isCodec)
+      return refuse("only with the `stateCodec` of the version before, or with `stateCodec: null` if that had none");
+    return unknownOptions(migration, ["before", "up", "initial", "result", "stateCodec"], option);
   });
 }
 

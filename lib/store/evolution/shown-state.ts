@@ -16,7 +16,10 @@ export class ShownState<S> {
   private latest: S;
 
   constructor(
-    private readonly evolution: Pick<Evolution<S, never>, "pending" | "upToDate" | "version"> & {
+    private readonly evolution: Pick<
+      Evolution<S, never>,
+      "pending" | "upToDate" | "version" | "failures" | "hasWrongBeginning"
+    > & {
       readonly program: { readonly initial: S };
     },
   ) {
@@ -33,13 +36,15 @@ export class ShownState<S> {
   }
 
   private migratedOnDemand(stored: S, index: LogIndex): Shown<S> {
-    const { version } = this.evolution;
+    const { version, hasWrongBeginning } = this.evolution;
+    if (hasWrongBeginning) return { state: this.latest, index: 0 }; // a later entry may bring the right state
     let known: { readonly state: S } | null = null;
     const migrated = (): S => {
       try {
         return (this.latest = this.evolution.upToDate(stored, version));
-      } catch {
-        return this.latest; // `read` and the next start fail with the error, and the trial reports it
+      } catch (error) {
+        this.evolution.failures.next(error);
+        return this.latest;
       }
     };
     return {

@@ -1,12 +1,14 @@
+import { take } from "rxjs";
 import type { Comparable } from "../../base/comparable.js";
-import { RaftError } from "../../base/errors.js";
+import { messageOf, RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Codec } from "../../base/ports.js";
 import { warn } from "../../base/warning.js";
 import { encodeCommand } from "../../codec/index.js";
 import type { Comparer } from "../../comparison/comparer.js";
-import type { Lead, Steward } from "../../comparison/context.js";
+import type { Lead, Steward, TrialFailure } from "../../comparison/context.js";
 import type { Delay } from "../../comparison/messages.js";
+import type { LogIndex } from "../../core/entry.js";
 import { NO_QUERY } from "../../engine/calls/reads.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
 import { internalsOf, type NodeInternals } from "../../events/internals.js";
@@ -47,6 +49,8 @@ export class StoreSteward implements Steward {
   private version: number | null = null;
   private judged: Origin | null = null;
   private hasWarned = false;
+  /** The entry that had changed the state last when this leader's trial began. */
+  private triedAt: LogIndex | null = null;
 
   constructor(node: StewardedNode, machine: Evolving, codec: Codec<unknown>) {
     const { comparer } = node;
@@ -65,9 +69,12 @@ export class StoreSteward implements Steward {
     const lifetime = machine.current.subscribe(({ index }) => index > 0 && this.noteState());
     lifetime.add(
       machine.evolution.changes.subscribe(({ change: { type, version }, index }) => {
-        if (type === "migrate" && comparer.isRunning) comparer.report({ type: "StateMigrated", version, index });
+        if (!comparer.isRunning) return;
+        if (type === "migrate") comparer.report({ type: "StateMigrated", version, index });
+        else comparer.forgetDigest();
       }),
     );
+    lifetime.add(machine.evolution.failures.pipe(take(1)).subscribe((error) => this.reportStaleState(error)));
     lifetime.add(() => this.gate.close(node.metrics.value.runningState));
     ended.subscribe({ error: () => lifetime.unsubscribe(), complete: () => lifetime.unsubscribe() });
     comparer.employ(this);
@@ -86,7 +93,7 @@ export class StoreSteward implements Steward {
   }
 
   get needsSnapshot(): boolean {
-    return this.judged?.hasState === false;
+    return this.judged?.hasState === false || this.parts.machine.evolution.lacksFirstMigration;
   }
 
   /** False once no command can be held back any more. */
@@ -101,7 +108,8 @@ export class StoreSteward implements Steward {
     return this.version < Math.min(commandVersion, this.newestMigration);
   }
 
-  whenAllowed(commandVersion: number, limits: Limits): Promise<void> {
+  async whenAllowed(commandVersion: number, limits: Limits): Promise<void> {
+    this.parts.machine.evolution.requireRightBeginning();
     return this.gate.pass(
       () => this.holds(commandVersion),
       limits,
@@ -109,8 +117,22 @@ export class StoreSteward implements Steward {
     );
   }
 
-  tryOut(migration: number): Comparable {
-    return this.parts.machine.comparableAfter(migration);
+  /** Resolves once the state no longer depends on the option `initial`, or if members differ, which prevents that. */
+  async whenLogged(limits: Limits): Promise<void> {
+    const { machine, node } = this.parts;
+    const isHeld = (): boolean =>
+      machine.evolution.origin === null && node.metrics.value.comparison?.verdict !== "differ";
+    const diagnose = (): string =>
+      `the format is raised, but the state is not logged yet; all members must be up for that`;
+    if (isHeld()) await this.gate.pass(isHeld, limits, diagnose);
+  }
+
+  comparableAfter(migration: number | null): Comparable {
+    const { machine } = this.parts;
+    machine.evolution.requireRightBeginning();
+    if (migration === null) return machine.comparable;
+    this.triedAt ??= machine.stored().index;
+    return machine.comparableAfter(migration);
   }
 
   async act(lead: Lead): Promise<Delay | null> {
@@ -122,6 +144,7 @@ export class StoreSteward implements Steward {
     const lacking = [...lead.migrations].flatMap(([id, known]) => (known < (pending ?? 0) ? [id] : []));
     const limits = limitsOf("upgrade", {}, CALL_MS, internals.clock);
     const obstacle = obstacleIn(lead);
+    this.triedAt = null;
     if (obstacle !== null) return waitFor(obstacle);
     try {
       if (origin === null && comparer.agreed.format >= EVOLUTION_FORMAT) await this.logState(lead, limits);
@@ -151,8 +174,11 @@ export class StoreSteward implements Steward {
   private warnOfInitial(): void {
     if (this.hasWarned) return;
     this.hasWarned = true;
-    const { comparer, node } = this.parts;
-    const message = `${node.metrics.value.nodeId} ignores its option \`initial\`, because the cluster began with another. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration`;
+    const { comparer, machine, node } = this.parts;
+    const problem = machine.evolution.usesInitial
+      ? "has replayed its log from another `initial` than the cluster began with, because it has no snapshot; put the old one back"
+      : "ignores its option `initial`, because the cluster began with another";
+    const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration`;
     comparer.report({ type: "InitialIgnored", message });
     warn("RXRAFT_INITIAL_IGNORED", message);
   }
@@ -162,6 +188,7 @@ export class StoreSteward implements Steward {
     const { internals, machine, node } = this.parts;
     const { program, newest } = machine.evolution;
     const { version: stateVersion = 0 } = program;
+    machine.evolution.requireRightBeginning();
     if (!isLeader) await node.read(NO_QUERY, { timeoutMs: limits.timeoutMs });
     if (this.version === null) await internals.whenFormat(EVOLUTION_FORMAT, limits);
     if (this.version === null) await internals.whenVersion(stateVersion, limits);
@@ -174,7 +201,7 @@ export class StoreSteward implements Steward {
   private async logState(lead: Lead, limits: Limits): Promise<void> {
     const { codec, machine } = this.parts;
     const changeOf = (state: Uint8Array | null): StateChange => {
-      const fields = this.fieldsOf(0, state === null ? null : machine.stored().index);
+      const fields = this.fieldsOf(0, state === null ? null : this.triedAt);
       return { ...fields, type: "initial", stateVersion: machine.evolution.version, state };
     };
     const encodedState = (): Uint8Array | null => this.encoded(machine.stored().state);
@@ -183,17 +210,33 @@ export class StoreSteward implements Steward {
   }
 
   private async migrate(lead: Lead, version: number): Promise<Delay | null> {
-    const { codec, comparer, machine } = this.parts;
-    const commandOf = (): Uint8Array =>
-      codec.encode({ ...this.fieldsOf(version, machine.stored().index), type: "migrate" });
+    const { codec, internals } = this.parts;
+    const commandOf = (): Uint8Array => codec.encode({ ...this.fieldsOf(version, this.triedAt), type: "migrate" });
     const failure = await lead.tryAndAppend(version, commandOf);
-    if (failure === null) return null;
+    if (failure === null) {
+      await internals.whenVersion(version, limitsOf("upgrade", {}, CALL_MS, internals.clock));
+      return null;
+    }
     const { reason, detail } = failure;
-    const next = reason === "timedOut" ? "It will be tried again" : "Correct it and restart the members, or go back";
+    const next =
+      reason === "timedOut"
+        ? "It will be tried again; if `up` is slow, raise requestTimeoutMs"
+        : "Correct it and restart the members, or go back";
     const message = `migration ${version} has changed nothing: ${detail}. ${next}`;
+    this.reportFailure(version, reason, message);
+    return { reason: message, runs: reason === "timedOut" ? null : lead.runs };
+  }
+
+  private reportStaleState(error: unknown): void {
+    const { machine, node } = this.parts;
+    const message = `${node.metrics.value.nodeId} shows an old \`state\`, because ${messageOf(error)}. Correct it and restart the members, or go back`;
+    this.reportFailure(machine.evolution.pending ?? this.newestMigration, "threw", message);
+  }
+
+  private reportFailure(version: number, reason: TrialFailure["reason"], message: string): void {
+    const { comparer } = this.parts;
     comparer.report({ type: "MigrationFailed", version, reason, message });
     warn("RXRAFT_MIGRATION_FAILED", message);
-    return { reason: message, runs: reason === "timedOut" ? null : lead.runs };
   }
 
   private fieldsOf(version: number, after: number | null): Omit<StateChange, "type"> {
@@ -204,10 +247,9 @@ export class StoreSteward implements Steward {
   private encoded(state: unknown): Uint8Array | null {
     const { internals, machine } = this.parts;
     try {
-      return machine.evolution.form.encode(
-        state,
-        Math.min(MAX_WHOLE_STATE_BYTES, internals.encoded.maxCommandBytes - FIELD_BYTES),
-      );
+      return machine.evolution
+        .formOf()
+        .encode(state, Math.min(MAX_WHOLE_STATE_BYTES, internals.encoded.maxCommandBytes - FIELD_BYTES));
     } catch {
       return null;
     }
@@ -232,7 +274,8 @@ export class StoreSteward implements Steward {
   }
 }
 
-function obstacleIn({ comparison, silent }: Lead): string | null {
+function obstacleIn({ comparison, silent, problem }: Lead): string | null {
+  if (problem !== null) return problem;
   if (comparison.verdict === "differ") return "the members' states differ; see `rxraft compare`";
   if (silent.length === 0) return null;
   return `${silent.join(", ")} did not report it; upgrade or start each of them, or remove a member that is gone for good`;

@@ -275,6 +275,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
         return version !== null && steward.holds(version);
       },
       whenOpen: (command, limits) => steward.whenAllowed(neededBy(command) ?? 0, limits),
+      afterUpgrade: (limits) => steward.whenLogged(limits),
     };
   }
 

@@ -206,7 +206,7 @@ describe("a migration", () => {
     const next = {
       ...old,
       version: 1,
-      migrations: { 1: { before: collect, up: (words: Set<string>) => words.add(`${words.size} before`) } },
+      migrations: { 1: { before: collect, stateCodec, up: (words: Set<string>) => words.add(`${words.size} before`) } },
     };
     const cluster = await withMilk(undefined, old);
     await cluster.rollOut(next);
@@ -226,7 +226,8 @@ describe("a migration", () => {
 
   it("follows the logging of the state in a cluster that exists", async () => {
     const cluster = await RolloutCluster.withEarlierLog(OLD, [add("milk")]);
-    for (const id of cluster.ids) await cluster.start(id, { ...NEW, initial: OLD.initial as Old });
+    for (const id of cluster.ids)
+      await cluster.start(id, { ...NEW, migrations: { 1: { before, up, initial: OLD.initial } } });
     await cluster.dispatch(TAG);
     await cluster.rollOut(NEW);
     expect(cluster.states).toEqual(cluster.ids.map(() => migrated(["milk"], ["urgent"])));
