@@ -19,7 +19,7 @@ const LAYERS = [
   ["migration", "remote"],
   ["open", "not-in-browsers"],
   ["index"],
-  ["watch"],
+  ["watch", "sqlite"],
   ["client"],
   ["testing"],
   ["dashboard"],
@@ -184,7 +184,7 @@ export default defineConfig(
   { files: ["examples/**/*.cjs"], languageOptions: { globals: { __dirname: "readonly" } } },
   // A statement such as sql`DELETE …` has an effect.
   {
-    files: ["examples/sqlite/**"],
+    files: ["examples/sqlite/**", "lib/sqlite/**"],
     rules: { "@typescript-eslint/no-unused-expressions": ["error", { allowTaggedTemplates: true }] },
   },
   // Nest declares its options as a class, and tests pass doubles.

@@ -18,7 +18,7 @@ import { sessionCodec } from "./store/sessions/session-codec.js";
 import type { SessionCommand, SessionResult } from "./store/sessions/session-command.js";
 import { withSessions } from "./store/sessions/session-machine.js";
 import type { SessionLimits } from "./store/sessions/session-table.js";
-import { type ReplicatedNode, ReplicatedStore } from "./store/store.js";
+import { type ReplicatedNode, ReplicatedStore, type ReplicatedStoreParts } from "./store/store.js";
 import { waitingRead } from "./store/waiting-read.js";
 import type { SecretSource, TlsSource } from "./transport/tcp.js";
 
@@ -239,27 +239,49 @@ export async function openStore<S, A, R>(
     versionOf,
     resultCodec: msgpackCodec<Reduced>(),
   });
-  Object.assign(machine, { [OWN_MACHINE]: true });
-  const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
-    options.node;
-  const { maxPendingProposals, commandCodec = defaultCommandCodec<A>() } = options.node;
+  const { commandCodec = defaultCommandCodec<A>() } = options.node;
   const nodeOptions = { ...options.node, stateMachine: machine, commandCodec: sessionCodec(commandCodec, version) };
   const announce = (created: ReplicatedNode<S, A>): void => {
     options.onCreated?.(created);
     onCreated?.(created);
   };
-  const hasAdapters = ("storage" in nodeOptions || "transport" in nodeOptions) && !("dataDir" in nodeOptions);
+  // `upToDate` throws if a migration is missing or fails.
+  const parts = await startStoreNode(nodeOptions, announce, () => reduced.evolution.upToDate(reduced.stored().state));
+  return new ReplicatedStore({ ...parts, reduced, machine, actionCodec: commandCodec, hasSessionCodec: true });
+}
+
+type OptionsOfStoreNode<S, A> =
+  | OpenNodeOptions<SessionCommand<A>, SessionResult<Reduced>, void, S>
+  | RaftNodeOptions<SessionCommand<A>, SessionResult<Reduced>, void, S>;
+
+/**
+ * Starts the node of a store, whose state machine is rxraft's own, and returns it with the settings that the store needs.
+ * @param check runs once the node has the state of its previous run. If it throws, the node stops.
+ */
+export async function startStoreNode<S, A>(
+  options: OptionsOfStoreNode<S, A>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+  check?: () => void,
+): Promise<StoreNode<S, A>> {
+  Object.assign(options.stateMachine, { [OWN_MACHINE]: true });
+  const { requestTimeoutMs = DEFAULT_LIMITS.requestTimeoutMs, maxPendingReads = DEFAULT_LIMITS.maxPendingReads } =
+    options;
+  const hasAdapters = ("storage" in options || "transport" in options) && !("dataDir" in options);
   const wrapRead: ReadWrapper<SessionCommand<A>, SessionResult<Reduced>, void, S> = (node, read) =>
     waitingRead(node, read, { clock: clockOf(node), requestTimeoutMs, maxPendingReads });
-  const node = hasAdapters ? nodeOnAdapters(nodeOptions, wrapRead) : await durableNode(nodeOptions, wrapRead);
-  await started(node, announce, async () => {
+  const node = hasAdapters ? nodeOnAdapters(options, wrapRead) : await durableNode(options, wrapRead);
+  await started(node, onCreated, async () => {
     await catchUp(node);
-    reduced.evolution.upToDate(reduced.stored().state); // throws if a migration is missing or fails
+    check?.();
   });
-  const { maxPendingBytes } = memoryShares(options.node);
-  const settings = { clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
-  return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, hasSessionCodec: true, ...settings });
+  const { maxPendingBytes } = memoryShares(options);
+  const { maxPendingProposals } = options;
+  return { node, clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
 }
+
+type StoreNode<S, A> = Omit<ReplicatedStoreParts<S, A>, "reduced" | "machine" | "actionCodec"> & {
+  readonly clock: Clock;
+};
 
 function clockOf({ metrics }: Pick<ObservedNode, "metrics">): Clock {
   return internalsOf(metrics)?.clock ?? systemClock;

@@ -11,8 +11,7 @@
 import Fastify from "fastify";
 import { ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler } from "rxraft/ops";
-import { openSqlite, TransactionRefusedError } from "./database.js";
-import type { Sql } from "./machine.js";
+import { openSqlite, type Sql, TransactionRefusedError } from "rxraft/sqlite";
 
 const peers = {
   a: { address: "127.0.0.1:7501", metadata: { http: "http://127.0.0.1:8501/raft" } },

@@ -102,6 +102,11 @@ export class Comparer implements Inspector {
     this.context.order({ type: "remember", digest: null });
   }
 
+  /** Makes the running node unfit, or fit again. */
+  noteDamage(isDamaged: boolean): void {
+    if (this.isRunning) this.context.order({ type: "damage", isDamaged });
+  }
+
   /** An event of the replay follows `NodeStarted`. */
   report(event: Report): void {
     if (this.isRunning) this.context.order({ type: "report", event });

@@ -545,6 +545,7 @@ export type RoleChangeReason =
  * - `outdated`: the log needs a newer version of the state machine.
  * - `storageFull`: the disk is full.
  * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state.
+ * - `damaged`: the node has met a damaged page of its SQLite database.
  * - `storageStalled`: a write has been waiting for `storageStallMs`.
  * - `applicationHung`: the application's thread has stopped answering.
  * - `applicationBehind`: so much waits for the application's thread that the node takes no more entries.
@@ -556,6 +557,7 @@ export type UnfitReason =
   | "outdated"
   | "storageFull"
   | "outvoted"
+  | "damaged"
   | "storageStalled"
   | "applicationHung"
   | "applicationBehind"

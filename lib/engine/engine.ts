@@ -489,7 +489,7 @@ export class Engine {
   /** Tells the core of the gravest trouble that it can't see itself. The core decides what follows (`fitness.ts`). */
   private reportHealth(): void {
     const stall = this.writes.isStalled ? "storageStalled" : null;
-    const wrongState = this.isOutdated ? "outdated" : this.comparison.isUnfit ? "outvoted" : null;
+    const wrongState = this.isOutdated ? "outdated" : this.comparison.trouble;
     const trouble = wrongState ?? stall ?? APPLICATION_TROUBLES[this.application];
     if (trouble === this.trouble || this.hasEnded) return;
     this.trouble = trouble;

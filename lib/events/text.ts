@@ -343,6 +343,7 @@ const ROLES: Readonly<Record<Role, string>> = {
 const UNFIT: Readonly<Record<UnfitReason, string>> = {
   outdated: "it needs a newer version",
   outvoted: "a majority has another state",
+  damaged: "its database is damaged",
   storageFull: "its disk is full",
   storageStalled: "its disk is stalled",
   applicationHung: "its application hangs",

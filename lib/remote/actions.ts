@@ -98,7 +98,7 @@ export class Actions {
     // Members hash what their own codec writes, so that a key means the same to them.
     const bytes = key === undefined ? call.action : encodeCommand(this.served.actionCodec, action, Infinity);
     const terms = { secret, ...(key !== undefined && { user }), ...hashed(call, bytes) };
-    return { type: "command", session, sequence, ackedThrough, command: action, terms };
+    return { type: "command", session, sequence, ackedThrough, command: this.served.commandOf(action, user), terms };
   }
 
   private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {

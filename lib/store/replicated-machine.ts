@@ -183,10 +183,9 @@ export function storeMachine<S, A>(
     exceptions,
     format: isFrozen ? PROTOTYPE_FORMAT : 0,
     isFrozen,
-    shortenedForKey: (outcome) =>
-      outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) },
+    shortenedForKey,
     apply(batch: readonly StoreEntry<A>[]): Reduced[] {
-      dropOldest(exceptions, KEPT_EXCEPTIONS);
+      dropOldExceptions(exceptions);
       const outcomes = batch.map((entry): Reduced => {
         if (entry.change !== undefined) return change(entry.change, entry.index);
         return probe === undefined ? reduce(entry) : probe(entry, () => reduce(entry), machine);
@@ -238,9 +237,13 @@ export function storeMachine<S, A>(
   return machine;
 }
 
-function dropOldest<K>(map: Map<K, unknown>, keep: number): void {
-  for (const key of map.keys()) {
-    if (map.size <= keep) return;
-    map.delete(key);
+export function shortenedForKey(outcome: Reduced): Reduced {
+  return outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) };
+}
+
+export function dropOldExceptions(exceptions: Map<LogIndex, unknown>): void {
+  for (const index of exceptions.keys()) {
+    if (exceptions.size <= KEPT_EXCEPTIONS) return;
+    exceptions.delete(index);
   }
 }

@@ -38,10 +38,10 @@ import { waitingRead } from "./waiting-read.js";
 /** The node of a replicated store. */
 export type ReplicatedNode<S, A> = RaftNode<SessionCommand<A>, SessionResult<Reduced>, void, S>;
 
-interface ReplicatedStoreParts<S, A> {
+export interface ReplicatedStoreParts<S, A> {
   readonly node: ReplicatedNode<S, A>;
   /** The reducer as a state machine. */
-  readonly reduced: ReplicatedMachine<S, A> & Partial<LocalOutcomes>;
+  readonly reduced: Pick<ReplicatedMachine<S, A>, "current"> & Partial<LocalOutcomes>;
   /** The state machine of the node: `reduced` with client sessions. */
   readonly machine: Pick<SessionMachine<A, Reduced, void, S>, "hasEffect" | "effectsKnownFrom" | "versioning">;
   readonly actionCodec: Codec<A>;
@@ -60,6 +60,8 @@ interface ReplicatedStoreParts<S, A> {
   readonly doesNodeWait?: boolean;
   /** True if the node's codec is `sessionCodec(actionCodec)`. The store then hands the node encoded actions. */
   readonly hasSessionCodec?: boolean;
+  /** @internal */
+  readonly commandOf?: Served<S, A>["commandOf"];
 }
 
 /** What a member needs to serve its store to clients. */
@@ -72,6 +74,8 @@ export interface Served<S, A> {
   readonly hasResult: boolean;
   readonly actionCodec: Codec<A>;
   readonly version: number;
+  /** Makes what the log gets for the action of a client. */
+  readonly commandOf: (action: unknown, user: string) => unknown;
 }
 
 /** A committed action and its position in the log. */
@@ -131,6 +135,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     maxPendingReads = DEFAULT_LIMITS.maxPendingReads,
     doesNodeWait = false,
     hasSessionCodec = false,
+    commandOf = (action) => action,
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
@@ -155,7 +160,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     reduced.current.pipe(filter(({ index }) => index > shown.value.index)).subscribe((current) => shown.next(current));
     const version = machine.versioning?.version ?? 0;
     const hasResult = (reduced.resultCodec ?? null) !== null;
-    this.served = { shown, isMutable: reduced.isFrozen !== true, hasResult, actionCodec, version };
+    this.served = { shown, isMutable: reduced.isFrozen !== true, hasResult, actionCodec, version, commandOf };
     this.surroundings = { clock, random, requestTimeoutMs };
     this.connection = connectionOf(node.metrics);
     const states = new Observable<S>((subscriber) => {

@@ -34,7 +34,7 @@ interface LinkParts {
   readonly keeper: Pick<SnapshotKeeper, "applied">;
   readonly sources: SnapshotSources;
   readonly isStrict: boolean;
-  /** Called when `noteText` has changed, and with it maybe `isUnfit`. */
+  /** Called when `noteText` or `trouble` may have changed. */
   readonly onNote: () => void;
 }
 
@@ -48,6 +48,7 @@ interface LinkParts {
 export class ComparisonLink {
   /** `note` as storage keeps it. */
   noteText: string | undefined;
+  private isDamaged = false;
   private hold: { readonly term: Term; readonly cancel: () => void } | null = null;
 
   constructor(
@@ -60,8 +61,10 @@ export class ComparisonLink {
     this.refuseCallsIfUnfit();
   }
 
-  get isUnfit(): boolean {
-    return this.parts.isStrict && this.note.isOutvoted;
+  /** What is wrong with this node's state; null if nothing is known. */
+  get trouble(): "outvoted" | "damaged" | null {
+    if (this.parts.isStrict && this.note.isOutvoted) return "outvoted";
+    return this.isDamaged ? "damaged" : null;
   }
 
   carryOut(order: ComparisonOrder): void {
@@ -78,6 +81,9 @@ export class ComparisonLink {
         return this.remember({ ...this.note, digest: order.digest });
       case "standing":
         return this.follow(order.standing);
+      case "damage":
+        this.isDamaged = order.isDamaged;
+        return this.parts.onNote();
       case "report":
         return this.parts.loop.report({ ...order.event, term: this.node.core.term });
       default:
@@ -161,6 +167,6 @@ export class ComparisonLink {
 
   private refuseCallsIfUnfit(): void {
     const message = `a majority has another state than ${this.node.core.id}, so this node refuses calls; use another member, run \`rxraft compare\`, and put the code back or replace this node`;
-    this.parts.calls.refuseDiverged(this.isUnfit ? new DivergedError(message) : null);
+    this.parts.calls.refuseDiverged(this.trouble === "outvoted" ? new DivergedError(message) : null);
   }
 }

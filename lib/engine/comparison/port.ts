@@ -40,6 +40,8 @@ export type ComparisonOrder =
   | { readonly type: "release"; readonly command: Uint8Array | null }
   | { readonly type: "remember"; readonly digest: SharedDigest | null }
   | { readonly type: "standing"; readonly standing: Standing }
+  /** The state machine has met damage in its database, or has got a new one. */
+  | { readonly type: "damage"; readonly isDamaged: boolean }
   | { readonly type: "report"; readonly event: Report };
 
 /** What the engine must know of the latest verdict. */

@@ -23,13 +23,21 @@ const METHODS = ["open", "apply", "sync", "snapshot", "restore", "close"] as con
  * const node = await openRaftNode({ id: 'a', peers, dataDir: './data/a', stateMachine });
  */
 export function onDisk<C, R, Q = never, A = never>(machine: DiskMachine<C, R, Q, A>): StateMachine<C, R, Q, A> {
+  return onDiskInParts(machine, null);
+}
+
+/** Like `onDisk`. A command for which `isAlone` is true gets a batch and a mark of its own. */
+export function onDiskInParts<C, R, Q, A>(
+  machine: DiskMachine<C, R, Q, A>,
+  isAlone: ((command: C) => boolean) | null,
+): StateMachine<C, R, Q, A> {
   const given = Object(machine) as Readonly<Record<string, unknown>>;
   const missing = METHODS.filter((method) => typeof given[method] !== "function");
   if (missing.length > 0)
     throw new ConfigError([
       { option: "machine", value: machine, allowed: `an object that has ${missing.join("(), ")}()` },
     ]);
-  const database = new MarkedDatabase(machine);
+  const database = new MarkedDatabase(machine, isAlone);
   const stateMachine: StateMachine<C, R, Q, A> = {
     apply: (batch) => database.apply(batch),
     snapshot: () => database.snapshot(),
@@ -58,7 +66,10 @@ class MarkedDatabase<C, R> implements LocalDatabase {
   /** Lets the calls go on that wait for a `still copy`. */
   private resume = (): void => undefined;
 
-  constructor(private readonly machine: DiskMachine<C, R, never, unknown>) {}
+  constructor(
+    private readonly machine: DiskMachine<C, R, never, unknown>,
+    private readonly isAlone: ((command: C) => boolean) | null,
+  ) {}
 
   get hasResults(): boolean {
     return this.machine.results !== undefined;
@@ -159,6 +170,19 @@ class MarkedDatabase<C, R> implements LocalDatabase {
   }
 
   private applyNew(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]> {
+    const { isAlone } = this;
+    const alone = isAlone === null ? -1 : batch.findIndex(({ command }) => isAlone(command));
+    if (alone < 0 || batch.length === 1) return this.applyPart(batch);
+    const end = Math.max(alone, 1);
+    const applyRest = (first: readonly R[]): readonly R[] | Promise<readonly R[]> => {
+      const rest = this.applyNew(batch.slice(end));
+      return isPromise(rest) ? rest.then((late) => [...first, ...late]) : [...first, ...rest];
+    };
+    const first = this.applyPart(batch.slice(0, end));
+    return isPromise(first) ? first.then(applyRest) : applyRest(first);
+  }
+
+  private applyPart(batch: readonly Committed<C>[]): readonly R[] | Promise<readonly R[]> {
     const last = batch.at(-1);
     if (last === undefined) return [];
     const advance = (results: readonly R[]): readonly R[] => {

@@ -117,13 +117,25 @@ export function withSessions<C, R, Q = never, A = never>(
   machine: StateMachine<C, R, Q, A>,
   options: SessionMachineOptions<R, C>,
 ): SessionMachine<C, R, Q, A> {
+  return withSessionsAndGate(machine, options, null);
+}
+
+/** Gives a node the part that holds back its commands. */
+type GateMaker = (node: DeskNode & StewardedNode) => CommandGate;
+
+/** Like `withSessions`, for a machine of rxraft that has migrations of its own. */
+export function withSessionsAndGate<C, R, Q, A>(
+  machine: StateMachine<C, R, Q, A>,
+  options: SessionMachineOptions<R, C>,
+  makeGate: GateMaker | null,
+): SessionMachine<C, R, Q, A> {
   refuseWithout("apply", "machine", machine, "a state machine");
   refuseUnknownOptions(options, ["resultCodec", "version", "versionOf", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
   const { resultCodec, version = 0 } = options;
   if (!isCount(version))
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
   const stampOf = commandVersions(version, options.versionOf);
-  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf);
+  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf, makeGate);
   passDatabase(machine, wrapped);
   passComparable(machine, wrapped);
   // If `machine` has no `query` method, the new state machine must have no `query` method either.
@@ -165,6 +177,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     private readonly limits: SessionLimits,
     private readonly version: number,
     private readonly stampOf: ((command: C) => number) | null,
+    makeGate: GateMaker | null,
   ) {
     this.store =
       (machine as Partial<Evolving>).evolution instanceof Evolution ? (machine as unknown as Evolving) : null;
@@ -176,7 +189,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     );
     attachCompanion(this.notices, (node: DeskNode & StewardedNode, path) => {
       this.watch.openDesk(node, this.isWrappedIn(path));
-      return { commandView: asProposed, gate: this.gateOf(node, path) };
+      return { commandView: asProposed, gate: makeGate?.(node) ?? this.gateOf(node, path) };
     });
     this.table = this.emptyTable();
   }

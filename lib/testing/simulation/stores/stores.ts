@@ -95,7 +95,7 @@ export class Stores {
     const dice = new Dice(cluster.seed, `store of ${run.id}`);
     const store: MemberStore = new ReplicatedStore({
       node: run.node as StoreParts["node"],
-      reduced: layers.inner as StoreParts["reduced"],
+      reduced: layers.inner as unknown as StoreParts["reduced"],
       machine: layers.sessions as unknown as StoreParts["machine"],
       actionCodec: taggedCodecOf(cluster.machine),
       clock: run.clock,

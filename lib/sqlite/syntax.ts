@@ -1,0 +1,68 @@
+/** The little that rxraft must know of SQL's syntax: how a statement begins, and where it ends. */
+
+/** Space, a comment, a quoted text or name, a word, or any other character, as SQLite's tokenizer sees them. */
+const TOKENS =
+  /(?<space>[ \t\n\f\r\ufeff]+|--[^\n]*|\/\*.*?(?:\*\/|$))|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\u0080-\uffff]+|./gsy;
+
+const OF_TRANSACTIONS = ["SELECT", "VALUES", "WITH", "INSERT", "REPLACE", "UPDATE", "DELETE"];
+
+/** The words with which a statement may begin. Nothing else can end the batch's transaction, or change the connection. */
+const BEGINNINGS = {
+  query: ["SELECT", "VALUES", "WITH"],
+  transaction: OF_TRANSACTIONS,
+  migration: [...OF_TRANSACTIONS, "CREATE", "ALTER", "DROP"],
+};
+
+/** Schema tools put these around the rebuild of a table. A migration does what they ask for by itself. */
+const ABOUT_FOREIGN_KEYS = /^PRAGMA (MAIN \. )?(FOREIGN_KEYS|DEFER_FOREIGN_KEYS|FOREIGN_KEY_CHECK)\b/;
+const TRIGGER = /^CREATE (TEMP |TEMPORARY )?TRIGGER$/;
+
+/** Call it before the statement is prepared, which already carries out some pragmas. */
+export function checkBeginning(text: string, place: keyof typeof BEGINNINGS): void {
+  const [word = "nothing"] = wordsOf(text);
+  if (BEGINNINGS[place].includes(word)) return;
+  throw new Error(
+    `a statement of a ${place} can't begin with ${word.slice(0, 40)}; rxraft manages the transactions and settings of SQLite, so use only ${BEGINNINGS[place].join(", ")}`,
+  );
+}
+
+/** The statements that a migration runs. If one of them were two, the driver would refuse it. */
+export function statementsOf(migration: string): string[] {
+  const statements: string[] = [];
+  let words: string[] = [];
+  let [start, isTrigger] = [0, false];
+  const endAt = (end: number): void => {
+    if (words.length > 0 && !ABOUT_FOREIGN_KEYS.test(words.slice(0, 4).join(" ")))
+      statements.push(migration.slice(start, end));
+    [words, start, isTrigger] = [[], end + 1, false];
+  };
+  for (const { word, at } of tokensOf(migration)) {
+    // The body of a trigger has statements of its own.
+    if (word === ";" && (!isTrigger || words.slice(-2).join("") === ";END")) endAt(at);
+    else if (words.push(word) <= 3) isTrigger ||= TRIGGER.test(words.join(" "));
+  }
+  endAt(migration.length);
+  return statements;
+}
+
+/** True if the definition of a table has a foreign key that SQLite checks only at the commit. */
+export function hasDeferredKey(definition: string): boolean {
+  const words = [...wordsOf(definition)];
+  return words.some(
+    (word, at) =>
+      word === "DEFERRABLE" && words[at - 1] !== "NOT" && words[at + 1] === "INITIALLY" && words[at + 2] === "DEFERRED",
+  );
+}
+
+export function quoted(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`;
+}
+
+function* wordsOf(text: string): Generator<string> {
+  for (const { word } of tokensOf(text)) yield word;
+}
+
+function* tokensOf(text: string): Generator<{ readonly word: string; readonly at: number }> {
+  for (const { 0: token, index: at, groups } of text.matchAll(TOKENS))
+    if (groups?.["space"] === undefined) yield { word: token.toUpperCase(), at };
+}
