@@ -43,7 +43,7 @@ export class PendingCall<T> {
    * Calls `release` once the call is settled, so that the owner can remove the call from its tables. Calling `whenDone`
    * again replaces the previous callback.
    */
-  whenDone(release: () => void): void {
+  whenDone(release: (() => void) | null): void {
     this.release = release;
   }
 

@@ -1,5 +1,6 @@
 /** How a node reaches the database of `onDisk`, through any wrappers of the state machine and across threads. */
 import type { Incarnation, LogId, LogIndex } from "../core/entry.js";
+import { MACHINE_PACE_BYTES, PACE_BYTES } from "./chunks.js";
 import { ConfigError } from "./errors.js";
 import type { StorageIdentity } from "./ports.js";
 
@@ -64,4 +65,9 @@ export function passDatabase(machine: object, wrapper: object): void {
   }
   database.isWrapped = true;
   Object.assign(wrapper, { [DATABASE]: database });
+}
+
+/** How many bytes of a snapshot a machine gets without a pause. A database only copies them into a file. */
+export function paceBytesOf(machine: object): number {
+  return databaseOf(machine) === null ? MACHINE_PACE_BYTES : PACE_BYTES;
 }

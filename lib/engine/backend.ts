@@ -27,6 +27,11 @@ export interface Backend {
   stop(): Promise<void>;
 
   propose(batch: CommandBatch): void;
+  /**
+   * For a backend that holds calls back until the end of the event loop's round anyway. If it returns true, it calls
+   * `flush` right before that. So commands from separate tasks, such as HTTP requests, share a batch at no delay.
+   */
+  beforeSending?(flush: () => void): boolean;
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void;
   /** Resolves with the result of `changeMembership`, `transferLeadership`, `found`, `upgrade` or `takeSnapshot`. */
   ask(request: BackendRequest, signal: CallSignal | undefined): Promise<unknown>;

@@ -53,6 +53,7 @@ export class Channel<In extends Message, Out extends Message> {
   /** The timer outlives the messages that it was set for, because a timer for each frame would cost more. */
   readonly #timer: Deadlines;
   #isClosed = false;
+  #lastCall: (() => void) | null = null;
   readonly #writer = new BatchWriter();
 
   constructor(
@@ -105,6 +106,12 @@ export class Channel<In extends Message, Out extends Message> {
     this.#schedule();
   }
 
+  /** Calls `post` after the current task, in time for its messages to join that frame. Replaces an earlier one. */
+  beforeNextFrame(post: () => void): void {
+    this.#lastCall = post;
+    this.#schedule();
+  }
+
   /** Closes the channel: later messages are ignored. */
   close(): void {
     this.#isClosed = true;
@@ -119,6 +126,9 @@ export class Channel<In extends Message, Out extends Message> {
   }
 
   readonly #flush = (): void => {
+    const post = this.#lastCall;
+    this.#lastCall = null;
+    post?.();
     this.#isScheduled = false;
     if (this.#writer.bytes > HEAD_BYTES || this.#unacknowledgedBytes >= ACKNOWLEDGE_BYTES) this.#send();
   };

@@ -178,6 +178,11 @@ class ThreadBackend implements Backend {
     this.post({ type: "propose", id, timeoutMs, isAbortable, traceparent, payloads: batch.takePayloads() });
   }
 
+  beforeSending(flush: () => void): boolean {
+    this.channel?.beforeNextFrame(flush);
+    return this.channel !== null;
+  }
+
   read(read: PendingRead, signal: CallSignal | undefined, maxStalenessMs: number): void {
     if (this.watch.isSilent) return read.reject(new OverloadedError("the node's thread", Infinity));
     const id = this.calls.add("read", read, signal, read.query);

@@ -12,7 +12,8 @@ import type {
 } from "../base/ports.js";
 import { entriesOf } from "../core/entries.js";
 import type { NodeId } from "../core/entry.js";
-import { SeenRequests } from "../engine/calls/forwarding.js";
+import { SeenRequests } from "../engine/calls/forwarded-requests.js";
+import { hasCommands } from "../engine/calls/joined-commands.js";
 import type { CommandRun } from "../engine/command-runs.js";
 import type { Note } from "../engine/comparison/note.js";
 import type { Delivery, Inspector } from "../engine/comparison/port.js";
@@ -210,7 +211,7 @@ export class BackpressureTransport implements Transport {
 
   #receive(inbound: Inbound): void {
     const { from, message } = inbound;
-    if (message.type === "forwardRequest" && message.operation === "propose") {
+    if (message.type === "forwardRequest" && hasCommands(message)) {
       // Of a request that arrives twice, one copy must not be refused here while the other takes effect.
       if (!this.#seen.isNew(from, message.id)) return;
       if (this.options.isBehind()) {

@@ -119,7 +119,10 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     this.id = resolved.core.id;
     this.resolved = resolved;
     this.clock = clock;
-    this.pending = new PendingCalls(resolved.limits, clock, (batch) => this.checked().propose(batch));
+    this.pending = new PendingCalls(resolved.limits, clock, {
+      propose: (batch) => this.checked().propose(batch),
+      beforeSending: (flush) => this.backend.beforeSending?.(flush) ?? false,
+    });
 
     const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
     const comparable = comparableOf(options.stateMachine);

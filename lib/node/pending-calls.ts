@@ -1,6 +1,7 @@
 import type { ReadOptions } from "../base/call.js";
 import { OverloadedError } from "../base/errors.js";
 import type { CallSignal, Clock } from "../base/ports.js";
+import type { Backend } from "../engine/backend.js";
 import { type Caller, CommandBatch } from "../engine/calls/command-batch.js";
 import { PendingRead } from "../engine/calls/reads.js";
 import type { NodeLimits } from "../engine/options.js";
@@ -16,7 +17,7 @@ const SETTLED = Promise.resolve();
 
 /**
  * Counts the commands and reads that the application waits for, and refuses those beyond the limits. Commands that are
- * proposed in one go, with the same options, form a batch.
+ * proposed in one go, with the same time limit and trace, form a batch.
  */
 export class PendingCalls {
   proposals = 0;
@@ -25,11 +26,11 @@ export class PendingCalls {
   private open: CommandBatch | null = null;
   private openedAt = 0;
 
-  /** @param send hands a batch to the backend. If it throws, the error is the answer to all commands of the batch. */
+  /** @param backend if its `propose` throws, the error is the answer to all commands of the batch. */
   constructor(
     private readonly limits: NodeLimits,
     private readonly clock: Clock,
-    private readonly send: (batch: CommandBatch) => void,
+    private readonly backend: Required<Pick<Backend, "propose" | "beforeSending">>,
   ) {}
 
   /**
@@ -47,15 +48,15 @@ export class PendingCalls {
     this.count(payload.length);
     const now = this.clock.now();
     let batch = this.open;
-    const isAlike = batch?.timeoutMs === timeoutMs && batch.signal === signal && batch.traceparent === traceparent;
+    const isAlike = batch?.timeoutMs === timeoutMs && batch.traceparent === traceparent;
     if (batch === null || !isAlike || now - this.openedAt > OPEN_SHARE * timeoutMs) {
-      if (batch === null) void SETTLED.then(this.flush);
+      if (batch === null && !this.backend.beforeSending(this.flush)) void SETTLED.then(this.flush);
       this.flush();
-      batch = this.open = new CommandBatch(this, timeoutMs, signal, traceparent);
+      batch = this.open = new CommandBatch(this, timeoutMs, traceparent);
       this.openedAt = now;
     }
     batch.startedAt = now;
-    batch.add(payload, command, caller);
+    batch.add(payload, command, caller, signal);
     if (batch.bytes >= BATCH_BYTES || batch.unanswered >= BATCH_COMMANDS) this.flush();
   }
 
@@ -65,8 +66,8 @@ export class PendingCalls {
     if (batch === null) return;
     this.open = null;
     try {
-      batch.signal?.throwIfAborted();
-      this.send(batch);
+      batch.seal();
+      if (!batch.isDone) this.backend.propose(batch);
     } catch (error) {
       batch.reject(error);
     }

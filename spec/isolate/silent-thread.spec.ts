@@ -77,7 +77,7 @@ describe("a node whose thread is silent", () => {
     const aborter = new AbortController();
     const proposal = node.propose("two", { signal: aborter.signal });
     aborter.abort("enough");
-    await expect(proposal).rejects.toBe("enough");
+    expect(await failure(proposal)).toEqual({ error: "enough", ms: 0 });
     await expect(cluster.result(node.propose("three"))).resolves.toMatchObject({ value: 2 });
   });
 
@@ -85,7 +85,7 @@ describe("a node whose thread is silent", () => {
     member.worker.freeze();
     const aborter = new AbortController();
     const proposal = node.propose("two", { signal: aborter.signal, timeoutMs: 50_000 });
-    await Promise.resolve(); // the batch leaves
+    await cluster.clock.advance(0); // the batch leaves
     aborter.abort("enough");
     const { error, ms } = await failure(proposal);
     expect(error).toMatchObject({ name: "ProposalIndeterminateError", reason: "aborted", cause: "enough" });

@@ -8,7 +8,7 @@ import {
 } from "../../lib/base/errors.js";
 import type { ForwardRequest } from "../../lib/base/ports.js";
 import { isAboutVersions } from "../../lib/engine/calls/upgrades.js";
-import { refusalOf } from "../../lib/engine/calls/forwarding.js";
+import { refusalOf } from "../../lib/engine/calls/forwarded-requests.js";
 import { defined } from "../support/defined.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 import { SessionCluster } from "../support/session-cluster.js";

@@ -1,4 +1,4 @@
-import type { Clock } from "../../lib/base/ports.js";
+import type { Clock, Transport } from "../../lib/base/ports.js";
 import { msgpackCodec } from "../../lib/codec/index.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { Queue } from "../../lib/core/queue.js";
@@ -107,6 +107,7 @@ export interface ThreadedOptions<C, R> {
 export class ThreadedCluster<C = string, R = number> {
   readonly clock = new VirtualClock();
   readonly network = new MemoryNetwork({ clock: this.clock });
+  readonly transports = new Map<string, Transport>();
   readonly members: readonly Member<C, R>[];
 
   constructor(private readonly options: ThreadedOptions<C, R> = {}) {
@@ -147,6 +148,7 @@ export class ThreadedCluster<C = string, R = number> {
     const application = new VirtualThread(this.clock);
     const worker = isolate ? new VirtualThread(this.clock) : application;
     const adapters = { storage: new MemoryStorage(), transport: this.network.transport(), clock: worker };
+    this.transports.set(id, adapters.transport);
     const options = {
       id,
       peers,

@@ -20,14 +20,9 @@ import type { CommandRun } from "../command-runs.js";
 import type { NodeContext } from "../context.js";
 import type { ResolvedOptions } from "../options.js";
 import { AdminCalls } from "./admin-calls.js";
-import {
-  type ForwardedAdminCall,
-  Forwarder,
-  notLeaderError,
-  refusalOf,
-  RemoteProposal,
-  SeenRequests,
-} from "./forwarding.js";
+import { refusalOf, RemoteProposal, SeenRequests } from "./forwarded-requests.js";
+import { type ForwardedAdminCall, Forwarder, notLeaderError } from "./forwarding.js";
+import { decodeLeftOut, hasCommands, splitCommands } from "./joined-commands.js";
 import { checkCommandSize, Proposal } from "./proposal.js";
 import { type AppliedRange, ProposalTable } from "./proposals.js";
 import { PendingRead, ReadTable } from "./reads.js";
@@ -85,7 +80,7 @@ export class ClientCalls {
     this.proposals = new ProposalTable(node);
     this.admin = new AdminCalls(node, this);
     this.reads = new ReadTable(node);
-    this.forwarder = new Forwarder(node, options.runId);
+    this.forwarder = new Forwarder(node, options.runId, (part) => part.signal && this.abortOn(part.signal, part));
     this.deadlines = new Deadlines(node.clock, (now) => this.expire(now));
   }
 
@@ -144,7 +139,7 @@ export class ClientCalls {
     const held = this.held ?? [];
     this.held = null;
     if (command !== null)
-      this.proposals.add(new RemoteProposal(command, this.node.clock.now(), Infinity, () => undefined));
+      this.proposals.add(new RemoteProposal([command], this.node.clock.now(), Infinity, () => undefined));
     for (const proposal of held) if (!proposal.isDone) this.proposals.add(proposal);
   }
 
@@ -179,7 +174,7 @@ export class ClientCalls {
   }
 
   forwardAdmin(call: ForwardedAdminCall): void {
-    this.forwarder.forward(call, (_index, _term, outcome) => call.resolve(outcome));
+    this.forwarder.forward(call, (_call, _index, _term, outcome) => call.resolve(outcome));
     this.deadlines.watch(call.deadline);
   }
 
@@ -193,12 +188,12 @@ export class ClientCalls {
     if (!this.node.core.isLeader) this.lastRemoteIndex = 0;
     if (this.interruptions.size > 0) this.interruptions.clear();
     this.forwarder.followLeader();
-    this.forwarder.sendWindow(); // timed-out calls may have freed room for more requests
     this.noteRestored();
     this.abandonUnreachable();
     for (const outcome of output.proposals) this.settleGroup(outcome);
+    this.forwarder.sendWindow(); // also without new proposals, because timed-out calls may have freed room
     for (const read of output.reads.length === 0 ? [] : this.reads.settle(output.reads))
-      this.forwarder.forward(read, (index) => this.reads.resume(read, index));
+      this.forwarder.forward(read, (_read, index) => this.reads.resume(read, index));
   }
 
   /**
@@ -306,20 +301,15 @@ export class ClientCalls {
     if (first === undefined) return;
     const error = this.refusalError(first, outcome.refusal);
     if (error !== null) return refused.forEach((proposal) => proposal.reject(error));
-    const singles = refused.flatMap((proposal) => this.singlesOf(proposal));
-    for (const single of singles) this.forwarder.forward(single, (index, term) => this.expect(single, index, term));
+    let count = 0;
+    for (const proposal of refused) {
+      const offered = proposal.count;
+      this.forwarder.forward(proposal, this.expect);
+      if (proposal.isDone) count += offered;
+    }
     const { core, loop } = this.node;
-    const count = singles.filter(({ isDone }) => isDone).length;
     if (count > 0)
       loop.report({ type: "ProposalRejected", term: core.term, count, reason: "notLeader", leaderHint: core.leaderId });
-  }
-
-  /** A `forwardRequest` carries one command. */
-  private singlesOf(proposal: Proposal): Proposal[] {
-    if (proposal.count <= 1) return [proposal];
-    const rest = proposal.splitAll();
-    if (proposal.signal !== undefined) for (const single of rest) this.abortOn(proposal.signal, single);
-    return [proposal, ...rest];
   }
 
   /** Returns the error for a group that the core refused; null if the group must be forwarded to the leader. */
@@ -335,13 +325,14 @@ export class ClientCalls {
    * Called when the leader replies that it has appended a forwarded proposal at `index`. Keeps the proposal pending
    * until this node has applied that entry.
    */
-  private expect(proposal: Proposal, index: LogIndex, term: Term): void {
+  private readonly expect = (proposal: Proposal, index: LogIndex, term: Term): void => {
     const { clock, core } = this.node;
     this.proposals.expect(proposal, index, term);
     if (index > core.appliedIndex) return;
     for (const range of this.recent) this.proposals.applied(range, clock.now());
-    if (!proposal.isDone) this.proposals.abandonThrough(index, "resultLost");
-  }
+    if (proposal.index <= core.appliedIndex && !proposal.isDone)
+      this.proposals.abandonThrough(core.appliedIndex, "resultLost");
+  };
 
   /** Rejects the calls that wait for entries which this node will never apply. */
   private abandonUnreachable(): void {
@@ -407,9 +398,10 @@ export class ClientCalls {
     const { clock, commandCodec, core, transport } = this.node;
     const { timeoutMs } = request; // use the caller's time limit, not this node's `requestTimeoutMs`
     const arrivedAt = clock.now();
+    let count = 0;
     const reply = (outcome: ForwardOutcome): void => {
       if (request.traceparent !== undefined) this.reportTraced(from, request.traceparent, outcome, arrivedAt);
-      if (outcome.ok && request.operation === "propose") this.lastRemoteIndex = outcome.index;
+      if (outcome.ok && count > 0) this.lastRemoteIndex = outcome.index + count - decodeLeftOut(outcome.value) - 1;
       // Don't call `flush` here, so that the transport can send all replies of a turn in one write. With 64 callers on
       // a follower, this saves 40 % of the CPU time of a call.
       transport.send(from, { type: "forwardReply", id: request.id, outcome });
@@ -419,12 +411,16 @@ export class ClientCalls {
     // Refuse non-members here. The transport may still admit a removed server, whose certificate can remain valid.
     if (!isMember(core.configuration, from)) return refuse(new NotLeaderError(null, null));
     try {
-      if (request.operation === "propose") {
+      if (hasCommands(request)) {
+        const payloads = splitCommands(request);
+        count = payloads.length;
         // The limits on pending proposals don't apply, because a forwarded command is pending here for just one turn.
-        checkCommandSize(request.payload, this.node.limits);
-        // Throws if the command can't be decoded. If such a command got into the log, it would stop every node.
-        commandCodec.decode(request.payload);
-        this.propose(new RemoteProposal(request.payload, arrivedAt, timeoutMs, reply));
+        for (const payload of payloads) {
+          checkCommandSize(payload, this.node.limits);
+          // Throws if the command can't be decoded. If such a command got into the log, it would stop every node.
+          commandCodec.decode(payload);
+        }
+        this.propose(new RemoteProposal(payloads, arrivedAt, timeoutMs, reply));
       } else if (request.operation === "admin") {
         this.admin
           .serve(request.payload)

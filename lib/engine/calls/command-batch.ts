@@ -1,4 +1,5 @@
-import { type Applied, PendingCall } from "../../base/call.js";
+import { type Applied, listen, PendingCall } from "../../base/call.js";
+import { ProposalIndeterminateError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
 import type { DecodedBatch } from "../command-runs.js";
 import type { BatchPart, Callers } from "./proposal.js";
@@ -19,38 +20,58 @@ export interface PendingTotals {
 const ANSWERED = Symbol("answered");
 
 /**
- * The commands that the application has proposed in one go, with the same options. From here on they travel as one
- * call. Only this object knows the single callers.
+ * The commands that the application has proposed in one go, with the same time limit. From here on they travel as one
+ * call. Only this object knows the single callers, and their signals if those differ.
  */
 export class CommandBatch extends PendingCall<never> implements Callers, DecodedBatch {
   /** Each command as the trial decoding gave it, until the backend has answered it. */
-  readonly commands: unknown[] = [];
+  commands: unknown[] = [];
+  /** The signal of all callers, which the backend watches; undefined if they have none, or different ones. */
+  signal: CallSignal | undefined = undefined;
   /** The total length of the encoded commands. */
   bytes = 0;
   /** How many commands the backend has yet to answer. After `reject`, it may still name them. */
   unanswered = 0;
   private payloads: Uint8Array[] = [];
-  private readonly lengths: number[] = [];
+  private lengths: number[] = [];
   /** Null for a caller who has the outcome. */
-  private readonly callers: (Caller | null)[] = [];
+  private callers: (Caller | null)[] = [];
+  private readonly signals: (CallSignal | undefined)[] = [];
 
   constructor(
     private readonly totals: PendingTotals,
     timeoutMs: number,
-    readonly signal: CallSignal | undefined,
     readonly traceparent: string | null,
   ) {
     super(0, timeoutMs);
   }
 
   /** `totals` must count the command already. */
-  add(payload: Uint8Array, command: unknown, caller: Caller): void {
+  add(payload: Uint8Array, command: unknown, caller: Caller, signal: CallSignal | undefined): void {
+    if (signal !== undefined) this.signals[this.payloads.length] = signal;
     this.payloads.push(payload);
     this.lengths.push(payload.length);
     this.commands.push(command);
     this.callers.push(caller);
     this.bytes += payload.length;
     this.unanswered += 1;
+  }
+
+  /** Call it before the batch leaves. A command whose signal has aborted by then has no effect. */
+  seal(): void {
+    if (this.signals.length === 0) return;
+    const signals = Array.from(this.callers, (_, at) => this.signals[at]);
+    const isKept = signals.map((signal) => signal?.aborted !== true);
+    if (isKept.includes(false)) this.drop(isKept, signals);
+    const kept = signals.filter((_, at) => isKept[at]);
+    // Creating an error takes long, so callers with the same reason share one.
+    const errors = new Map<unknown, Error>();
+    const errorFor = (cause: unknown): Error => {
+      if (!errors.has(cause)) errors.set(cause, new ProposalIndeterminateError("aborted", { cause }));
+      return errors.get(cause) as Error;
+    };
+    if (kept.every((signal) => signal === kept[0])) this.signal = kept[0];
+    else this.callers = this.callers.map((caller, at) => caller && abortable(caller, kept[at], errorFor));
   }
 
   /** Returns the encoded commands, and lets go of them. */
@@ -76,6 +97,13 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
     for (let at = 0; at < this.callers.length; at += 1) this.takeCaller(at)?.reject(error);
   }
 
+  private drop(isKept: readonly boolean[], signals: readonly (CallSignal | undefined)[]): void {
+    for (const [at, signal] of signals.entries()) if (isKept[at] === false) this.answer(at)?.reject(signal?.reason);
+    const kept = <T>(list: readonly T[]): T[] => list.filter((_, at) => isKept[at]);
+    [this.payloads, this.lengths] = [kept(this.payloads), kept(this.lengths)];
+    [this.commands, this.callers] = [kept(this.commands), kept(this.callers)];
+  }
+
   /** The first answer counts. A timeout in the node's thread may cross the result on its way. */
   private answer(position: number): Caller | null {
     if (this.commands[position] === ANSWERED) return null;
@@ -93,4 +121,22 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
     this.totals.bytes -= this.lengths[position] ?? 0;
     return caller;
   }
+}
+
+/**
+ * Lets a caller stop waiting while the rest of its batch goes on. Its command stays in the batch, and counts towards the
+ * limits until the backend has answered.
+ */
+function abortable(caller: Caller, signal: CallSignal | undefined, errorFor: (reason: unknown) => Error): Caller {
+  if (signal === undefined) return caller;
+  let waiting: Caller | null = caller;
+  const take = (): Caller | null => {
+    const taken = waiting;
+    waiting = null;
+    stopListening();
+    return taken;
+  };
+  const abort = (): void => take()?.reject(errorFor(signal.reason));
+  const stopListening = listen(signal, abort);
+  return { resolve: (applied) => take()?.resolve(applied), reject: (error) => take()?.reject(error) };
 }

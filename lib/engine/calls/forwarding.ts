@@ -1,7 +1,6 @@
 import { ClientCall, type InterruptReason } from "../../base/call.js";
 import {
   CommandTooLargeError,
-  messageOf,
   NotLeaderError,
   OverloadedError,
   ProposalIndeterminateError,
@@ -12,9 +11,9 @@ import {
 } from "../../base/errors.js";
 import {
   type ConnectionChange,
-  type ForwardErrorCode,
   type ForwardOutcome,
   type ForwardReply,
+  type ForwardRequest,
   isTraceparent,
 } from "../../base/ports.js";
 import { SlotMap } from "../../base/slot-map.js";
@@ -23,21 +22,34 @@ import type { EventBodies } from "../../core/events.js";
 import { hashOf } from "../../core/identity.js";
 import { Queue } from "../../core/queue.js";
 import type { RaftCore } from "../../core/raft.js";
+import { versionsOf } from "../../core/versions.js";
 import { diagnose } from "../../events/diagnosis.js";
 import type { NodeContext } from "../context.js";
-import { type Callers, Proposal } from "./proposal.js";
+import { decodeLeftOut, joinCommands, joinedBytes, JOINING_FORMAT, MAX_JOINED } from "./joined-commands.js";
+import { Proposal } from "./proposal.js";
 import type { PendingRead } from "./reads.js";
 
-/** Called with a successful reply. See `ForwardOutcome`. */
-type OnReply = (index: LogIndex, term: Term, value: Uint8Array) => void;
+type Forwardable = Proposal | PendingRead | ForwardedAdminCall;
+
+type ForwardedOutcome = EventBodies["ProposalForwarded"]["outcome"];
+
+/** Called with a successful reply. See `ForwardOutcome`. For a proposal, `index` is that of its first command. */
+type OnReply<C> = (call: C, index: LogIndex, term: Term, value: Uint8Array) => void;
 
 interface ForwardedCall {
   readonly leaderId: NodeId;
-  readonly call: ClientCall<unknown>;
-  readonly payload: Uint8Array;
-  readonly onReply: OnReply;
-  /** Null while the request waits to be sent. */
-  sentAt: number | null;
+  readonly call: Forwardable;
+  readonly onReply: OnReply<never>;
+  /** The number of commands when the call was sent; 0 before that, and for a call that is no proposal. */
+  count: number;
+}
+
+/** Has one call, or several proposals. */
+interface SentRequest {
+  readonly leaderId: NodeId;
+  readonly calls: readonly ForwardedCall[];
+  readonly cost: number;
+  readonly sentAt: number;
 }
 
 /**
@@ -46,45 +58,10 @@ interface ForwardedCall {
  */
 const WINDOW_BYTES = 8 << 20;
 /**
- * Each request uses this much of `WINDOW_BYTES` in addition to its payload. So at most 1,024 requests are in flight,
- * and a burst of tiny commands can't tie up the leader. With 4,096 requests in flight, a burst of 100,000 commands
- * caused elections.
+ * What each request and each command uses of `WINDOW_BYTES`, beside its bytes. The leader handles all that has arrived
+ * before its timers run, so the windows of its followers must hold far less work than an election timeout.
  */
-const REQUEST_BYTES = 8 << 10;
-
-/**
- * A command that another node has forwarded to this leader. The leader replies as soon as the command is appended to
- * its log, so a busy state machine on the leader does not delay the caller.
- */
-export class RemoteProposal extends Proposal {
-  override isRemote = true;
-
-  constructor(
-    payload: Uint8Array,
-    startedAt: number,
-    timeoutMs: number,
-    private readonly reply: (outcome: ForwardOutcome) => void,
-  ) {
-    super(NO_CALLERS, [payload], startedAt, timeoutMs);
-  }
-
-  override markAppended(index: LogIndex, term: Term): void {
-    this.answer({ ok: true, index, term, value: EMPTY_PAYLOAD });
-  }
-
-  override reject(error: unknown): void {
-    this.answer(refusalOf(error));
-  }
-
-  private answer(outcome: ForwardOutcome): void {
-    if (this.isDone) return;
-    this.finish();
-    this.reply(outcome);
-  }
-}
-
-/** The caller of a `RemoteProposal` waits on its own node. */
-const NO_CALLERS: Callers = { applied: () => undefined, failed: () => undefined };
+const COST = { request: 32 << 10, command: 4 << 10 } as const;
 
 /** A membership change or a leadership transfer on its way to the leader. Resolves with the encoded outcome. */
 export class ForwardedAdminCall extends ClientCall<Uint8Array> {
@@ -111,9 +88,11 @@ export class ForwardedAdminCall extends ClientCall<Uint8Array> {
 export class Forwarder {
   /** Peers whose connection is down, each with the reason. The transport would drop requests to them. */
   private readonly unreachable = new Map<NodeId, string>();
-  private readonly pending = new SlotMap<ForwardedCall>();
-  /** The calls that are not sent yet, oldest first. Holds their slots, that is, their ids in `pending`. */
-  private readonly unsent = new Queue<number>();
+  private readonly pending = new SlotMap<SentRequest>();
+  /** The calls that are not sent yet, oldest first. Some may have ended. */
+  private readonly unsent = new Queue<ForwardedCall>();
+  /** The number of forwarded calls that have no reply yet. */
+  count = 0;
   private sentBytes = 0;
   /**
    * A request's id is `firstId` plus the request's slot in `pending`. `firstId` changes when the node restarts, so that
@@ -125,26 +104,23 @@ export class Forwarder {
   constructor(
     private readonly node: Pick<NodeContext, "clock" | "core" | "limits" | "loop" | "transport">,
     runId: string,
+    /** Gets each proposal that is split off another. */
+    private readonly onSplit: (proposal: Proposal) => void,
   ) {
     this.firstId = hashOf(runId) * 2 ** 20;
   }
 
-  /** The number of forwarded calls that have no reply yet. */
-  get count(): number {
-    return this.pending.size;
-  }
-
   /**
    * Forwards a call to the leader. Rejects the call if this node knows no reachable leader, if the call itself came
-   * from another node, or if too many forwarded calls are pending.
+   * from another node, or if too many forwarded calls are pending. A proposal leaves with the next `sendWindow`.
    */
-  forward(call: Proposal | PendingRead | ForwardedAdminCall, onReply: OnReply): void {
+  forward<C extends Forwardable>(call: C, onReply: OnReply<C>): void {
     const { core, limits } = this.node;
     const { leaderId } = core;
     if (call.isDone) return;
     if (leaderId === null || core.isLeader || call.isRemote) return call.reject(this.notLeaderError());
     // The node has counted proposals and reads against their limits already.
-    if (call.operation === "admin" && this.pending.size >= limits.maxPendingProposals)
+    if (call.operation === "admin" && this.count >= limits.maxPendingProposals)
       return call.reject(new OverloadedError("maxPendingProposals", limits.maxPendingProposals));
     const outage = this.unreachable.get(leaderId);
     if (outage !== undefined)
@@ -155,45 +131,119 @@ export class Forwarder {
           `the leader ${leaderId} is unreachable from this node (${outage}); retry shortly`,
         ),
       );
-    if (call instanceof Proposal) call.stage = "queued";
-    const payload = payloadOf(call);
-    const slot = this.pending.add({ leaderId, call, payload, onReply, sentAt: null });
-    call.whenDone(() => this.forget(slot, "unanswered"));
-    if (call.operation === "read" && core.founding === null) return this.send(slot);
-    this.unsent.push(slot);
-    this.sendWindow();
+    if (call instanceof Proposal) {
+      call.stage = "queued";
+      for (const part of this.partsOf(call)) this.unsent.push(this.counted(leaderId, part, onReply));
+    } else if (call.operation === "read" && core.founding === null) {
+      this.send([this.counted(leaderId, call, onReply)]);
+    } else {
+      this.unsent.push(this.counted(leaderId, call, onReply));
+      this.sendWindow();
+    }
   }
 
   handleReply(from: NodeId, { id, outcome }: ForwardReply): void {
     const slot = id - this.firstId;
     const request = this.pending.get(slot);
     if (request?.leaderId !== from) return;
-    this.forget(slot, outcome.ok ? "accepted" : "refused");
-    const { call, onReply } = request;
-    if (outcome.ok) onReply(outcome.index, outcome.term, outcome.value);
-    else call.reject(this.errorOf(outcome, call));
+    this.forget(slot, request);
+    const total = request.calls.reduce((sum, { count }) => sum + count, 0);
+    const accepted = outcome.ok ? total - (total > 1 ? decodeLeftOut(outcome.value) : 0) : 0;
+    let offset = 0;
+    let refusal: Error | undefined;
+    for (const { call, count, onReply } of request.calls) {
+      const taken = Math.max(0, Math.min(count, accepted - offset));
+      if (!call.isDone) {
+        this.release(call);
+        this.report(request, "accepted", taken);
+        this.report(request, "refused", count - taken);
+        if (!outcome.ok)
+          call.reject(
+            outcome.code === "tooLarge" ? this.errorOf(outcome, call) : (refusal ??= this.errorOf(outcome, call)),
+          );
+        else if (call instanceof Proposal && taken < count)
+          (taken === 0 ? call : call.split(taken)).reject((refusal ??= new OverloadedError("the leader", Infinity)));
+        if (outcome.ok && (taken > 0 || count === 0))
+          onReply(call as never, outcome.index + offset, outcome.term, outcome.value);
+      }
+      offset += count;
+    }
     this.sendWindow();
   }
 
   /** Sends waiting requests, as far as `WINDOW_BYTES` allows. */
   sendWindow(): void {
     if (this.node.core.founding !== null) return; // the leader may turn out to be a stranger (`core/strangers.ts`)
-    while (this.sentBytes < WINDOW_BYTES && this.unsent.length > 0) this.send(this.unsent.shift() ?? 0);
+    while (this.sentBytes < WINDOW_BYTES && this.unsent.length > 0) this.send(this.takeCalls());
   }
 
-  private send(slot: number): void {
-    const request = this.pending.get(slot);
-    if (request === undefined) return; // the call has ended meanwhile
-    const { leaderId, call, payload } = request;
-    request.sentAt = this.node.clock.now();
-    this.sentBytes += costOf(request);
-    if (call instanceof Proposal) call.stage = "forwarded";
+  /** A proposal whose commands can't share a request is split into single ones. */
+  private partsOf(proposal: Proposal): Proposal[] {
+    const { count, payloads } = proposal;
+    if (count <= 1 || (count <= MAX_JOINED.commands && joinedBytes(payloads) <= this.roomBeside(proposal)))
+      return [proposal];
+    const rest = proposal.splitAll();
+    rest.forEach(this.onSplit);
+    return [proposal, ...rest];
+  }
+
+  /** How many bytes of commands a request with this call may have; 0 if it must travel alone. */
+  private roomBeside(call: Forwardable): number {
+    const { core, transport } = this.node;
+    if (!(call instanceof Proposal) || call.traceparent !== null) return 0;
+    if (versionsOf(core.configuration).format < JOINING_FORMAT) return 0;
+    return Math.min(MAX_JOINED.bytes, (transport.maxPayloadBytes ?? Infinity) - 1);
+  }
+
+  /** Takes the oldest waiting call, and the later ones that fit into its request. */
+  private takeCalls(): ForwardedCall[] {
+    const calls: ForwardedCall[] = [];
+    let [bytes, commands] = [0, 0];
+    for (let next = this.unsent.first; next !== undefined; next = this.unsent.first) {
+      const { call, leaderId } = next;
+      if (!call.isDone) {
+        bytes += call instanceof Proposal ? joinedBytes(call.payloads) : Infinity;
+        commands += call instanceof Proposal ? call.count : 0;
+        const fits = bytes <= this.roomBeside(call) && commands <= MAX_JOINED.commands;
+        if (calls.length > 0 && !(fits && leaderId === calls[0]?.leaderId)) break;
+        calls.push(next);
+        if (!fits) bytes = Infinity;
+      }
+      this.unsent.shift();
+    }
+    return calls;
+  }
+
+  private send(calls: readonly ForwardedCall[]): void {
+    const [first] = calls;
+    if (first === undefined) return; // the calls have ended meanwhile
+    const { leaderId, call } = first;
+    const payloads: Uint8Array[] = [];
+    let deadline = 0;
+    for (const each of calls) {
+      deadline = Math.max(deadline, each.call.deadline);
+      if (!(each.call instanceof Proposal)) continue;
+      each.call.stage = "forwarded";
+      each.count = each.call.count;
+      payloads.push(...each.call.payloads);
+    }
+    const content = call instanceof Proposal ? joinCommands(payloads) : contentOf(call);
+    const cost = call.operation === "read" ? 0 : COST.request + payloads.length * COST.command + content.payload.length;
+    const request = { leaderId, calls, cost, sentAt: this.node.clock.now() };
+    const slot = this.pending.add(request);
+    this.sentBytes += cost;
+    let waiting = calls.length;
+    for (const { call: each, count } of calls)
+      each.whenDone(() => {
+        this.count -= 1;
+        this.report(request, "unanswered", count);
+        if ((waiting -= 1) === 0) this.forget(slot, request);
+      });
     this.node.transport.send(leaderId, {
       type: "forwardRequest",
       id: this.firstId + slot,
-      operation: call.operation === "read" ? "readIndex" : call.operation,
-      payload,
-      timeoutMs: Math.max(1, Math.ceil(call.deadline - request.sentAt)),
+      ...content,
+      timeoutMs: Math.max(1, Math.ceil(deadline - request.sentAt)),
       ...(call instanceof Proposal && isTraceparent(call.traceparent) ? { traceparent: call.traceparent } : null),
     });
   }
@@ -239,26 +289,46 @@ export class Forwarder {
 
   /** All forwarded calls that have no reply yet. */
   values(): ClientCall<unknown>[] {
-    return this.pending.values().map(({ call }) => call);
+    return this.unanswered().map(({ call }) => call);
   }
 
-  private forget(slot: number, outcome: EventBodies["ProposalForwarded"]["outcome"]): void {
-    const request = this.pending.get(slot);
-    if (request === undefined) return;
+  private unanswered(): ForwardedCall[] {
+    return [...this.pending.values().flatMap(({ calls }) => calls), ...this.unsent].filter(({ call }) => !call.isDone);
+  }
+
+  private counted(leaderId: NodeId, call: Forwardable, onReply: OnReply<never>): ForwardedCall {
+    this.count += 1;
+    call.whenDone(this.uncount);
+    return { leaderId, call, onReply, count: 0 };
+  }
+
+  private readonly uncount = (): void => void (this.count -= 1);
+
+  /** The call has its reply, but may go on. */
+  private release(call: Forwardable): void {
+    this.uncount();
+    call.whenDone(null);
+  }
+
+  private forget(slot: number, { cost }: SentRequest): void {
     this.pending.delete(slot);
-    const { call, leaderId: to, sentAt } = request;
-    if (sentAt === null) return;
-    this.sentBytes -= costOf(request);
+    this.sentBytes -= cost;
+  }
+
+  /** Reports one event for each command. */
+  private report({ leaderId: to, sentAt }: SentRequest, outcome: ForwardedOutcome, count: number): void {
+    if (count === 0) return;
     const { clock, core, loop } = this.node;
-    if (call instanceof Proposal)
-      loop.report({ type: "ProposalForwarded", term: core.term, to, outcome, ms: clock.now() - sentAt });
+    const event = { type: "ProposalForwarded", term: core.term, to, outcome, ms: clock.now() - sentAt } as const;
+    for (let left = count; left > 0; left -= 1) loop.report(event);
   }
 
   private abandon(isGone: (forwarded: ForwardedCall) => boolean): void {
     const indeterminate = new ProposalIndeterminateError("connectionLost");
     const withoutEffect = new NotLeaderError(null, null);
-    for (const { call, sentAt } of this.pending.values().filter(isGone))
-      call.reject(sentAt !== null && call.operation !== "read" ? indeterminate : withoutEffect);
+    const sent = new Set(this.pending.values().flatMap(({ calls }) => calls));
+    for (const each of this.unanswered().filter(isGone))
+      each.call.reject(sent.has(each) && each.call.operation !== "read" ? indeterminate : withoutEffect);
   }
 
   /** Turns the leader's refusal back into an error for the local caller. The counterpart of `refusalOf`. */
@@ -278,7 +348,7 @@ export class Forwarder {
         // own node had stopped.
         return new ProposalIndeterminateError(message === "timeout" ? message : "leadershipLost");
       case "tooLarge":
-        return new CommandTooLargeError(call instanceof Proposal ? payloadOf(call).length : 0, Number(message));
+        return tooLarge(Number(message), call);
       case "storageFull":
         return new StorageFullError(message);
       case "rejected":
@@ -289,76 +359,20 @@ export class Forwarder {
   }
 }
 
-/** A forwarded proposal has one command. */
-function payloadOf(call: Proposal | PendingRead | ForwardedAdminCall): Uint8Array {
-  if (call.operation === "read") return EMPTY_PAYLOAD;
-  return call.operation === "admin" ? call.payload : (call.payloads[0] ?? EMPTY_PAYLOAD);
+function contentOf(call: PendingRead | ForwardedAdminCall): Pick<ForwardRequest, "operation" | "payload"> {
+  if (call.operation === "admin") return { operation: "admin", payload: call.payload };
+  return { operation: "readIndex", payload: EMPTY_PAYLOAD };
 }
 
-/** The share of `WINDOW_BYTES` that a request takes. */
-function costOf({ call, payload }: ForwardedCall): number {
-  return call.operation === "read" ? 0 : REQUEST_BYTES + payload.length;
+/** The leader has a lower limit than this node, and has refused the whole request. */
+function tooLarge(limit: number, call: ClientCall<unknown>): Error {
+  const bytes = Math.max(0, ...(call instanceof Proposal ? call.payloads : []).map(({ length }) => length));
+  if (bytes > limit) return new CommandTooLargeError(bytes, limit);
+  return new ProposalRejectedError("it was forwarded with a command that is too large");
 }
 
 /** Returns an error with the id and the address of the leader, as far as this node knows them. */
 export function notLeaderError(core: RaftCore, leaderId: NodeId | null = core.leaderId): NotLeaderError {
   if (core.isRemoved) return new NotLeaderError(null, null, "the cluster has removed this node; call a member instead");
   return new NotLeaderError(leaderId, leaderId === null ? null : (core.configuration.nodes[leaderId]?.address ?? null));
-}
-
-/** Returns the leader's reply to a forwarded call that failed with `error`. */
-export function refusalOf(error: unknown): ForwardOutcome & { ok: false } {
-  const leaderId = error instanceof NotLeaderError ? error.leaderId : null;
-  return { ok: false, code: codeOf(error), message: detailOf(error), leaderId };
-}
-
-/**
- * Returns the `message` of the reply. For some errors this is not the full text, but only `reason` or
- * `maxCommandBytes`. The follower passes that value to the error's constructor in `errorOf`.
- */
-function detailOf(error: unknown): string {
-  if (error instanceof CommandTooLargeError) return String(error.maxCommandBytes);
-  if (error instanceof StorageFullError) return error.reason;
-  if (error instanceof ProposalRejectedError || error instanceof ProposalIndeterminateError) return error.reason;
-  return messageOf(error);
-}
-
-function codeOf(error: unknown): ForwardErrorCode {
-  if (error instanceof NotLeaderError) return "notLeader";
-  if (error instanceof CommandTooLargeError) return "tooLarge";
-  if (error instanceof StorageFullError) return "storageFull";
-  if (error instanceof OverloadedError) return "overloaded";
-  if (error instanceof TimeoutError) return "timeout";
-  if (error instanceof StoppedError) return "stopped";
-  if (error instanceof ProposalIndeterminateError) return "indeterminate";
-  return "rejected";
-}
-
-/** `SeenRequests` remembers at least this many of each peer's latest requests. */
-const REMEMBERED = 4096;
-
-/**
- * Detects forwarded requests that a transport delivers twice. Without this check, a command could be in the log twice.
- * Or the core could refuse one copy and commit the other, so that the caller would get an error for a command that took
- * effect. To bound memory use, each peer's request ids are kept in two sets: when `recent` is full, it replaces
- * `older`.
- */
-export class SeenRequests {
-  private readonly peers = new Map<NodeId, { recent: Set<number>; older: Set<number> }>();
-
-  /** Remembers a request. Returns false if the request was already known. */
-  isNew(from: NodeId, id: number): boolean {
-    let seen = this.peers.get(from);
-    if (seen === undefined) {
-      seen = { recent: new Set(), older: new Set() };
-      this.peers.set(from, seen);
-    }
-    if (seen.recent.has(id) || seen.older.has(id)) return false;
-    if (seen.recent.size >= REMEMBERED) {
-      seen.older = seen.recent;
-      seen.recent = new Set();
-    }
-    seen.recent.add(id);
-    return true;
-  }
 }

@@ -119,13 +119,13 @@ export class ProposalTable {
     return refused;
   }
 
-  /** Adds a command that this node has forwarded. The leader has appended it at the index `first` in `term`. */
+  /** Adds commands that this node has forwarded. The leader has appended them from the index `first` on, in `term`. */
   expect(proposal: Proposal, first: LogIndex, term: Term): void {
     this.count += 1;
     proposal.markAppended(first, term);
     // Insert in sorted order, because a transport may reorder the leader's replies.
     this.appended.insert(proposal, (a, b) => a.term - b.term || a.index - b.index);
-    this.node.loop.report({ type: "ProposalsAccepted", term: this.node.core.term, count: 1, first });
+    this.node.loop.report({ type: "ProposalsAccepted", term: this.node.core.term, count: proposal.count, first });
   }
 
   /** Divides committed entries into runs, and finds this node's own commands among them. */

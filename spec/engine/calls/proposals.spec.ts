@@ -17,9 +17,9 @@ type Proposed = Proposal & { readonly outcomes: Outcome<unknown>[] };
 
 /** A proposal of `count` commands, with the outcome that each caller sees. */
 function proposalOf(count = 1): Proposed {
-  const batch = new CommandBatch({ proposals: count, bytes: 0 }, 100, undefined, null);
+  const batch = new CommandBatch({ proposals: count, bytes: 0 }, 100, null);
   const outcomes = Array.from({ length: count }, () =>
-    outcomeOf(new Promise((resolve, reject) => batch.add(PAYLOAD, null, { resolve, reject }))),
+    outcomeOf(new Promise((resolve, reject) => batch.add(PAYLOAD, null, { resolve, reject }, undefined))),
   );
   return Object.assign(new Proposal(batch, batch.takePayloads(), 0, 100), { outcomes });
 }

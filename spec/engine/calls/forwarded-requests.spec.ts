@@ -1,5 +1,5 @@
 import type { ForwardReply, ForwardRequest, PeerMessage } from "../../../lib/base/ports.js";
-import { SeenRequests } from "../../../lib/engine/calls/forwarding.js";
+import { SeenRequests } from "../../../lib/engine/calls/forwarded-requests.js";
 import { defined } from "../../support/defined.js";
 import { MemoryCluster, type NodeRun, type NodeSettings, outcomeOf } from "../../support/memory-cluster.js";
 
