@@ -1,5 +1,5 @@
 /**
- * Compiles better-sqlite3 for the SQLite example, against the headers of the installed Node.js. It downloads nothing,
+ * Compiles better-sqlite3 for the tests and the example of rxraft/sqlite, against the headers of the installed Node.js. It downloads nothing,
  * and needs Python, make and a C++ compiler.
  *
  * No installation runs the package's own script, which would download or compile it for everybody who clones rxraft or

@@ -92,7 +92,8 @@ export interface StorageSpaceInput {
 export interface HealthInput {
   readonly type: "health";
   /** Null once the node has no such trouble. */
-  readonly trouble: "outdated" | "outvoted" | "damaged" | "storageStalled" | "applicationHung" | "applicationBehind" | null;
+  readonly trouble:
+    "outdated" | "outvoted" | "damaged" | "storageStalled" | "applicationHung" | "applicationBehind" | null;
 }
 
 /** The state machine has applied every entry through `through`. */

@@ -1,5 +1,6 @@
 import {
   AccessError,
+  ActionRefusedError,
   CommandTooLargeError,
   ConfigError,
   DivergedError,
@@ -23,6 +24,7 @@ export interface WireError {
 function refusals(): Readonly<Record<string, abstract new (...args: never[]) => RaftError>> {
   return {
     AccessError,
+    ActionRefusedError,
     CommandTooLargeError,
     ConfigError,
     EncodingError,

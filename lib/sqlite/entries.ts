@@ -84,7 +84,9 @@ export function accepted(value: unknown): Reduced {
 /** Stores an outcome as `{ value }` or `{ refusal }`. */
 export const outcomeCodec: Codec<Reduced> = {
   encode: (outcome) =>
-    outcome.ok ? concatBytes([VALUE_HEAD, outcome.result as Uint8Array]) : valueCodec.encode({ refusal: outcome.message }),
+    outcome.ok
+      ? concatBytes([VALUE_HEAD, outcome.result as Uint8Array])
+      : valueCodec.encode({ refusal: outcome.message }),
   decode(bytes) {
     if (VALUE_HEAD.every((byte, at) => bytes[at] === byte))
       return { ok: true, result: new Uint8Array(bytes.subarray(VALUE_HEAD.length)) };

@@ -74,7 +74,9 @@ export class DatabaseFile {
   /** Gives up a copy, and frees the space that it has cost. Returns false if there is none. */
   freeRoom(): boolean {
     if (this.copying === null) return false;
-    this.endCopy(new StorageFullError("a copy of the database was given up, because the writes meanwhile need the room"));
+    this.endCopy(
+      new StorageFullError("a copy of the database was given up, because the writes meanwhile need the room"),
+    );
     this.db.pragma("wal_checkpoint(TRUNCATE)");
     return true;
   }
@@ -90,7 +92,11 @@ export class DatabaseFile {
    * Replaces the database with a copy, after `amend` has changed the copy. A crash leaves the old or the new one.
    * @param onReplaced is called before anything else can use the new `db`.
    */
-  async replace(chunks: AsyncIterable<Uint8Array>, amend: (db: Database) => void, onReplaced: () => void): Promise<void> {
+  async replace(
+    chunks: AsyncIterable<Uint8Array>,
+    amend: (db: Database) => void,
+    onReplaced: () => void,
+  ): Promise<void> {
     const directory = dirname(this.db.name);
     const path = join(directory, "incoming.sqlite");
     let spare = await open(path, "w+", 0o600);

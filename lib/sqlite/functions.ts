@@ -48,7 +48,9 @@ export function replaceImpureFunctions(db: Database, calendar: Database, now: ()
   const present = (name: string): string => {
     const time = now();
     if (time !== null) return new Date(time).toISOString();
-    throw new Error(`${name} has no time in a query, which runs again only after a write; pass the time as an argument`);
+    throw new Error(
+      `${name} has no time in a query, which runs again only after a write; pass the time as an argument`,
+    );
   };
   for (const [name, advice] of Object.entries(REFUSED))
     db.function(name, { varargs: true }, () => {

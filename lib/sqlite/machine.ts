@@ -207,7 +207,9 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
   private show(index: LogIndex): void {
     const { version } = this.opened.tables;
     const { state } = this.current.value;
-    this.current.next(version === state.version ? { state, index, isRepeat: true } : { state: Object.freeze({ version }), index });
+    this.current.next(
+      version === state.version ? { state, index, isRepeat: true } : { state: Object.freeze({ version }), index },
+    );
   }
 
   /** Returns the error to throw for one of SQLite. */

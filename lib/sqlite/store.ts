@@ -4,7 +4,12 @@ import type { CallOptions, ReadOptions } from "../base/call.js";
 import { ActionRefusedError, ConfigError, RaftError } from "../base/errors.js";
 import { guardedLike } from "../events/internals.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
-import { type ActionsOptions, type CommittedAction, ReplicatedStore, type ReplicatedStoreParts } from "../store/store.js";
+import {
+  type ActionsOptions,
+  type CommittedAction,
+  ReplicatedStore,
+  type ReplicatedStoreParts,
+} from "../store/store.js";
 import { callOf, isCall } from "./entries.js";
 import type { ActionOf, ArgumentsOf, Program, Sql, SqliteState, Transactions } from "./program.js";
 

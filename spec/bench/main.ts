@@ -41,7 +41,7 @@ const PARTS = [
   { name: "state", measure: largeState, title: "snapshots of a large state, beside a writer" },
   { name: "step", measure: longestStep, title: "the longest synchronous step" },
   { name: "waiting", measure: waiting, title: "the cost of a proposal while others wait" },
-  { name: "sqlite", measure: sqlite, title: "only on request: the SQLite example with a small and a large database" },
+  { name: "sqlite", measure: sqlite, title: "only on request: rxraft/sqlite with a small and a large database" },
 ];
 const NAMES = PARTS.map(({ name }) => name);
 

@@ -3,7 +3,7 @@ import { pathToFileURL } from "node:url";
 import { build, type Plugin } from "esbuild";
 
 /**
- * Turns a program that uses the SQLite example into one script, and returns its path.
+ * Turns a program that uses `rxraft/sqlite` into one script, and returns its path.
  * @param rxraft the build that the script imports in place of the package `rxraft`.
  * @param directory must be inside the repository, so that the script finds the other packages.
  */

@@ -1,5 +1,6 @@
 import fs from "node:fs";
 import { join } from "node:path";
+import Database from "better-sqlite3";
 import { StorageError, StorageFullError } from "../../lib/index.js";
 import { saveBackup } from "../../lib/recovery/index.js";
 import type { Sql } from "../../lib/sqlite/index.js";
@@ -25,6 +26,7 @@ async function damage(members: Members, id: string): Promise<void> {
 
 describeWithSqlite("the disk of a SQLite store", () => {
   const [cluster, emptyDirectory] = [clusters(), scratchDirectories()];
+  afterEach(() => jest.restoreAllMocks());
 
   /** The comparison would meet the damage first. */
   async function withDamagedLeader() {
@@ -42,7 +44,9 @@ describeWithSqlite("the disk of a SQLite store", () => {
     await lead(a);
     await expect(a.read(total)).rejects.toThrow(StorageError);
     await until(a, ({ unfitReason, role }) => unfitReason === "damaged" && role === "follower");
-    expect(cluster.warnings).toEqual([expect.stringMatching(/^RXRAFT_DATABASE_DAMAGED: a: the database in .* is damaged/)]);
+    expect(cluster.warnings).toEqual([
+      expect.stringMatching(/^RXRAFT_DATABASE_DAMAGED: a: the database in .* is damaged/),
+    ]);
   });
 
   it("never gives a new member a damaged copy, even if no query has met the damage", async () => {
@@ -69,6 +73,15 @@ describeWithSqlite("the disk of a SQLite store", () => {
     expect(fs.existsSync(file)).toBe(false);
   });
 
+  it("checks a large copy in another process, so that this thread stays free", async () => {
+    const db = await (await cluster("a")).open("a", PROGRAM, { compare: false });
+    await db.run("fill", 20, 1 << 20);
+    const pragmas = jest.spyOn(Database.prototype, "pragma");
+    await saveBackup(db, join(emptyDirectory(), "backup"));
+    expect(pragmas).toHaveBeenCalledWith("wal_autocheckpoint = 0");
+    expect(pragmas).not.toHaveBeenCalledWith("ignore_check_constraints = ON");
+  });
+
   it("gives up a slow copy before the writes meanwhile fill it, and goes on", async () => {
     const members = await cluster("a");
     const db = await members.open("a", PROGRAM, { compare: false });
@@ -78,8 +91,8 @@ describeWithSqlite("the disk of a SQLite store", () => {
     const { statfsSync } = fs;
     const { statfs } = fs.promises;
     const short = <T extends { bsize: number }>(real: T, free: number) => ({ ...real, bavail: free / real.bsize });
-    using _sync = jest.spyOn(fs, "statfsSync").mockImplementation((path) => short(statfsSync(path), (48 << 20) - logBytes()));
-    using _async = jest.spyOn(fs.promises, "statfs").mockImplementation(async (path) => short(await statfs(path), 30 << 20));
+    jest.spyOn(fs, "statfsSync").mockImplementation((path) => short(statfsSync(path), (48 << 20) - logBytes()));
+    jest.spyOn(fs.promises, "statfs").mockImplementation(async (path) => short(await statfs(path), 30 << 20));
 
     const chunks = (await db.node.exportSnapshot()).chunks[Symbol.asyncIterator]();
     await chunks.next();

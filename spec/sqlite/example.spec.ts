@@ -82,7 +82,8 @@ describeWithSqlite("the SQLite example of rxraft 0.1.0", () => {
     const versions = firstValueFrom(a.state.pipe(take(2), toArray()));
     await lead(a);
     let diagnosis = "";
-    while (!diagnosis.includes("did not report")) diagnosis = await a.migrate(3, { timeoutMs: 200 }).then(() => "did not report, and migrated", String);
+    while (!diagnosis.includes("did not report"))
+      diagnosis = await a.migrate(3, { timeoutMs: 200 }).then(() => "did not report, and migrated", String);
     expect(diagnosis).toMatch("b did not report it; upgrade or start each of them, with rxraft/sqlite");
     await a.run("starNew", "two");
 

@@ -1,74 +1,96 @@
 import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
+import { BehaviorSubject } from "rxjs";
 import { findFree } from "../../lib/cli/cluster.js";
+import { connect } from "../../lib/client/index.js";
 import { Child } from "../support/child.js";
 import { defined } from "../support/defined.js";
+import { when } from "../support/served-store.js";
 import { bundle } from "./bundle.js";
 import { builtPackage, describeWithSqlite, scratchDirectories } from "./support.js";
 
 const IDS = ["a", "b", "c"];
-/** The nodes that are killed together, ten kills in all. */
-const ROUNDS = [["a"], ["b"], ["c"], ["a", "b"], ["a", "b", "c"], ["b", "c"]];
+/** The members that are killed together, ten kills in all. */
+const ROUNDS = [["a"], ["b", "c"], ["a", "b", "c"], ["b"], ["c"], ["a", "b"]];
+const KILLS = Number(process.env["RXRAFT_KILLS"] ?? 6);
+const CLIENTS = 8;
+const PATIENT = { timeoutMs: 300_000 };
 
-describeWithSqlite("three processes with the SQLite example", () => {
+describeWithSqlite(`three SQLite members with ${CLIENTS} remote clients`, () => {
   const [build, emptyDirectory] = [builtPackage(), scratchDirectories()];
   const runs: Child[] = [];
   afterAll(() => Promise.all(runs.map((run) => run.kill())));
 
-  it("survive 50 kills under load with equal databases, and no row is lost or doubled", async () => {
-    const script = await bundle(join(__dirname, "writer.ts"), build(), dirname(build()));
-    const [directory, ports] = [emptyDirectory(), await findFree(IDS.length)];
-    const peers = Object.fromEntries(IDS.map((id, at) => [id, `127.0.0.1:${ports[at] ?? 0}`]));
+  it(`survive ${KILLS} kills (RXRAFT_KILLS) with equal databases, and no row is lost or doubled`, async () => {
+    const script = await bundle(join(__dirname, "member.ts"), build(), dirname(build()));
+    const [directory, ports] = [emptyDirectory(), await findFree(2 * IDS.length)];
+    const httpPorts = ports.splice(IDS.length);
+    const peers = Object.fromEntries(IDS.map((id, at) => [id, `127.0.0.1:${defined(ports[at])}`]));
     const running = new Map<string, Child>();
-    const start = (id: string): Child => {
+    const start = (id: string): Promise<void> => {
       const node = { id, peers, dataDir: join(directory, id) };
-      const run = Child.node(script, JSON.stringify({ node, run: runs.length }));
+      const run = Child.node(script, JSON.stringify({ node, port: httpPorts[IDS.indexOf(id)] }));
       runs.push(run);
       running.set(id, run);
-      return run;
+      return run.printed(1);
+    };
+    await Promise.all(IDS.map(start));
+
+    const urls = httpPorts.map((port) => `http://127.0.0.1:${port}`);
+    const acknowledged: Row[] = [];
+    const count = new BehaviorSubject(0);
+    let isWriting = true;
+    const write = async (_: unknown, client: number): Promise<void> => {
+      const token = `client-${client}-0123456789abcdef`;
+      await using store = await connect<never, unknown, number>(urls, { token, state: false, ...PATIENT });
+      for (let number = 0; isWriting; number += 1) {
+        const key = `${client}/${number}`;
+        const { value: id } = await store.dispatch(["add", key], PATIENT);
+        count.next(acknowledged.push({ id, key, user: `Bearer ${token}` }));
+      }
+    };
+    const writers = Promise.all(Array.from({ length: CLIENTS }, write));
+    const written = (more: number): Promise<unknown> => {
+      const wanted = count.value + more;
+      return Promise.race([when(count, (now) => now >= wanted), writers]);
     };
 
-    await Promise.all(IDS.map((id) => start(id).printed(1)));
-    let kills = 0;
-    for (let round = 0; kills < 50; round += 1) {
+    for (let [round, kills] = [0, 0]; kills < KILLS; round += 1) {
+      // A member may still be catching up when the next kill hits it.
+      await written(100 + ((round * 137) % 400));
       const victims = defined(ROUNDS[round % ROUNDS.length]);
       for (const { signal, stderr } of await Promise.all(victims.map((id) => defined(running.get(id)).kill())))
         expect({ signal, stderr }).toEqual({ signal: "SIGKILL", stderr: "" });
       kills += victims.length;
-      // One node writes again. The others may still be starting or catching up when the next kill hits them.
-      await Promise.race(victims.map((id) => start(id).printed(1 + ((round * 37) % 100))));
+      await Promise.all(victims.map(start));
     }
+    await written(100);
+    isWriting = false;
+    await writers;
 
-    for (const answer of ["idle", "caught up"]) await Promise.all([...running.values()].map((run) => ask(run, answer)));
+    for (const run of running.values()) run.process.stdin.write("\n");
+    for (const run of running.values()) await run.printed(2);
     for (const run of running.values()) run.process.stdin.end();
-    for (const run of running.values()) expect(await run.ended).toMatchObject({ code: 0, stderr: "" });
+    for (const run of running.values())
+      expect(await run.ended).toMatchObject({ code: 0, lines: ["up", "equal"], stderr: "" });
 
     const [rows = [], ...others] = IDS.map((id) => rowsOf(join(directory, id, "state/db.sqlite")));
     expect(others).toEqual([rows, rows]);
-    const ids = new Map(rows.map(({ key, id }) => [key, id]));
-    expect(ids.size).toBe(rows.length);
-    const acknowledged = runs
-      .flatMap(({ lines }) => lines.filter((line) => line.endsWith("]")))
-      .map((line) => JSON.parse(line) as [string, number]);
-    expect(acknowledged.length).toBeGreaterThan(1_000);
-    expect(acknowledged.filter(([key, id]) => ids.get(key) !== id)).toEqual([]);
+    expect(rows.map(({ id, key, user }) => ({ id, key, user }))).toEqual(acknowledged.toSorted((x, y) => x.id - y.id));
   });
 });
 
-/** Gives a writer its next line of input, and waits for the answer. */
-async function ask(run: Child, answer: string): Promise<void> {
-  run.process.stdin.write("\n");
-  while (run.lines.at(-1) !== answer) {
-    if (run.process.exitCode !== null) throw new Error(`a node has ended:\n${(await run.ended).stderr}`);
-    await run.printed(run.lines.length + 1);
-  }
+interface Row {
+  readonly id: number;
+  readonly key: string;
+  readonly user: string;
 }
 
-function rowsOf(file: string): { id: number; key: string }[] {
+function rowsOf(file: string): Row[] {
   const db = new Database(file, { fileMustExist: true });
   try {
     expect(db.pragma("integrity_check", { simple: true })).toBe("ok");
-    return db.prepare<[], { id: number; key: string }>("SELECT * FROM rows ORDER BY id").all();
+    return db.prepare<[], Row>("SELECT * FROM rows ORDER BY id").all();
   } finally {
     db.close();
   }

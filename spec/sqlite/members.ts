@@ -11,7 +11,8 @@ type Transactions = Options["transactions"];
 type Program<T extends Transactions> = Omit<Parameters<typeof openSqlite<T>>[0], "node">;
 export type Context = Parameters<Transactions[string]>[0];
 
-const QUICK = { isolate: false, electionTimeoutMinMs: 150, electionTimeoutMaxMs: 300, heartbeatIntervalMs: 30 };
+/** Only a lone member can't lose an election to a busy machine. */
+const QUICK = { electionTimeoutMinMs: 150, electionTimeoutMaxMs: 300, heartbeatIntervalMs: 30 };
 /** A busy machine must not turn a wait into a failure. */
 export const PATIENT = { timeoutMs: 300_000 };
 
@@ -25,7 +26,9 @@ export class Members {
   ) {}
 
   nodeOf(id: string) {
-    return { id, peers: this.peers, dataDir: join(this.directory, id), ...QUICK, requestTimeoutMs: PATIENT.timeoutMs };
+    const { directory, peers } = this;
+    const timing = { ...(Object.keys(peers).length === 1 && QUICK), requestTimeoutMs: PATIENT.timeoutMs };
+    return { id, peers, dataDir: join(directory, id), isolate: false, ...timing };
   }
 
   fileOf(id: string): string {

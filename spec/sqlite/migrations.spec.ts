@@ -47,7 +47,8 @@ describeWithSqlite("the migrations of a SQLite store", () => {
         forget: ({ sql }: Context, id: number) => void sql`DELETE FROM users WHERE id = ${id}`,
       },
     });
-    const counts = (sql: Sql) => [sql`SELECT * FROM users`, sql`SELECT * FROM orders`, sql`SELECT * FROM items`].map((rows) => rows.length);
+    const counts = (sql: Sql) =>
+      [sql`SELECT * FROM users`, sql`SELECT * FROM orders`, sql`SELECT * FROM items`].map((rows) => rows.length);
     const [first] = await members.openAll(shop(1));
     for (const id of [1, 2, 3]) await first.run("buy", id);
 
@@ -84,7 +85,9 @@ describeWithSqlite("the migrations of a SQLite store", () => {
 
   it("replay DEFAULT (unixepoch()) tomorrow with the first value", async () => {
     const members = await cluster("a", "b");
-    const stamped = program("CREATE TABLE users (name, at DEFAULT (unixepoch())); INSERT INTO users (name) VALUES ('root')");
+    const stamped = program(
+      "CREATE TABLE users (name, at DEFAULT (unixepoch())); INSERT INTO users (name) VALUES ('root')",
+    );
     const [a] = await members.openAll(stamped);
     const today = Date.UTC(2001, 0, 1); // SQLite's own clock is far ahead of it
     const clock = jest.spyOn(Date, "now").mockReturnValue(today);
@@ -113,7 +116,8 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     await expect(a.migrate(2, { timeoutMs: 50 })).rejects.toThrow(TimeoutError);
     // The leader learns who lacks the migration with its first check.
     let diagnosis = "";
-    while (!diagnosis.includes("did not report")) diagnosis = await a.dispatch(["pay", 1], { timeoutMs: 50 }).then(() => "", String);
+    while (!diagnosis.includes("did not report"))
+      diagnosis = await a.dispatch(["pay", 1], { timeoutMs: 50 }).then(() => "", String);
     expect(diagnosis).toMatch("the call needs migration 2, but b did not report it");
 
     const b = await members.open("b", program(USERS, PAYMENTS));

@@ -134,7 +134,10 @@ describeWithSqlite("the rules for SQL", () => {
     ]) {
       const text = `SELECT ${value} AS value, typeof(${value}) AS type`;
       const expected = plain.prepare(text).all();
-      expect([await call((sql) => raw(sql, text)), await db.read((sql) => raw(sql, text))]).toEqual([expected, expected]);
+      expect([await call((sql) => raw(sql, text)), await db.read((sql) => raw(sql, text))]).toEqual([
+        expected,
+        expected,
+      ]);
     }
     plain.close();
     await call((sql) => sql`INSERT INTO days VALUES ('2024-02-29 12:00')`);
@@ -196,7 +199,9 @@ describeWithSqlite("the rules for SQL", () => {
       },
     };
     // The largest row id is the one way to a full disk that the rules leave.
-    const migrations = ["CREATE TABLE full (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO full VALUES (~(1 << 63))"];
+    const migrations = [
+      "CREATE TABLE full (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO full VALUES (~(1 << 63))",
+    ];
     const db = await members.open("a", { migrations, transactions });
     const failed = expect(db.live(() => 0).forEach(() => undefined)).rejects.toThrow(FatalError);
     await expect(db.run("overflow")).rejects.not.toThrow(TransactionRefusedError);

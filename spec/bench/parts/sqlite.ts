@@ -27,7 +27,7 @@ interface Filled {
   readonly peakMiB: number;
 }
 
-/** Two clusters of the SQLite example, of which one has ten times the rows of the other. Needs Linux. */
+/** Two clusters of `rxraft/sqlite`, of which one has ten times the rows of the other. Needs Linux. */
 export async function sqlite(stage: Stage): Promise<void> {
   const { report, setting } = stage;
   const sizes = [setting.rowsMegabytes / 10, setting.rowsMegabytes];
