@@ -3,7 +3,7 @@ import { type Committed, isPromise } from "../base/ports.js";
 import type { LogIndex } from "../core/entry.js";
 import type { Reduced } from "../store/replicated-machine.js";
 import type { Connection } from "./connection.js";
-import { reasonOf } from "./driver.js";
+import { type Database, reasonOf } from "./driver.js";
 import { accepted, type Call, type Entry, isCall, type Migration } from "./entries.js";
 import type { OwnTables } from "./own-tables.js";
 import type { Program } from "./program.js";
@@ -114,26 +114,28 @@ function requireVersion({ program, connection, tables }: Workplace, needed: numb
 }
 
 function runMigration({ connection, tables }: Workplace, text: string): void {
-  const { db } = connection;
-  const first = <Row>(query: string): Row | undefined => connection.watched(() => db.prepare<[], Row>(query).get());
   const ownDefinitions = connection.watched(() => tables.definitions);
   connection.runScript(text);
+  const problem = connection.watched(() =>
+    tables.definitions === ownDefinitions ? problemIn(connection.db) : "it changes a table of rxraft",
+  );
+  if (problem !== null) throw new Error(problem);
+}
 
-  const temporary = first<{ name: string }>("SELECT name FROM sqlite_temp_schema");
-  if (temporary !== undefined) throw new Error(`it leaves the temporary ${temporary.name}, which a restart would lose`);
-  if (connection.watched(() => tables.definitions) !== ownDefinitions)
-    throw new Error("it changes a table of rxraft, whose name begins with raft");
-  const orphan = first<{ table: string; parent: string }>("PRAGMA foreign_key_check");
+/** Says why a migration must not leave the database as it is; null if it may. */
+function problemIn(db: Database): string | null {
+  const temporary = db.prepare<[], string>("SELECT name FROM sqlite_temp_schema").pluck().get();
+  if (temporary !== undefined) return `it leaves the temporary ${temporary}, which a restart would lose`;
+  const orphan = db.prepare<[], { table: string; parent: string }>("PRAGMA foreign_key_check").get();
   if (orphan !== undefined)
-    throw new Error(
-      `it leaves a row of ${orphan.table} whose row in ${orphan.parent} is missing; foreign keys are off during a migration, so nothing cascades`,
-    );
+    return `it leaves a row of ${orphan.table} whose row in ${orphan.parent} is missing; foreign keys are off during a migration, so nothing cascades`;
   // Members cut their batches differently, so a check at the commit would see different states.
-  const all = "SELECT name, sql FROM sqlite_schema WHERE type = 'table'";
-  const definitions = connection.watched(() => db.prepare<[], { name: string; sql: string }>(all).all());
-  const deferring = definitions.find(({ sql }) => hasDeferredKey(sql));
-  if (deferring !== undefined)
-    throw new Error(`${deferring.name} has a DEFERRABLE foreign key, but transactions share a commit; do without it`);
+  const tables = db
+    .prepare<[], { name: string; sql: string }>("SELECT * FROM sqlite_schema WHERE type = 'table'")
+    .all();
+  const deferring = tables.find(({ sql }) => hasDeferredKey(sql));
+  if (deferring === undefined) return null;
+  return `${deferring.name} has a DEFERRABLE foreign key, but transactions share a commit; do without it`;
 }
 
 function outcomeOf({ connection, exceptions }: Workplace, index: LogIndex, now: number, code: () => unknown): Reduced {

@@ -52,7 +52,7 @@ export class OwnTables {
     return this.sql<{ mark: string | null }>`SELECT mark FROM raft`[0]?.mark ?? null;
   }
 
-  set mark(mark: string) {
+  set mark(mark: string | null) {
     this.sql`UPDATE raft SET mark = ${mark}`;
   }
 

@@ -3,6 +3,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { createInterface } from "node:readline";
+import { exhaustMap, skip } from "rxjs";
 import { waitFor } from "rxraft";
 import { storeHandler } from "rxraft/ops";
 import { openSqlite } from "rxraft/sqlite";
@@ -29,7 +30,11 @@ db.node.serverMetrics.subscribe(); // a failure of the node ends the process
 let batches = 0;
 const compaction = db
   .live(() => Math.floor((batches += 1) / COMPACT_EVERY))
-  .subscribe(async (round) => round > 0 && db.node.compactLog((await db.node.takeSnapshot()).last.index));
+  .pipe(
+    skip(1),
+    exhaustMap(() => db.node.takeSnapshot()),
+  )
+  .subscribe(({ last }) => db.node.compactLog(last.index));
 
 const handler = storeHandler(db, { authorize: ({ headers }) => ({ user: headers.authorization ?? "", allow: true }) });
 const server = createServer(handler);

@@ -130,8 +130,8 @@ describeWithSqlite("a SQLite store", () => {
   it("lists its wrong options, and creates nothing", async () => {
     const node = (await cluster("a")).nodeOf("a");
     const problems = (options: object) =>
-      openSqlite({ node, ...PROGRAM, ...options }).catch(({ problems }: ConfigError) =>
-        problems.map(({ option }) => option),
+      openSqlite({ node, ...PROGRAM, ...options }).catch((error: unknown) =>
+        (error as ConfigError).problems.map(({ option }) => option),
       );
     expect(
       await problems({ migrations: ["", 7, "a\0b"], transactions: { add: "INSERT" }, since: { ad: 2 }, dataDir: "" }),
