@@ -112,25 +112,58 @@ function compareArrays(before: readonly unknown[], after: readonly unknown[], pa
 /** Returns a frozen value that shares all unchanged parts with `value`. @throws if the patch does not fit. */
 export function patched(value: unknown, patch: Patch): unknown {
   const root: Container = { value };
-  const copies = new Set<unknown>();
+  const copies = new Map<unknown, ArrayCopy | null>();
   const copyAt = (parent: Container, key: Key): Container => {
+    copies.get(parent)?.fillTo(Number(key) + 1);
     const child = parent[key];
-    if (!copies.has(child)) copies.add((parent[key] = Array.isArray(child) ? child.slice() : { ...(child as object) }));
+    if (copies.has(child)) return child as Container;
+    const array = Array.isArray(child) ? new ArrayCopy(child) : null;
+    copies.set((parent[key] = array?.items ?? { ...(child as object) }), array);
     return parent[key] as Container;
   };
   for (const change of patch) {
     const path = ["value", ...change[1]];
     if (path.includes("__proto__")) throw new EncodingError("the patch has the key __proto__");
+    if (change[0] === "splice") {
+      const array = copies.get(path.reduce(copyAt, root));
+      if (!array) throw new EncodingError("the patch splices what is no array");
+      array.splice(change[2], change[3], change[4]);
+      continue;
+    }
     const key = path.pop() as Key;
     const parent = path.reduce(copyAt, root);
+    copies.get(parent)?.fillTo(Number(key) + 1);
     if (change[0] === "set") parent[key] = change[2];
-    else if (change[0] === "delete") Reflect.deleteProperty(parent, key);
-    else {
-      const [items, [, , at, removed, inserted]] = [parent[key] as unknown[], change];
-      copies.delete(items);
-      copies.add((parent[key] = items.slice(0, at).concat(inserted, items.slice(at + removed))));
-    }
+    else Reflect.deleteProperty(parent, key);
   }
-  for (const copy of copies) Object.freeze(copy);
+  for (const [copy, array] of copies) {
+    array?.fillTo(Infinity);
+    Object.freeze(copy);
+  }
   return root["value"];
+}
+
+/**
+ * Copies an array only as far as the changes have come. A patch goes through each array from left to right, so a splice
+ * moves no item, and any number of them take linear time.
+ */
+class ArrayCopy {
+  readonly items: unknown[] = [];
+  /** The position of the first item of `source` that is neither copied nor removed. */
+  private next = 0;
+
+  constructor(private source: readonly unknown[]) {}
+
+  fillTo(length: number): void {
+    const { items, source } = this;
+    while (items.length < length && this.next < source.length) items.push(source[this.next++]);
+  }
+
+  splice(at: number, removed: number, inserted: readonly unknown[]): void {
+    if (at < this.items.length)
+      [this.source, this.next] = [this.items.splice(at).concat(this.source.slice(this.next)), 0];
+    this.fillTo(at);
+    this.next += removed;
+    for (const item of inserted) this.items.push(item);
+  }
 }

@@ -62,6 +62,34 @@ test.each([
   expectRoundTrip(before, after);
 });
 
+test("a third of 600,000 rows is removed, while another third changes, in one pass", () => {
+  // With a copy of the array for each removal, this would take hours.
+  const before = Array.from({ length: 600_000 }, (_, id) => ({ id }));
+  const patch = before.flatMap(({ id }): Patch => {
+    const at = 2 * Math.floor(id / 3);
+    if (id % 3 === 2) return [];
+    return [id % 3 === 0 ? ["splice", [], at, 1, []] : ["set", [at, "id"], -id]];
+  });
+  const after = before.flatMap(({ id }) => (id % 3 === 0 ? [] : { id: id % 3 === 1 ? -id : id }));
+  expect(JSON.stringify(patched(before, patch)) === JSON.stringify(after)).toBe(true);
+});
+
+test("splices apply in any order", () => {
+  const splices = fc.array(fc.tuple(fc.nat(8), fc.nat(3), fc.array(fc.nat(), { maxLength: 3 })));
+  fc.assert(
+    fc.property(fc.array(fc.nat()), splices, (before, changes) => {
+      const expected = [...before];
+      for (const [at, removed, inserted] of changes) expected.splice(at, removed, ...inserted);
+      expect(
+        patched(
+          before,
+          changes.map((change) => ["splice", [], ...change]),
+        ),
+      ).toEqual(expected);
+    }),
+  );
+});
+
 test("a patched value is frozen, and shares what has not changed", () => {
   const before = freezeState({ left: { n: 1 }, right: { n: 2 } });
   const after = patched(before, patchBetween(before, { ...before, right: { n: 3 } })) as typeof before;
