@@ -73,8 +73,9 @@ function useLive<T>(live: LiveValue<T>): T {
   return useSyncExternalStore(subscribe, live.getValue);
 }
 
+/** A page on plain HTTP has no `crypto.randomUUID`. */
 function draftOf(text: string) {
-  return { text, key: crypto.randomUUID() };
+  return { text, key: crypto.getRandomValues(new Uint32Array(4)).join("-") };
 }
 
 /** No member could be reached at the start, or the members refuse the user. */

@@ -30,6 +30,8 @@ describeInBrowser("the example of a shared to-do page", (openTab) => {
 
   it("keeps two tabs of a user in step while their member is killed, and adds a draft once", async () => {
     const left = await openTab({ viewport: { width: 640, height: 420 } });
+    // As on plain HTTP, from which browsers exempt 127.0.0.1.
+    await left.context().addInitScript(() => Reflect.deleteProperty(Crypto.prototype, "randomUUID"));
     const [right, bob] = [await left.context().newPage(), await left.context().newPage()];
     let streamsFrom = "";
     left.on("response", (response) => {
