@@ -114,9 +114,11 @@ export function nodeOf<N>(source: NodeOrStore<N>, member: keyof N & string): N {
   const isNode = member in Object(source) && !isStore(source);
   const node = isNode ? source : (source as { readonly node?: N } | null | undefined)?.node;
   if (member in Object(node)) return node as N;
-  throw new ConfigError([
-    { option: "node", value: source, allowed: "a node or a store; await the call that opens it" },
-  ]);
+  const isRemote = "dispatch" in Object(source) && !isStore(source);
+  const allowed = isRemote
+    ? "a node, or the store of a member; a remote store has no node"
+    : "a node or a store; await the call that opens it";
+  throw new ConfigError([{ option: "node", value: source, allowed }]);
 }
 
 /** True for a replicated store. Not `instanceof`, because the store may come from another copy of the package. */

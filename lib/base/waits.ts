@@ -1,4 +1,5 @@
 /** The ways to wait: for a time, and for work that a signal, a deadline or the end of its owner cuts short. */
+import { Observable } from "rxjs";
 import { listen } from "./call.js";
 import { TimeoutError } from "./errors.js";
 import type { Limits } from "./limits.js";
@@ -19,6 +20,16 @@ export function pause(
     const cancellations = signals.map((signal) => listen(signal, resume));
     if (ms < Infinity) cancellations.push(clock.schedule(Math.max(0, ms), resume));
   });
+}
+
+/** Emits once after `ms`, like RxJS's `timer`, but on `clock`. */
+export function after(ms: number, clock: Pick<Clock, "schedule">): Observable<void> {
+  return new Observable((subscriber) =>
+    clock.schedule(ms, () => {
+      subscriber.next();
+      subscriber.complete();
+    }),
+  );
 }
 
 /** Settles like `work`, but rejects with the signal's reason as soon as it aborts. The work itself is not cancelled. */

@@ -11,6 +11,7 @@ const CALL_BYTES = 1 << 10;
 interface WaitingCall {
   readonly call: Call;
   readonly signal: CallSignal;
+  readonly onLife: (() => void) | undefined;
   resolve(answer: Answer): void;
   reject(error: unknown): void;
 }
@@ -23,14 +24,18 @@ export class Batcher {
 
   constructor(
     private readonly maxRequests: number,
-    private readonly send: (calls: readonly Call[], signal: CallSignal) => Promise<readonly Answer[]>,
+    private readonly send: (
+      calls: readonly Call[],
+      signal: CallSignal,
+      onLife: () => void,
+    ) => Promise<readonly Answer[]>,
   ) {}
 
-  /** A call whose signal has aborted may never settle. */
-  add(call: Call, signal: CallSignal): Promise<Answer> {
+  /** A call whose signal has aborted may never settle. @param onLife see `Link.call`. */
+  add(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(signal.reason as Error);
-      const waiting = { call, signal, resolve, reject };
+      const waiting = { call, signal, onLife, resolve, reject };
       this.waiting.add(waiting);
       signal.addEventListener("abort", () => this.waiting.delete(waiting));
       this.flushSoon();
@@ -67,23 +72,27 @@ export class Batcher {
     let left = batch.length;
     for (const { signal } of batch) signal.addEventListener("abort", () => --left === 0 && request.abort(null));
     this.requests += 1;
-    await this.deliver(batch, request);
+    await this.deliver(batch, request, () => {
+      for (const calls of [batch, this.waiting]) for (const { onLife } of calls) onLife?.();
+    });
     this.requests -= 1;
     if (this.waiting.size > 0) this.flushSoon();
   }
 
   /** A proxy or a body parser may refuse a batch for its size, although it would take each of the calls. */
-  private async deliver(batch: readonly WaitingCall[], signal: CallSignal): Promise<void> {
+  private async deliver(batch: readonly WaitingCall[], signal: CallSignal, onLife: () => void): Promise<void> {
     try {
       const answers = await this.send(
         batch.map(({ call }) => call),
         signal,
+        onLife,
       );
+      if (answers.some((answer) => "value" in answer)) onLife();
       answers.forEach((answer, i) => batch[i]?.resolve(answer));
     } catch (error) {
       if (error instanceof CommandTooLargeError && batch.length > 1) {
-        await this.deliver(batch.slice(0, batch.length >> 1), signal);
-        await this.deliver(batch.slice(batch.length >> 1), signal);
+        await this.deliver(batch.slice(0, batch.length >> 1), signal, onLife);
+        await this.deliver(batch.slice(batch.length >> 1), signal, onLife);
       } else for (const waiting of batch) waiting.reject(error);
     }
   }

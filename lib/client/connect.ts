@@ -1,19 +1,16 @@
 import type { CallOptions } from "../base/call.js";
 import { anything, checked, positive, rule, whole } from "../base/check.js";
 import type { ConfigProblem } from "../base/errors.js";
-import { systemClock } from "../base/ports.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import type { Store } from "../store/interface.js";
+import { credentialProblems, type Credentials } from "./credentials.js";
 import { HttpLink } from "./http-link.js";
-import { isPageShown, pageUrl, processName } from "./page.js";
-import { openRemoteStore } from "./remote-store.js";
-import { isToken, type Token } from "./token.js";
+import { clientClock, isPageShown, pageUrl, processName } from "./page.js";
+import { openRemoteStore, UNHANDLED_ERROR_OPTION } from "./remote-store.js";
 
 /** `timeoutMs` and `signal` apply only to `connect` itself. */
-export interface ConnectOptions extends CallOptions {
-  /** Sent as `Authorization: Bearer <token>`. A function is called for every request. Without it, a page sends its cookies. */
-  readonly token?: Token | undefined;
+export interface ConnectOptions extends CallOptions, Credentials {
   /** With false, the store does not follow the state. Locks, jobs, `dispatch` and `read` work without it. Default true. */
   readonly state?: boolean;
   /**
@@ -23,8 +20,13 @@ export interface ConnectOptions extends CallOptions {
   readonly version?: number;
   /** Names this client in the lists of locks and clients. Default: the variable `HOSTNAME`, and the id of the process. */
   readonly name?: string;
-  /** The time limit of calls that have no `timeoutMs`. Default 10 000. */
+  /** The time limit of calls that have no `timeoutMs`, and for how long `state` bears refusals. Default 10 000. */
   readonly requestTimeoutMs?: number;
+  /**
+   * Called with the first exception of each subscriber of the store's streams and jobs. Default: RxJS's
+   * `config.onUnhandledError` if set, else `console.error`.
+   */
+  readonly onUnhandledError?: (error: unknown) => void;
 }
 
 /**
@@ -49,32 +51,30 @@ export async function connect<S = unknown, A = unknown, R = never>(
 ): Promise<Store<S, A, R>> {
   const problems: ConfigProblem[] = [];
   const bases = basesOf(urls, problems);
-  const { token, timeoutMs, signal } = options ?? {}; // `checked` refuses null
-  if (token !== undefined && typeof token !== "function" && !isToken(token))
-    problems.push({
-      option: "token",
-      value: "(hidden)",
-      allowed: "the text of a token, without `Bearer`, spaces and line breaks, or a function that returns one",
-    });
+  const { token, headers, timeoutMs, signal } = options ?? {}; // `checked` refuses null
+  problems.push(...credentialProblems({ token, headers }));
   const rules = {
     token: anything(undefined),
+    headers: anything(undefined),
     timeoutMs: anything(undefined), // `openRemoteStore` checks the options of a call
     signal: anything(undefined),
     state: rule("true or false", (value) => typeof value === "boolean", true),
     version: whole({ min: 0 }, 0),
     name: rule(`1 to ${MAX_NAME} characters`, isName, processName()),
     requestTimeoutMs: positive(10_000),
+    onUnhandledError: UNHANDLED_ERROR_OPTION,
   };
-  const { state: hasState, version, name, requestTimeoutMs } = checked(options, rules, problems);
+  const { state: hasState, version, name, requestTimeoutMs, onUnhandledError } = checked(options, rules, problems);
   const caller = { id: newSecret(secureRandom), owner: name };
-  const links = bases.map((base) => new HttpLink(base, caller, token));
+  const links = bases.map((base) => new HttpLink(base, caller, { token, headers }));
   const settings = {
-    clock: systemClock,
+    clock: clientClock,
     random: secureRandom,
     isShown: isPageShown(),
     hasState,
     version,
     requestTimeoutMs,
+    onUnhandledError,
   };
   return openRemoteStore(links, settings, { timeoutMs, signal } as CallOptions);
 }

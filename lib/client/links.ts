@@ -1,4 +1,4 @@
-import { BehaviorSubject } from "rxjs";
+import { BehaviorSubject, Observable } from "rxjs";
 import { Interruption, listen } from "../base/call.js";
 import { ConfigError, messageOf, TimeoutError, TransportError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
@@ -9,11 +9,30 @@ import type { Answer, Call, Calls, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
 
-/** A link's error for a call that has certainly not left this process, such as after a refused connection. */
+/** A link's error for a call that has certainly reached no member, such as after a refused connection. */
 export class UnsentError extends TransportError {}
+
+/** A link's error for an answer that comes from no store, such as a 404, a redirect or a page. */
+export class NoStoreError extends ConfigError {
+  constructor(
+    url: string,
+    readonly answer: string,
+    advice: string,
+  ) {
+    super([]);
+    this.message = `${url} does not serve a store (${answer}); ${advice}`;
+  }
+}
+
+/** With a `deadline`, `timeoutMs` limits only silence: an attempt goes on until then while its bytes are moving. */
+interface LinkAttempt extends Attempt {
+  readonly deadline?: number;
+}
 
 /** A member gets this share of an attempt's time, so that its reason for a failure arrives before the attempt ends. */
 const MEMBER_SHARE = 0.8;
+
+export const TOO_SLOW = "the data is still under way on a slow link; raise timeoutMs";
 
 /** The links to all members. A client uses one of them until it fails, then the next. */
 export class Links {
@@ -22,6 +41,7 @@ export class Links {
   private position: number;
   /** Why each link has failed last, until it works again. */
   private readonly problems = new Map<Link, string>();
+  private hasWorked = false;
 
   constructor(
     private readonly links: readonly Link[],
@@ -48,7 +68,7 @@ export class Links {
   async call<T extends keyof Calls>(
     type: T,
     request: Calls[T][0],
-    attempt: Attempt,
+    attempt: LinkAttempt,
     onDoubt?: () => void,
   ): Promise<Calls[T][1]> {
     const { clock } = this.surroundings;
@@ -60,17 +80,18 @@ export class Links {
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       try {
         const call = { ...request, type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) } as Call;
-        const answer = await this.send(link, call, { timeoutMs, signal: attempt.signal });
+        const answer = await this.send(link, call, { ...attempt, timeoutMs });
         if ("error" in answer) throw fromWire(answer.error);
         this.noteSuccess(link);
         return answer.value as Calls[T][1];
-      } catch (error) {
-        const isSilence = error instanceof TransportError || error instanceof TimeoutError;
+      } catch (thrown) {
+        const error = this.meaningOf(thrown);
+        const judgement = judge(error);
         const isAborted = attempt.signal?.aborted === true;
-        if (isAborted || (isSilence && !(error instanceof UnsentError))) onDoubt?.();
-        if (isAborted || judge(error) === "giveUp") throw error;
+        if (isAborted || (judgement === "again" && !(error instanceof UnsentError))) onDoubt?.();
+        if (isAborted || judgement === "giveUp") throw error;
         this.noteFailure(link, error);
-        if (!isSilence) refusals.push(error);
+        if (judgement === "elsewhere") refusals.push(error);
       }
     }
     // A member that serves no store may just be older than the others. That counts only if all members say so.
@@ -92,7 +113,17 @@ export class Links {
     };
   }
 
+  /**
+   * Once a member has answered, the URLs are not wrong, and a 404 or a page comes from a proxy during a deployment. It may
+   * stand for a member that has failed in the middle of the call.
+   */
+  meaningOf(error: unknown): unknown {
+    if (!(error instanceof NoStoreError && this.hasWorked)) return error;
+    return new TransportError(`no store answers there at the moment (${error.answer})`);
+  }
+
   noteSuccess(link: Link): void {
+    this.hasWorked = true;
     this.problems.delete(link);
     this.show("live");
   }
@@ -100,6 +131,7 @@ export class Links {
   /** Moves on to the next link, unless another failure has done that already. */
   noteFailure(link: Link, error: unknown): void {
     this.problems.set(link, diagnosisOf(error) ?? messageOf(error));
+    link.reconnect?.();
     if (link === this.current) this.position = (this.position + 1) % this.count;
   }
 
@@ -112,7 +144,8 @@ export class Links {
     if (this.connection.value !== connection) this.connection.next(connection);
   }
 
-  private send(link: Link, call: Call, { timeoutMs, signal }: Attempt): Promise<Answer> {
+  private send(link: Link, call: Call, { timeoutMs, signal, deadline = -Infinity }: LinkAttempt): Promise<Answer> {
+    const { clock } = this.surroundings;
     const ended = new Interruption();
     return new Promise<Answer>((resolve, reject) => {
       const end = (reason: unknown): void => {
@@ -124,15 +157,42 @@ export class Links {
         cancelTimer();
         stopListening();
       };
-      const cancelTimer = this.surroundings.clock.schedule(timeoutMs, () =>
-        end(new TimeoutError(call.type, timeoutMs, { diagnosis: `no answer within ${Math.ceil(timeoutMs)} ms` })),
-      );
+      let movedAt = -Infinity;
+      const watch = (ms: number, since: number): (() => void) =>
+        clock.schedule(ms, () => {
+          const now = clock.now();
+          const leftMs = Math.min(movedAt + timeoutMs, deadline) - now;
+          if (movedAt > since && leftMs > 0) return void (cancelTimer = watch(leftMs, movedAt));
+          const isSlow = now >= deadline && now < movedAt + timeoutMs;
+          const diagnosis = isSlow ? TOO_SLOW : `no answer within ${Math.ceil(timeoutMs)} ms`;
+          end(new TimeoutError(call.type, timeoutMs, { diagnosis }));
+        });
+      let cancelTimer = watch(timeoutMs, movedAt);
       const stopListening = listen(signal, () => end(signal?.reason));
       if (signal?.aborted === true) return end(signal.reason);
-      link.call(call, ended).then((answer) => {
-        release();
-        resolve(answer);
-      }, end);
+      link
+        .call(call, ended, () => (movedAt = clock.now()))
+        .then((answer) => {
+          release();
+          resolve(answer);
+        }, end);
     });
   }
+}
+
+/** One call without a time limit. Emits null at each sign of life, and then the answer. Unsubscribing cancels it. */
+export function answerTo(call: Call, link: Link): Observable<Answer | null> {
+  return new Observable((subscriber) => {
+    const ended = new Interruption();
+    link
+      .call(call, ended, () => subscriber.next(null))
+      .then(
+        (answer) => {
+          subscriber.next(answer);
+          subscriber.complete();
+        },
+        (error: unknown) => subscriber.error(error),
+      );
+    return () => ended.abort(null);
+  });
 }

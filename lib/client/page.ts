@@ -1,5 +1,6 @@
 /** What a remote store needs to know of the page or the process in which it runs. */
 import { fromEvent, map, type Observable, of, startWith } from "rxjs";
+import { type Clock, systemClock } from "../base/ports.js";
 
 interface Globals {
   readonly document?: EventTarget & { readonly visibilityState: string };
@@ -9,13 +10,44 @@ interface Globals {
     readonly env?: Readonly<Record<string, string | undefined>>;
     getBuiltinModule?(name: string): unknown;
   };
+  /** Of zone.js. */
+  readonly Zone?: {
+    readonly root?: { run<T>(work: () => T): T };
+    readonly current?: { wrap(callback: () => void, source: string): () => void };
+  };
 }
 
 const globals = globalThis as unknown as Globals;
 
+/**
+ * Angular with zone.js is stable only while its zone has no timer, and a remote store always has one. So the timers run
+ * outside. Their callbacks return to the zone, because that is what makes Angular look for changes.
+ */
+export const clientClock: Clock = {
+  ...systemClock,
+  schedule(delayMs, callback) {
+    const inZone = globals.Zone?.current?.wrap(callback, "rxraft") ?? callback;
+    return outsideZone(() => systemClock.schedule(delayMs, inZone));
+  },
+};
+
+/** Starts something for which an application with zone.js must not wait. */
+export function outsideZone<T>(start: () => T): T {
+  const root = globals.Zone?.root;
+  return root === undefined ? start() : root.run(start);
+}
+
 /** Also true in a web worker, which shares the connections of its page. */
 export function isPage(): boolean {
   return globals.location !== undefined;
+}
+
+/** True in a page, unless it is known to reach the origin by HTTP/2 or 3, which carry many requests on one connection. */
+export function hasFewConnections(origin: string): boolean {
+  if (!isPage()) return false;
+  const entries: readonly { readonly name: string; readonly nextHopProtocol?: string }[] = performance.getEntries();
+  const latest = entries.findLast(({ name, nextHopProtocol }) => nextHopProtocol && name.startsWith(`${origin}/`));
+  return !/^h[23]/.test(latest?.nextHopProtocol ?? "");
 }
 
 export function isPageHidden(): boolean {

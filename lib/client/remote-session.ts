@@ -116,7 +116,7 @@ export class RemoteSession {
     const attemptOnce = async (attempt: Attempt): Promise<Outcome> => {
       const sent = momentOf(clock);
       const request = { ...call, session, secret, sequence, ackedThrough: window.ackedThrough, version };
-      const outcome = await links.call("dispatch", request, attempt, onDoubt);
+      const outcome = await links.call("dispatch", request, { ...attempt, deadline: limits.deadline }, onDoubt);
       if (outcome.type !== "refused" || outcome.reason !== "noSession") return ((own.usedAt = sent), outcome);
       if (this.current === own) this.current = null;
       // The network may have doubled the call, and the session may have expired between the two copies.

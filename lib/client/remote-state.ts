@@ -5,28 +5,29 @@ import {
   defer,
   distinctUntilChanged,
   EMPTY,
+  endWith,
   filter,
   finalize,
-  from,
   ignoreElements,
   map,
   merge,
-  Observable,
+  NEVER,
+  type Observable,
   of,
   repeat,
   scan,
   share,
   startWith,
+  Subject,
   type Subscription,
   switchMap,
   tap,
   throwError,
 } from "rxjs";
 import { Interruption } from "../base/call.js";
-import { ConfigError, EncodingError, messageOf, RaftError, TransportError } from "../base/errors.js";
-import { judge } from "../base/judgement.js";
+import { EncodingError, messageOf, TransportError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
-import { pause } from "../base/waits.js";
+import { after, pause } from "../base/waits.js";
 import { frozenDecoder } from "../codec/index.js";
 import { persist } from "../coordination/retrying.js";
 import type { Surroundings } from "../coordination/surroundings.js";
@@ -35,7 +36,8 @@ import { patchBetween, patched } from "../remote/patch.js";
 import type { Frame, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
-import type { Links } from "./links.js";
+import { answerTo, type Links, TOO_SLOW } from "./links.js";
+import { StreamRetries } from "./stream-retries.js";
 
 /** A view, and the index of the last action in its state. */
 export interface Shown {
@@ -50,25 +52,30 @@ const BUFFERED_MS = 2_000;
 const POLL_MS = 1_000;
 /** How long a `dispatch` waits for its stream, which may come from another member, before it fetches the view. */
 const LATE_MS = 250;
-const PAUSE_MS = { first: 50, max: 5_000 };
 const PATIENCE = { attemptMs: 3_000 };
 
 /** Follows the view of a remote store, through one member after another. */
 export class RemoteState {
-  /** Null before the first view. Errors when the members refuse the client for good. */
+  /** Null before the first view. It never ends. */
   readonly shown = new BehaviorSubject<Shown | null>(null);
+  /** Completes when the store stops. Errors when the members refuse the client for good. */
+  readonly ended = new Subject<never>();
   readonly connection = new BehaviorSubject<Connection>("stale");
-  /** The last value of `shown`, also after its error. */
-  current: Shown | null = null;
   private readonly decode = frozenDecoder();
   private following: Subscription | null = null;
+  /** `receiving`: a frame has arrived in part. `none`: the views come by polling, or not at all. */
+  private stream: "none" | "waiting" | "receiving" = "none";
   private fetching: Promise<unknown> | null = null;
-  private readonly ended = new Interruption();
+  private readonly stopped = new Interruption();
 
   constructor(
     private readonly links: Links,
-    private readonly surroundings: Surroundings,
+    private readonly surroundings: Surroundings & { readonly requestTimeoutMs: number },
   ) {}
+
+  private get current(): Shown | null {
+    return this.shown.value;
+  }
 
   /** @param isWanted false while the page is hidden: a browser has only six connections to a server, for all its tabs. */
   follow(isWanted: Observable<boolean>): void {
@@ -86,7 +93,7 @@ export class RemoteState {
     const floor = this.current?.index ?? 0;
     const request = known === undefined ? {} : { known };
     const bytes = await persist(
-      (attempt) => this.links.call("read", request, attempt),
+      (attempt) => this.links.call("read", request, { ...attempt, deadline: limits.deadline }),
       limits,
       this.surroundings,
       PATIENCE,
@@ -97,83 +104,92 @@ export class RemoteState {
     return fetched;
   }
 
+  /** Emits once the view has `index`, or the store has stopped. Errors like `ended`. */
+  reaching(index: LogIndex): Observable<unknown> {
+    const views = this.shown.pipe(filter((shown) => shown !== null && shown.index >= index));
+    return merge(views, this.ended.pipe(endWith(null)));
+  }
+
   /** Resolves once the state includes the action at `index`, or when the limits are reached. Never rejects. */
   async include(index: LogIndex, limits: Limits): Promise<void> {
     const { clock } = this.surroundings;
     if (this.following === null || (this.current?.index ?? 0) >= index) return;
     const done = new Interruption();
     const finish = (): void => done.abort(null);
-    const watch = this.shown
-      .pipe(filter((shown) => (shown?.index ?? 0) >= index))
-      .subscribe({ next: finish, error: finish, complete: finish });
+    const watch = this.reaching(index).subscribe({ next: finish, error: finish });
     const wait = (ms: number): Promise<void> =>
       pause(Math.min(ms, limits.deadline - clock.now()), clock, done, limits.signal);
-    if (this.connection.value === "live") await wait(LATE_MS);
+    if (this.stream !== "none") await wait(LATE_MS);
     while (!done.aborted && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
-      this.fetching ??= this.read({ ...limits, signal: this.ended }, this.current?.index)
-        .catch(() => undefined) // the action has taken effect, so its call must not fail
-        .finally(() => (this.fetching = null));
+      // On a slow link, a whole view would only hold up the frame that is arriving.
+      if (this.stream !== "receiving")
+        this.fetching ??= this.read({ ...limits, signal: this.stopped }, this.current?.index)
+          .catch(() => undefined) // the action has taken effect, so its call must not fail
+          .finally(() => (this.fetching = null));
       await wait(LATE_MS);
     }
     watch.unsubscribe();
   }
 
-  /** Ends `shown`, with the error if there is one. */
+  /** Says why no view has come yet. */
+  diagnose(): string {
+    return this.stream === "receiving" ? TOO_SLOW : this.links.diagnose();
+  }
+
+  /** Stops following, because the store stops, or because of `error`. */
   end(error?: unknown): void {
     this.following?.unsubscribe();
-    this.ended.abort(error);
+    this.stopped.abort(error);
     this.setConnection("stale");
     this.connection.complete();
-    if (error === undefined) this.shown.complete();
-    else this.shown.error(error);
+    if (error === undefined) this.ended.complete();
+    else this.ended.error(error);
   }
 
   /** Tries one link after another. Errors once the members keep refusing the client. */
   private throughAnyLink(): Observable<Connection> {
     const { links, surroundings } = this;
-    let [failures, refusals] = [0, 0];
+    const retries = new StreamRetries(links.count, surroundings);
     const next = (link: Link, error: unknown): Observable<Connection> => {
       links.noteFailure(link, error);
-      // A URL that has worked is not wrong. A load balancer may answer 404 during a deployment.
-      const isRefusal =
-        error instanceof ConfigError ? this.current === null : error instanceof RaftError && judge(error) !== "again";
-      // One refusal may come from a token that has just expired, or from a member with other settings.
-      if (isRefusal && ++refusals > links.count) return throwError(() => error);
-      // Each member gets a quick try before the pauses grow.
-      const pauseMs = Math.min(PAUSE_MS.max, PAUSE_MS.first * 2 ** Math.floor(failures++ / links.count));
-      return this.after(pauseMs * (0.5 + surroundings.random() / 2)).pipe(
-        ignoreElements(),
-        startWith("stale" as const),
-      );
+      // `connect` tells at once that its token or its URL is wrong.
+      const pauseMs = retries.after(error, this.current === null ? 0 : surroundings.requestTimeoutMs);
+      if (pauseMs === null) return throwError(() => error);
+      return after(pauseMs, surroundings.clock).pipe(ignoreElements(), startWith("stale" as const));
     };
     return defer(() => {
       const link = links.current;
-      return this.through(link).pipe(
+      return (link.mayStream ?? of(true)).pipe(
+        switchMap((mayStream) => this.through(link, mayStream)),
         tap(() => {
-          failures = refusals = 0;
+          retries.noteSuccess();
           links.noteSuccess(link);
         }),
-        catchError((error: unknown) => next(link, error)),
+        catchError((error: unknown) => next(link, links.meaningOf(error))),
       );
     }).pipe(repeat());
   }
 
   /** Shows the views of one member, and emits whenever it confirms the view. Errors when the member falls silent. */
-  private through(link: Link): Observable<"live"> {
+  private through(link: Link, mayStream: boolean): Observable<"live"> {
+    const { clock } = this.surroundings;
     const floor = this.current?.index ?? 0;
-    const stream = link.frames.pipe(
+    const stream = (mayStream ? link.frames : NEVER).pipe(
+      tap((bytes) => (this.stream = bytes === null ? "receiving" : "waiting")),
+      finalize(() => (this.stream = "none")),
       map((bytes) => (bytes === null ? null : this.frameOf(bytes))),
       scan((streamed: Shown | null, frame) => this.afterFrame(streamed, frame), null),
       share(),
     );
-    const polling = this.after(BUFFERED_MS).pipe(
-      switchMap(() => this.poll(link).pipe(repeat({ delay: () => this.after(POLL_MS) }))),
+    const polling = after(mayStream ? BUFFERED_MS : 0, clock).pipe(
+      tap(() => (this.stream = "none")),
+      switchMap(() => this.poll(link).pipe(repeat({ delay: () => after(POLL_MS, clock) }))),
     );
     const polls = stream.pipe(
       startWith(null),
       switchMap((shown) => (shown === null ? polling : EMPTY)),
     );
-    const silence = this.after(SILENCE_MS).pipe(
+    const silence = after(SILENCE_MS, clock).pipe(
       switchMap(() => throwError(() => new TransportError(`no sign of life for ${SILENCE_MS} ms`))),
     );
     let last: Shown | null = null;
@@ -197,23 +213,22 @@ export class RemoteState {
     return { index: frame.index, view: patched(streamed.view, frame.patch) };
   }
 
-  /** Fetches the view from one member, shows it, and emits once. */
-  private poll(link: Link): Observable<true> {
+  /** Fetches the view from one member, and shows it. Emits null while it arrives, and then true. */
+  private poll(link: Link): Observable<true | null> {
     return defer(() => {
       const { current } = this;
-      const ended = new Interruption();
       const call = {
         type: "read",
         timeoutMs: SILENCE_MS - BUFFERED_MS,
         ...(current && { known: current.index }),
       } as const;
-      return from(link.call(call, ended)).pipe(
+      return answerTo(call, link).pipe(
         tap((answer) => {
+          if (answer === null) return;
           if ("error" in answer) throw fromWire(answer.error);
           if (answer.value !== null) this.show(this.viewIn(answer.value as Uint8Array), current?.index ?? 0);
         }),
-        map(() => true as const),
-        finalize(() => ended.abort(null)),
+        map((answer) => answer && true),
       );
     });
   }
@@ -243,20 +258,10 @@ export class RemoteState {
    */
   private show({ index, view }: Shown, floor: LogIndex): void {
     if (index < (this.current?.index ?? 0) && index >= floor) return;
-    this.current = { index, view };
-    this.shown.next(this.current);
+    this.shown.next({ index, view });
   }
 
   private setConnection(connection: Connection): void {
     if (this.connection.value !== connection) this.connection.next(connection);
-  }
-
-  private after(ms: number): Observable<void> {
-    return new Observable((subscriber) =>
-      this.surroundings.clock.schedule(ms, () => {
-        subscriber.next();
-        subscriber.complete();
-      }),
-    );
   }
 }

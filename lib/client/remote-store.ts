@@ -1,5 +1,6 @@
-import { distinctUntilChanged, filter, firstValueFrom, map, type Observable, of, throwError } from "rxjs";
+import { defer, distinctUntilChanged, firstValueFrom, map, NEVER, type Observable, of } from "rxjs";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
+import { rule } from "../base/check.js";
 import { StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
 import { within } from "../base/waits.js";
@@ -7,7 +8,7 @@ import type { Lock, LockOptions } from "../coordination/lock.js";
 import { Locker } from "../coordination/locker.js";
 import { persist } from "../coordination/retrying.js";
 import type { Surroundings } from "../coordination/surroundings.js";
-import { CurrentValue } from "../events/guard.js";
+import { ListenerFailures } from "../events/failures.js";
 import type { LiveValue } from "../events/metrics.js";
 import type { Link } from "../remote/protocol.js";
 import { misconfigured } from "../remote/wire-errors.js";
@@ -19,6 +20,7 @@ import {
   type Store,
 } from "../store/interface.js";
 import { conditionsOf } from "../store/sessions/terms.js";
+import { storeStreams } from "../store/streams.js";
 import { Links } from "./links.js";
 import { RemoteSession } from "./remote-session.js";
 import { RemoteState } from "./remote-state.js";
@@ -27,11 +29,18 @@ export interface RemoteSettings extends Surroundings {
   readonly hasState: boolean;
   readonly version: number;
   readonly requestTimeoutMs: number;
+  readonly onUnhandledError?: ((error: unknown) => void) | undefined;
   /** The position of the link to begin with. Default: a random one. */
   readonly firstLink?: number;
   /** Emits false while the page is hidden, and true otherwise. Default: always true. */
   readonly isShown?: Observable<boolean>;
 }
+
+export const UNHANDLED_ERROR_OPTION = rule<RemoteSettings["onUnhandledError"]>(
+  "a function",
+  (value) => typeof value === "function",
+  undefined,
+);
 
 /** Opens a store on links of any kind. Resolves once a member has accepted the client, and has sent the view. */
 export async function openRemoteStore<S, A, R = never>(
@@ -67,24 +76,25 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
   ) {
     const remoteState = new RemoteState(links, settings);
     const { clock, random, hasState, requestTimeoutMs } = settings;
+    const failures = new ListenerFailures(settings.onUnhandledError, () => undefined);
     this.remoteState = remoteState;
-    this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs);
+    this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs, failures);
     this.session = new RemoteSession({ ...settings, links, stopped: this.stopped.signal });
     const views = remoteState.shown.pipe(
       map((shown) => shown?.view as S),
       distinctUntilChanged(),
     );
-    this.state = hasState
-      ? new CurrentValue(views, () => remoteState.current?.view as S, undefined)
-      : new CurrentValue<S>(
-          throwError(noState),
-          () => {
-            throw noState();
-          },
-          undefined,
-        );
     const { connection } = hasState ? remoteState : links;
-    this.connection = new CurrentValue(connection, () => connection.value, undefined);
+    const streams = storeStreams({
+      state: hasState
+        ? { values: views, current: () => remoteState.shown.value?.view as S }
+        : { values: NEVER, current: throwNoState },
+      connection: { values: connection, current: () => connection.value },
+      ended: hasState ? remoteState.ended : defer(throwNoState),
+      failures,
+    });
+    this.state = streams.state;
+    this.connection = streams.connection;
   }
 
   async open(limits: Limits): Promise<void> {
@@ -94,8 +104,7 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
       return;
     }
     remoteState.follow(settings.isShown ?? of(true));
-    const first = firstValueFrom(remoteState.shown.pipe(filter((shown) => shown !== null)));
-    await within(first, limits, settings.clock, () => links.diagnose());
+    await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
   }
 
   dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
@@ -157,6 +166,6 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
   }
 }
 
-function noState(): Error {
-  return misconfigured("this store was connected with `state: false`; leave that option out, or call read()");
+function throwNoState(): never {
+  throw misconfigured("this store was connected with `state: false`; leave that option out, or call read()");
 }

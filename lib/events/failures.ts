@@ -57,5 +57,5 @@ export class ListenerFailures {
 function reportUnhandled(error: unknown): void {
   if (config.onUnhandledError !== null) config.onUnhandledError(error);
   // eslint-disable-next-line no-console -- the last place for an exception that nobody handles
-  else console.error("rxraft: a listener threw (metrics.counters.subscriberErrors counts all exceptions):", error);
+  else console.error("rxraft: a listener threw (only its first exception is printed):", error);
 }

@@ -73,8 +73,16 @@ export type Frame =
 export interface Link {
   /** Names the member in errors. */
   readonly name: string;
-  /** May never settle. @throws {TransportError | AccessError | ConfigError} if no member has answered. */
-  call(call: Call, signal: CallSignal): Promise<Answer>;
+  /**
+   * May never settle.
+   * @param onLife called while a long request or its answer is under way, or the calls ahead of this one are.
+   * @throws {TransportError | AccessError | ConfigError} if no member has answered.
+   */
+  call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer>;
+  /** Makes the next call use a new connection, which a load balancer may lead to another member. */
+  reconnect?(): void;
+  /** Emits whether the link can spare a connection for `frames`. Default: always. */
+  readonly mayStream?: Observable<boolean>;
   /** Emits each encoded `Frame`, and null when a part of one has arrived. Errors like `call`, and never completes. */
   readonly frames: Observable<Uint8Array | null>;
 }

@@ -26,7 +26,10 @@ export type Connection = "live" | "stale";
  * state, `A` of an action, and `R` of an action's result.
  */
 export interface Store<S, A, R = never> extends AsyncDisposable {
-  /** Emits the current state at once, and then newer ones. It may skip states, but never goes back. */
+  /**
+   * Emits the current state at once, also after `stop()`, and then newer ones. It may skip states, but never goes back.
+   * The exceptions of its handlers, and of those of `connection`, go to the option `onUnhandledError`.
+   */
   readonly state: LiveValue<S>;
   readonly connection: LiveValue<Connection>;
   /** Replicates an action, which takes effect exactly once. Resolves once `state` includes it. */

@@ -1,6 +1,6 @@
 import { Observable, type OperatorFunction, type Subscriber } from "rxjs";
 import type { Applied, CallOptions } from "../base/call.js";
-import { anything, checked, isStore, nodeOf, oneOf, type Rule, rule, whole } from "../base/check.js";
+import { anything, checked, nodeOf, oneOf, type Rule, rule, whole } from "../base/check.js";
 import { OverloadedError } from "../base/errors.js";
 import { Queue } from "../core/queue.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
@@ -10,9 +10,8 @@ import { estimateBytes, PendingBytes } from "./pending-bytes.js";
 /** A node or a client session. Use a session if each command must take effect exactly once. */
 export type Proposer<C, R> = Pick<RaftNode<C, R>, "propose">;
 
-/** A replicated store. Its `dispatch` resolves with a `D`. */
+/** The store of a member, or a remote store. Its `dispatch` resolves with a `D`. */
 interface Dispatcher<A, D> {
-  readonly node: unknown;
   dispatch(action: A, options?: CallOptions): Promise<D>;
 }
 
@@ -47,8 +46,8 @@ export type Proposed<C, R, D = Applied<R>> =
   | { readonly ok: false; readonly command: C; readonly error: unknown };
 
 /**
- * Proposes every command of the source and emits the results in the order of the commands. With a replicated store,
- * the commands are actions, and each is dispatched.
+ * Proposes every command of the source and emits the results in the order of the commands. With a store, also a
+ * remote one, the commands are actions, and each is dispatched.
  *
  *     source        ─a─b─c────────────
  *     proposeTo     ─────A─B─C────────
@@ -102,7 +101,9 @@ export function proposeTo<C, R>(
 }
 
 function proposerOf<C, R>(target: Proposer<C, R> | Dispatcher<C, Applied<R>>): Proposer<C, R> {
-  if (!isStore(target)) return nodeOf(target as Proposer<C, R>, "propose");
+  // The application's own proposer may have a `dispatch` too.
+  const isStore = "dispatch" in Object(target) && ("node" in target || !("propose" in target));
+  if (!isStore) return nodeOf(target as Proposer<C, R>, "propose");
   return { propose: (action, options) => (target as Dispatcher<C, Applied<R>>).dispatch(action, options) };
 }
 

@@ -1,15 +1,4 @@
-import {
-  BehaviorSubject,
-  catchError,
-  defer,
-  distinctUntilChanged,
-  EMPTY,
-  endWith,
-  filter,
-  ignoreElements,
-  map,
-  Observable,
-} from "rxjs";
+import { BehaviorSubject, defer, filter, ignoreElements, map, type Observable } from "rxjs";
 import type { Applied, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
@@ -23,7 +12,6 @@ import { membersOf } from "../core/configuration.js";
 import type { LogIndex, Term } from "../core/entry.js";
 import type { RaftEvent } from "../core/events.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
-import { CurrentValue } from "../events/guard.js";
 import { guardedLike, internalsOf } from "../events/internals.js";
 import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -33,6 +21,7 @@ import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./replicated-mac
 import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
 import type { SessionMachine } from "./sessions/session-machine.js";
 import { StoreSession } from "./sessions/store-session.js";
+import { storeStreams } from "./streams.js";
 import { waitingRead } from "./waiting-read.js";
 
 /** The node of a replicated store. */
@@ -157,14 +146,18 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     const hasResult = (reduced.resultCodec ?? null) !== null;
     this.served = { shown, isMutable: reduced.isFrozen !== true, hasResult, actionCodec, version };
     this.surroundings = { clock, random, requestTimeoutMs };
-    this.connection = connectionOf(node.metrics);
-    const states = new Observable<S>((subscriber) => {
-      // Subscribe to `shown` first, so that a subscriber gets the last state even after the node has ended.
-      const news = shown.pipe(filter((each: Shown<S>, position) => position === 0 || each.isRepeat !== true));
-      subscriber.add(news.subscribe(({ state }) => subscriber.next(state)));
-      return node.serverMetrics.pipe(ignoreElements()).subscribe(subscriber);
+    const states = shown.pipe(
+      filter((each: Shown<S>, position) => position === 0 || each.isRepeat !== true),
+      map(({ state }) => state),
+    );
+    const streams = storeStreams({
+      state: { values: states, current: () => shown.value.state },
+      connection: { values: node.metrics.pipe(map(connectionOf)), current: () => connectionOf(node.metrics.value) },
+      ended: node.serverMetrics.pipe(ignoreElements()),
+      failures: internalsOf(node.metrics)?.failures,
     });
-    this.state = new CurrentValue(states, () => shown.value.state, internalsOf(node.metrics)?.failures);
+    this.state = streams.state;
+    this.connection = streams.connection;
   }
 
   /**
@@ -295,16 +288,8 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
   }
 }
 
-function connectionOf(metrics: LiveValue<RaftMetrics>): LiveValue<Connection> {
-  const of = ({ runningState, leaderId, isOutdated }: RaftMetrics): Connection =>
-    runningState === "running" && leaderId !== null && !isOutdated ? "live" : "stale";
-  const changes = metrics.pipe(
-    map(of),
-    catchError(() => EMPTY), // `state` and `events` report the failure of the node
-    endWith("stale" as const),
-    distinctUntilChanged(),
-  );
-  return new CurrentValue(changes, () => of(metrics.value), internalsOf(metrics)?.failures);
+function connectionOf({ runningState, leaderId, isOutdated }: RaftMetrics): Connection {
+  return runningState === "running" && leaderId !== null && !isOutdated ? "live" : "stale";
 }
 
 /** Turns the outcome of an action into the value or the error of its `dispatch`. */

@@ -1,7 +1,7 @@
 import { anything, checked, rule, whole } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
-import { openRemoteStore } from "../client/remote-store.js";
+import { openRemoteStore, UNHANDLED_ERROR_OPTION } from "../client/remote-store.js";
 import { requireDesk } from "../coordination/desk.js";
 import { isName } from "../coordination/fields.js";
 import { newSecret, secureRandom } from "../coordination/surroundings.js";
@@ -22,6 +22,7 @@ export interface TestClientOptions<S, A> {
   readonly state?: boolean;
   readonly version?: number;
   readonly name?: string;
+  readonly onUnhandledError?: (error: unknown) => void;
 }
 
 type Member = Pick<ReplicatedStore<unknown, never>, "metrics">;
@@ -52,12 +53,14 @@ export class TestClients {
       state: hasState,
       version,
       name,
+      onUnhandledError,
     } = checked(options, {
       grant: anything<unknown>("write"),
       members: rule(`a list with some of ${this.ids.join(", ")}`, isKnown, this.ids),
       state: rule("true or false", (value) => typeof value === "boolean", true),
       version: whole({ min: 0 }, 0),
       name: rule("a text", isName, `client ${this.#clients.size + 1}`),
+      onUnhandledError: UNHANDLED_ERROR_OPTION,
     });
     const [rights, caller, network] = [
       rightsOf(grant),
@@ -73,7 +76,7 @@ export class TestClients {
       firstLink: 0,
       requestTimeoutMs: DEFAULT_LIMITS.requestTimeoutMs,
     };
-    const store = await openRemoteStore<V, A, R>(links, { ...settings, hasState, version });
+    const store = await openRemoteStore<V, A, R>(links, { ...settings, hasState, version, onUnhandledError });
     this.#clients.set(store, network);
     return store;
   }

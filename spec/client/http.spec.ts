@@ -36,7 +36,7 @@ describe.each(["node:http", "fetch"])("a client's request with %s", (way) => {
     }, "abc");
     const chunks: Uint8Array[] = [];
     await response.read((chunk) => chunks.push(chunk));
-    expect(response).toMatchObject({ status: 201, type: "application/json" });
+    expect([response.status, response.header("content-type")]).toEqual([201, "application/json"]);
     const sent = ["POST", "Bearer t", expect.stringMatching(/^text\/plain/), "3", "abc"];
     expect(JSON.parse(String(Buffer.concat(chunks)))).toEqual(sent);
     expect(fetches).toHaveBeenCalledTimes(way === "fetch" ? 1 : 0);

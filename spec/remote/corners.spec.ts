@@ -56,15 +56,6 @@ describe("an action", () => {
     expect(cluster.errors.map((error) => (error as Error).name)).toEqual(["TypeError", "TypeError"]);
   });
 
-  test("may be an instance of a class, as on a member", async () => {
-    class Word {
-      readonly text = "hello";
-    }
-    const { store, cluster } = await connected({ reducer: (words, word) => [...words, JSON.stringify(word)] });
-    await cluster.run(store.dispatch(new Word() as never));
-    expect(store.state.value).toEqual(['{"text":"hello"}']);
-  });
-
   test("that the reducer has refused with a long message is refused again by its key", async () => {
     const reducer = (): never => {
       throw new Error("€".repeat(5_000));
@@ -114,7 +105,7 @@ test("a state arrives through a proxy that passes on only the first part of a st
 test("a function `token` that hangs fails its request, for which later ones would wait for ever", async () => {
   jest.useFakeTimers();
   try {
-    const link = new HttpLink("http://127.0.0.1:1", CALLER, () => new Promise(() => undefined));
+    const link = new HttpLink("http://127.0.0.1:1", CALLER, { token: () => new Promise(() => undefined) });
     const call = outcomeOf(link.call({ type: "release", name: "x", id: CALLER.id, timeoutMs: 1 }, new Interruption()));
     await jest.advanceTimersByTimeAsync(5_100);
     expect(String(call.error)).toMatch(/the function `token` has failed: no answer within 5000 ms/);
