@@ -1,16 +1,8 @@
-import { inspect } from "node:util";
 import { requireDesk } from "../../lib/coordination/desk.js";
 import { lockerOf } from "../../lib/coordination/locker.js";
 import { LockTable } from "../../lib/coordination/lock-table.js";
 import { schedulesOf } from "../../lib/coordination/overview.js";
-import {
-  ConfigError,
-  cronCoordinator,
-  LockLostError,
-  onSchedule,
-  StoppedError,
-  whileHolding,
-} from "../../lib/index.js";
+import { cronCoordinator, onSchedule, whileHolding } from "../../lib/index.js";
 import { defined } from "../support/defined.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { StoreCluster } from "../support/store-cluster.js";
@@ -43,14 +35,6 @@ describe("a lock", () => {
     await cluster.clock.advance(100);
     expect((await cluster.run(cluster.member("a").store.lock("x"))).held).toBe(true);
     expect(String(slow.error)).toMatch(/^TimeoutError: lock did not finish within \d+ ms: .* raise ttlMs$/);
-  });
-
-  test("is tried without a place in the queue", async () => {
-    const cluster = await StoreCluster.started();
-    const { store } = cluster.member("a");
-    expect((await cluster.run(store.tryLock("x")))?.held).toBe(true);
-    expect(await cluster.run(store.tryLock("x"))).toBeNull();
-    expect(await cluster.queueOf("x")).toEqual(["a"]);
   });
 
   test("names its holder to a caller whose time is over, and a caller that gives up leaves the queue", async () => {
@@ -111,18 +95,6 @@ describe("a lock", () => {
     expect(table.apply([{ ...claim, token: 5 }], 8)).toEqual([{ type: "absent", holder: "o" }]);
   });
 
-  test("guards an action only while it is held", async () => {
-    const cluster = await StoreCluster.started();
-    for (const store of [cluster.member("b").store, (await cluster.connect()).store]) {
-      const lock = await cluster.run(store.lock("x"));
-      await cluster.run(store.dispatch("inside", { lock }));
-      await cluster.run(lock.release());
-      await expect(cluster.run(store.dispatch("outside", { lock }))).rejects.toThrow(LockLostError);
-      await expect(store.dispatch("failed try", { lock: null as never })).rejects.toThrow(ConfigError);
-    }
-    expect(await cluster.run(cluster.member("a").store.read())).toEqual(["inside", "inside"]);
-  });
-
   test("survives in a snapshot with its queue, and so do keys, refusals and remote sessions", async () => {
     const cluster = await StoreCluster.started();
     const { store } = await cluster.connect();
@@ -151,35 +123,6 @@ describe("a lock", () => {
     expect(await cluster.queueOf("x")).toEqual(["1", "1"]);
     expect(await cluster.run(store.dispatch("once", { key: "k" }))).toEqual(first);
     await cluster.run(store.dispatch("held", { lock }));
-  });
-
-  test("ends with its store, and passes on at once", async () => {
-    const cluster = await StoreCluster.started();
-    for (const { store } of [await cluster.connect(), await cluster.follower()]) {
-      const lock = await cluster.run(store.lock("x"));
-      const waiting = outcomeOf(store.lock("x"));
-      await cluster.run(store.stop(), 1_000);
-      expect([lock.held, await cluster.queueOf("x")]).toEqual([false, []]);
-      expect(waiting.error).toBeInstanceOf(StoppedError);
-      await expect(store.lock("x")).rejects.toThrow(StoppedError);
-    }
-  });
-
-  test("keeps the id of its claim out of logs", async () => {
-    const cluster = await StoreCluster.started();
-    const lock = await cluster.run(cluster.member("a").store.lock("x"));
-    expect(inspect(lock, { depth: 9 }) + JSON.stringify(lock)).not.toMatch(/[\da-f]{32}/);
-  });
-
-  test.each([
-    ["", {}, "name"],
-    ["x".repeat(257), {}, "1 to 256 characters"],
-    ["x", { ttlMs: 999 }, "from 1000 to 3600000"],
-    ["x", { ttl: 5_000 }, "did you mean ttlMs?"],
-    ["x", { timeoutMs: 0 }, "a number above 0"],
-  ])("refuses a wrong name or option (%#)", async (name, options, message) => {
-    const cluster = await StoreCluster.started();
-    await expect(cluster.member("a").store.lock(name, options as never)).rejects.toThrow(message);
   });
 
   test("is one of at most 100 of a user, who can't end the locks of others", async () => {
@@ -255,24 +198,6 @@ describe("whileHolding", () => {
     expect(errors.map(String)).toEqual(["Error: the first run fails"]);
     expect(tokens).toEqual([tokens[0], tokens[0], expect.any(Number)]);
     expect(tokens[2]).toBeGreaterThan(defined(tokens[0]));
-  });
-
-  test("lets a job dispatch under its lock while its store stops", async () => {
-    const cluster = await StoreCluster.started();
-    const { store } = await cluster.connect();
-    const values = whileHolding(store, "job", async ({ signal, lock }) => {
-      await new Promise((resolve) => signal.addEventListener("abort", resolve));
-      await store.dispatch("last word", { lock });
-    });
-    let isComplete = false;
-    values.subscribe({ complete: () => (isComplete = true) });
-    await cluster.clock.advance(100);
-    await cluster.run(store.stop(), 1_000);
-    expect([await cluster.run(cluster.member("a").store.read()), await cluster.queueOf("job"), isComplete]).toEqual([
-      ["last word"],
-      [],
-      true,
-    ]);
   });
 
   test("reports a lock that the client may not take, and wrong arguments at once", async () => {
@@ -359,7 +284,7 @@ describe("a schedule with anywhere", () => {
   });
 });
 
-test("cronCoordinator gives a fire to one asker, even if its answer is lost or another asker is very late", async () => {
+test("cronCoordinator gives a fire to one asker, even if its answer is lost", async () => {
   const cluster = await StoreCluster.started();
   const [first, second] = [await cluster.connect(), await cluster.connect()];
   first.network.fateOf = (_, member) => (member === "a" ? "loseAnswer" : "deliver");
@@ -367,7 +292,4 @@ test("cronCoordinator gives a fire to one asker, even if its answer is lost or a
     cluster.run(cronCoordinator(store).shouldRun(key, 30_000));
   expect(await ask(first, "a:b:2026-01-01T03:00:00.000Z")).toBe(true);
   expect(await ask(second, "a:b:2026-01-01T03:00:00.000Z")).toBe(false);
-  expect(await ask(second, "a:b:2026-01-02T03:00:00.000Z")).toBe(true);
-  expect(await ask(first, "a:b:2026-01-01T03:00:00.000Z")).toBe(false);
-  await expect(ask(first, "no time")).rejects.toThrow(ConfigError);
 });

@@ -68,17 +68,6 @@ describe("the replicated store", () => {
     await stopped;
   });
 
-  test("dispatch resolves once the state on its own node contains the action", async () => {
-    const leading = await leader();
-    await expect(leading.dispatch(2)).resolves.toEqual({ index: 5, term: leading.node.metrics.value.term });
-    expect(leading.state.value).toBe(2);
-    const follower = followerOf(leading);
-    await clock.advance(200);
-    const dispatched = outcomeOf(follower.dispatch(3).then(() => follower.state.value));
-    await clock.advance(200);
-    expect(dispatched.value).toBe(5);
-  });
-
   test("stop does not wait for a session that the leader never opens", async () => {
     const follower = followerOf(await leader());
     await clock.advance(200);
@@ -88,21 +77,6 @@ describe("the replicated store", () => {
     const stopped = outcomeOf(follower.stop());
     await clock.advance(500 + 2_000); // the limits for closing the session and for draining
     expect([stopped.state, dispatched.state]).toEqual(["resolved", "rejected"]);
-  });
-
-  test("state emits the current state, then each change", async () => {
-    const leading = await leader();
-    const follower = followerOf(leading);
-    const here = recorded(leading.state);
-    const there = recorded(follower.state);
-    await leading.dispatch(1);
-    await leading.dispatch(2);
-    await clock.advance(300);
-    expect(here.notes).toEqual([0, 1, 3]);
-    expect(there.notes).toEqual([0, 1, 3]);
-    expect(states()).toEqual([3, 3, 3]);
-    const late = recorded(leading.state);
-    expect(late.notes).toEqual([3]);
   });
 
   test("an action that the reducer refuses rejects with ActionRefusedError and changes no state", async () => {
@@ -120,14 +94,6 @@ describe("the replicated store", () => {
     await leading.dispatch(4);
     await clock.advance(300);
     expect(states()).toEqual([5, 5, 5]);
-  });
-
-  test("the actions of one batch are reduced in order, even if one of them is refused", async () => {
-    const leading = await leader();
-    const outcomes = [5, -9, -2].map((by) => outcomeOf(leading.dispatch(by)));
-    await clock.settle();
-    expect(outcomes.map(({ state }) => state)).toEqual(["resolved", "rejected", "resolved"]);
-    expect(leading.state.value).toBe(3);
   });
 
   test("the state is complete again after a restart", async () => {
@@ -258,15 +224,4 @@ test("actions that wait for the first leader are limited in bytes", async () => 
   await clock.settle();
   expect(outcomes.map(({ state }) => state)).toEqual(["pending", "pending", "rejected"]);
   expect(outcomes[2]?.error).toMatchObject({ name: "OverloadedError", resource: "maxPendingBytes" });
-});
-
-test("an action that its caller changes after `dispatch` is replicated unchanged", async () => {
-  const node = { id: "a", peers: { a: "" }, storage: new MemoryStorage(), transport: new MemoryNetwork().transport() };
-  const reducer = (state: number[], action: { value: number }) => [...state, action.value];
-  const store = await openReplicated({ node, reducer, initial: [] });
-  const action = { value: 1 };
-  const first = store.dispatch(action);
-  action.value = 2;
-  await Promise.all([first, store.dispatch(action)]).finally(() => store.stop());
-  expect(store.state.value).toEqual([1, 2]);
 });

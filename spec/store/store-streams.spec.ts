@@ -1,5 +1,5 @@
 import { expectTypeOf } from "expect-type";
-import { firstValueFrom, lastValueFrom, type Observable, of, toArray } from "rxjs";
+import { firstValueFrom, type Observable, of } from "rxjs";
 import { leaderChanges, ofType, openSession, proposeTo, recent, waitFor } from "../../lib/index.js";
 import { opsHandler } from "../../lib/ops/index.js";
 import { saveBackup } from "../../lib/recovery/index.js";
@@ -34,29 +34,11 @@ describe("a store in the place of its node", () => {
     expect(subscribe).not.toHaveBeenCalled();
   });
 
-  test("has streams that work behind a Proxy, as in a reactive object of Vue", async () => {
+  test("has events that work behind a Proxy, as in a reactive object of Vue", async () => {
     const store = cluster.member("a");
-    const sums: number[] = [];
-    new Proxy(store.state, {}).subscribe((sum) => sums.push(sum));
     const committed = firstValueFrom(new Proxy(store.events, {}).pipe(ofType("CommitAdvanced")));
     await store.dispatch(1);
-    expect([sums, (await committed).nodeId]).toEqual([[0, 1], "a"]);
-  });
-
-  test("takes a stream of actions from proposeTo", async () => {
-    const store = cluster.member("a");
-    const dispatched = of(1, 2, 3).pipe(proposeTo(store));
-    expectTypeOf(dispatched).toEqualTypeOf<Observable<Awaited<ReturnType<typeof store.dispatch>>>>();
-    const indexes = (await lastValueFrom(dispatched.pipe(toArray()))).map(({ index }) => index);
-    expect([new Set(indexes).size, store.state.value]).toEqual([3, 6]);
-  });
-
-  test("lets proposeTo emit a refused action as a failure", async () => {
-    const outcomes = of(-1, 2).pipe(proposeTo(cluster.member("a"), { onError: "emit" }), toArray());
-    expect(await lastValueFrom(outcomes)).toMatchObject([
-      { ok: false, command: -1, error: { name: "ActionRefusedError" } },
-      { ok: true, command: 2, applied: { term: cluster.member("a").metrics.value.term } },
-    ]);
+    expect((await committed).nodeId).toBe("a");
   });
 
   test("satisfies the compiler", () => {
@@ -67,6 +49,9 @@ describe("a store in the place of its node", () => {
         .toEqualTypeOf<number>();
       void [waitFor(store, () => true), leaderChanges(store), recent(store, 1), saveBackup(store, "file")];
       void [opsHandler(store), registerMetrics(store), recordMetrics(store), traceProposals(store)];
+      type Dispatched = Awaited<ReturnType<typeof store.dispatch>>;
+      for (const each of [store, await cluster.connect()])
+        expectTypeOf(of(1).pipe(proposeTo(each))).toEqualTypeOf<Observable<Dispatched>>();
       // @ts-expect-error -- the actions are numbers
       of("text").pipe(proposeTo(store));
     });

@@ -38,11 +38,8 @@ export class ServedList {
     return this.listen(storeHandler(member, { authorize, ...options }));
   }
 
-  async listen(listener: RequestListener): Promise<{ server: Server; url: string }> {
-    const server = createServer(listener);
-    await once(server.listen(0, "127.0.0.1"), "listening");
-    this.atEnd(() => server.close().closeAllConnections());
-    return { server, url: urlOf(server) };
+  listen(listener: RequestListener): Promise<{ server: Server; url: string }> {
+    return listen(listener, (cleanUp) => this.atEnd(cleanUp));
   }
 
   /** By default, the client has the role `write`. */
@@ -60,6 +57,17 @@ export class ServedList {
     for (const cleanUp of this.cleanUps) await cleanUp();
     await this.cluster.close();
   }
+}
+
+/** Starts an HTTP server on a free port. `atEnd` gets the function that closes it. */
+export async function listen(
+  listener: RequestListener,
+  atEnd: (cleanUp: () => unknown) => void,
+): Promise<{ server: Server; url: string }> {
+  const server = createServer(listener);
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  atEnd(() => server.close().closeAllConnections());
+  return { server, url: urlOf(server) };
 }
 
 export function urlOf(server: Server): string {

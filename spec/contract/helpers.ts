@@ -1,0 +1,58 @@
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { Registry } from "prom-client";
+import { lastValueFrom, of, toArray } from "rxjs";
+import * as rx from "../../lib/index.js";
+import { opsHandler, storeHandler } from "../../lib/ops/index.js";
+import { saveBackup } from "../../lib/recovery/index.js";
+import { recordMetrics, traceProposals } from "../../lib/telemetry/opentelemetry.js";
+import { registerMetrics } from "../../lib/telemetry/prometheus.js";
+import type { Clause } from "./stage.js";
+
+/** Those of the functions that take a store which need its node. */
+const OF_MEMBERS: Record<string, (store: never) => unknown> = {
+  roleChanges: (store) => rx.roleChanges(store),
+  leaderChanges: (store) => rx.leaderChanges(store),
+  membershipChanges: (store) => rx.membershipChanges(store),
+  waitFor: (store) => rx.waitFor(store, () => true),
+  recent: (store) => rx.recent(store, 1),
+  openSession: (store) => rx.openSession(store),
+  whileLeader: (store) => rx.whileLeader(store, () => undefined),
+  opsHandler: (store) => opsHandler(store).close(),
+  storeHandler: (store) => storeHandler(store, { authorize: () => "read" }).close(),
+  saveBackup: async (store) => {
+    const directory = await mkdtemp(join(tmpdir(), "backup-"));
+    await saveBackup(store, join(directory, "backup")).finally(() => rm(directory, { recursive: true }));
+  },
+  registerMetrics: (store) => registerMetrics(store, { registry: new Registry() }),
+  recordMetrics: (store) => recordMetrics(store),
+  traceProposals: (store) => traceProposals(store),
+};
+
+/** The functions that take a store, other than those of jobs. */
+export function helpers(test: Clause): void {
+  test("proposeTo dispatches a stream of actions, and can emit a refusal", async ({ store }) => {
+    expect(await lastValueFrom(of("one", "two").pipe(rx.proposeTo(store), toArray()))).toMatchObject([
+      { value: 1 },
+      { value: 2 },
+    ]);
+    expect(
+      await lastValueFrom(of("refused", "three").pipe(rx.proposeTo(store, { onError: "emit" }), toArray())),
+    ).toMatchObject([
+      { ok: false, command: "refused", error: { name: "ActionRefusedError" } },
+      { ok: true, command: "three", applied: { value: 3 } },
+    ]);
+  });
+
+  test("a function that needs a node works with a member, and tells any other store so", async ({ store }) => {
+    await store.dispatch("one");
+    for (const [name, call] of Object.entries(OF_MEMBERS)) {
+      const outcome = await Promise.resolve()
+        .then(() => call(store as never))
+        .then(() => "works", String);
+      const expected = "node" in store ? /^works$/ : /^ConfigError.*the store of a member/s;
+      expect([name, outcome]).toEqual([name, expect.stringMatching(expected)]);
+    }
+  });
+}
