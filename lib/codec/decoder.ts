@@ -1,7 +1,7 @@
 import { concatBytes } from "../base/chunks.js";
 import { EncodingError } from "../base/errors.js";
 import { EXTENSION } from "./encoder.js";
-import { MAX_DEPTH } from "./plain-data.js";
+import { STRICT } from "./plain-data.js";
 
 /** An array or map whose children are being read. */
 interface OpenContainer {
@@ -64,6 +64,7 @@ export class Decoder {
   constructor(
     private readonly maxValues: number,
     private readonly mode: "copies" | "frozen",
+    private readonly grammar = STRICT,
   ) {}
 
   /**
@@ -144,7 +145,7 @@ export class Decoder {
 
   #openContainer(isMap: boolean, count: number): void {
     const depth = (this.#open?.depth ?? 0) + 1;
-    if (depth > MAX_DEPTH) throw this.#malformed(`nested deeper than ${MAX_DEPTH}`);
+    if (depth > this.grammar.maxDepth) throw this.#malformed(`nested deeper than ${this.grammar.maxDepth}`);
     const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
     if (count === 0) this.#add(this.#closed(container));
     else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null };
@@ -161,7 +162,7 @@ export class Decoder {
         open.key = null;
       } else {
         if (typeof value !== "string") throw this.#malformed("map key that is not a string");
-        if (value === "__proto__") throw this.#malformed("key __proto__");
+        if (value === "__proto__") this.#addProtoKey(container);
         open.key = value;
         return;
       }
@@ -172,6 +173,12 @@ export class Decoder {
     }
     this.#isComplete = true;
     this.#result = value;
+  }
+
+  /** Once the object has the property, assigning to it no longer sets the prototype. */
+  #addProtoKey(container: object): void {
+    if (!this.grammar.hasProtoKey) throw this.#malformed("key __proto__");
+    Object.defineProperty(container, "__proto__", { writable: true, enumerable: true, configurable: true });
   }
 
   #closed(container: object): object {

@@ -1,6 +1,6 @@
 import { EncodingError } from "../base/errors.js";
 import { Output } from "./output.js";
-import { HOLE, isBuffer, kindOf, MAX_DEPTH, notPlainData, problemOf, PROTO_KEY, TOO_DEEP } from "./plain-data.js";
+import { HOLE, isBuffer, kindOf, notPlainData, problemOf, PROTO_KEY, STRICT, TOO_DEEP } from "./plain-data.js";
 
 /** The MessagePack extension types that rxraft uses. Only `timestamp` is part of the MessagePack standard. */
 export const EXTENSION = Object.freeze({ undefined: 0, utf16: 1, buffer: 2, timestamp: 0xff });
@@ -35,6 +35,7 @@ export class Encoder {
   constructor(
     private readonly maxValues: number,
     private readonly kindOfValue = kindOf,
+    private readonly grammar = STRICT,
   ) {}
 
   /**
@@ -107,7 +108,7 @@ export class Encoder {
       }
       case "object": {
         const keys = Object.keys(value);
-        if (keys.includes("__proto__")) throw this.#refusal(PROTO_KEY);
+        if (keys.includes("__proto__") && !this.grammar.hasProtoKey) throw this.#refusal(PROTO_KEY);
         return this.#open(value, keys, keys.length);
       }
       case "bytes":
@@ -120,7 +121,7 @@ export class Encoder {
   }
 
   #open(container: unknown, keys: readonly string[] | null, count: number): void {
-    if (this.#stack.length >= MAX_DEPTH) throw this.#refusal(TOO_DEEP);
+    if (this.#stack.length >= this.grammar.maxDepth) throw this.#refusal(TOO_DEEP);
     this.#values += keys === null ? count : 2 * count;
     if (this.#values > this.maxValues)
       throw new EncodingError(`the value has more than ${this.maxValues} parts; split it, or pass it as a Uint8Array`);

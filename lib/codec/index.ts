@@ -2,10 +2,13 @@ import { CommandTooLargeError } from "../base/errors.js";
 import { bytesCodec, type Codec, encodeToBytes } from "../base/ports.js";
 import { Decoder } from "./decoder.js";
 import { Encoder } from "./encoder.js";
-import { isSet, type kindOf, kindOfCopied } from "./plain-data.js";
+import { type Grammar, isSet, type kindOf, kindOfCopied, MAX_DEPTH, STRICT } from "./plain-data.js";
 
 /** The most values and keys that a command may have. */
 const MAX_COMMAND_VALUES = 1_000_000;
+
+/** A view may wrap the deepest state, and may use any text of the state as a key. */
+const OF_VIEWS: Grammar = { maxDepth: 2 * MAX_DEPTH, hasProtoKey: true };
 
 /** `encodeInSlices` starts a new slice once the current one reaches this size. */
 const SLICE_BYTES = 32 << 10;
@@ -42,17 +45,22 @@ export function defaultCommandCodec<T>(): Codec<T> {
   return codecOf((value) => kindOfCopied(value) ?? (hasOnlyFields(value) ? "object" : isSet(value) ? "array" : null));
 }
 
+/** Like `msgpackCodec`, for what a member shows to its clients. The caller limits the bytes; nothing limits the values. */
+export function viewCodec<T>(): Codec<T> {
+  return codecOf(kindOfCopied, Infinity, OF_VIEWS);
+}
+
 /** False for a `Map`, an `Error` and the like, and for an instance whose content is all private. */
 function hasOnlyFields(value: unknown): boolean {
   return Object.prototype.toString.call(value) === "[object Object]" && Object.keys(value as object).length > 0;
 }
 
-function codecOf<T>(kindOfValue: typeof kindOf): Codec<T> {
-  const decoder = new Decoder(MAX_COMMAND_VALUES, "copies");
+function codecOf<T>(kindOfValue: typeof kindOf, maxValues = MAX_COMMAND_VALUES, grammar = STRICT): Codec<T> {
+  const decoder = new Decoder(maxValues, "copies", grammar);
   let idle: Encoder | null = null;
   const encode = boundedEncode((value: T, headBytes, maxBytes) => {
     // A getter in `value` may call `encode` again. That nested call must not reuse the busy encoder.
-    const encoder = idle ?? new Encoder(MAX_COMMAND_VALUES, kindOfValue);
+    const encoder = idle ?? new Encoder(maxValues, kindOfValue, grammar);
     idle = null;
     const bytes = encoder.encode(value, headBytes, maxBytes);
     idle = encoder;
@@ -123,9 +131,9 @@ export function encodeInSlices(value: unknown, keepsBuffers = false): Iterable<U
   return new Encoder(Infinity).slices(value, SLICE_BYTES, keepsBuffers);
 }
 
-/** Like `msgpackCodec().decode`, but deeply freezes the value. */
+/** Like `viewCodec().decode`, but deeply freezes the value. */
 export function frozenDecoder(): (bytes: Uint8Array) => unknown {
-  const decoder = new Decoder(MAX_COMMAND_VALUES, "frozen");
+  const decoder = new Decoder(Infinity, "frozen", OF_VIEWS);
   return (bytes) => decoder.decode(bytes);
 }
 

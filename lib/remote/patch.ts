@@ -47,6 +47,8 @@ function isSameLeaf(kind: ReturnType<typeof kindOf>, before: unknown, after: unk
 
 function compareObjects(before: Container, after: Container, path: Path, changes: Change[]): void {
   const [oldKeys, newKeys] = [Object.keys(before), Object.keys(after)];
+  // No path may have this key, so its object is replaced whole.
+  if ([before, after].some((each) => Object.hasOwn(each, "__proto__"))) return void changes.push(["set", path, after]);
   const hasSameKeys = isSameList(oldKeys, newKeys);
   if (!hasSameKeys) {
     // A new key goes to the end, unless it looks like an index. Only an object knows that rule exactly.

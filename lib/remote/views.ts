@@ -1,5 +1,5 @@
 import { CommandTooLargeError, EncodingError } from "../base/errors.js";
-import { encodeCommand, msgpackCodec } from "../codec/index.js";
+import { encodeCommand, viewCodec } from "../codec/index.js";
 import type { LogIndex } from "../core/entry.js";
 import type { Served } from "../store/store.js";
 import { patchBetween } from "./patch.js";
@@ -26,7 +26,7 @@ const NOTHING: SentView = { value: Symbol("no view yet"), maxBytes: 0 };
 
 /** Encodes the views of the current state. Clients with the same view and the same previous view share the bytes. */
 export class Views {
-  private readonly codec = msgpackCodec<unknown>();
+  private readonly codec = viewCodec<unknown>();
   private index: LogIndex = -1;
   private values = new WeakMap<View, { readonly value: unknown }>();
   /** By the new value, then by the previous one. */
