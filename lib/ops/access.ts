@@ -160,7 +160,7 @@ export class Access {
    * still names the attackers' domain, so unknown host names are refused.
    */
   refuseForeignHost(exchange: Exchange): void {
-    const host = exchange.header("host") ?? "";
+    const { host } = exchange;
     if (host === this.#lastHost || host === "") return; // a request without a Host header is not from a browser
     const name = hostNameOf(host);
     if (name === null) throw new HttpProblem(400, "bad_host", `the Host header is ${JSON.stringify(host)}, not a host`);
@@ -192,8 +192,7 @@ function hostNameOf(host: string): string | null {
  * True if the browser seems to run on this node's machine. A remote browser is mistaken for a local browser if it uses
  * a tunnel with the same port at both ends, such as `ssh -L 8101:localhost:8101`.
  */
-function isLocalVisit({ incoming }: Exchange, memberOrigins: readonly string[]): boolean {
-  const host = incoming.headers.host ?? "";
+function isLocalVisit({ incoming, host }: Exchange, memberOrigins: readonly string[]): boolean {
   if (!isOwnMachine(`http://${host}`)) return false;
   if (host.endsWith(`:${incoming.socket.localPort ?? ""}`)) return !isForwarded(incoming);
   // The browser connected to localhost:P, but this node listens on another port, so the port is being forwarded.
@@ -224,7 +223,7 @@ function refuseForeignPage(exchange: Exchange): void {
   const site = exchange.header("sec-fetch-site");
   const origin = exchange.header("origin");
   if (site === "same-origin") return;
-  if (site === undefined && (origin === undefined || origin.split("://")[1] === exchange.header("host"))) return;
+  if (site === undefined && (origin === undefined || origin.split("://")[1] === exchange.host)) return;
   const message = `a page of ${origin ?? "another site"} may not change this node; use the rxraft command`;
   throw new HttpProblem(403, "cross_origin", message);
 }

@@ -23,11 +23,14 @@ import type { CallSignal } from "../base/ports.js";
 const DISCARD_MS = 500;
 
 /** Compression, or the buffer of a proxy, would hold the first bytes back. */
-const UNBUFFERED_JSON = Object.entries({
+const UNBUFFERED_JSON = {
   "Content-Type": "application/json",
   "Cache-Control": "no-store, no-transform",
   "X-Accel-Buffering": "no",
-}).flat();
+};
+
+/** The time limit of a body begins anew after this many bytes. So a slow link gets through, but a trickle does not. */
+export const BODY_STEP_BYTES = 16 << 10;
 
 /** The request of `node:http`, Express or Fastify. */
 export interface OpsRequest extends Pick<IncomingMessage, "headers" | "method" | "socket" | "url"> {
@@ -46,10 +49,10 @@ export class Exchange {
   /** The query of the request, still percent-encoded; empty if the URL has no query. */
   readonly query: string;
   /**
-   * The response headers as a flat list: `name, value, name, value, …`. Passing a list to `writeHead` is faster than
-   * calling `setHeader`. Together with the fast path in `readBody`, this saves 20% of the leader's CPU time per PUT.
+   * Passing the headers to `writeHead` is faster than calling `setHeader`. They must be an object: widely used versions
+   * of morgan, compression and express-session misread a flat list.
    */
-  readonly #headers: string[] = [];
+  readonly #headers: Record<string, string> = {};
   /** True once `keepAliveDuring` has sent the head of the response. */
   #hasBegunEarly = false;
 
@@ -76,6 +79,11 @@ export class Exchange {
     return this.incoming.method === "GET" || this.incoming.method === "HEAD";
   }
 
+  /** The host and port that the client has asked for; "" if it names none. HTTP/2 has no Host header. */
+  get host(): string {
+    return this.header(":authority") ?? this.header("host") ?? "";
+  }
+
   /** Returns a request header; undefined if the request does not have it. @param name in lower case. */
   header(name: string): string | undefined {
     const value = this.incoming.headers[name];
@@ -84,7 +92,7 @@ export class Exchange {
 
   /** Sets a response header. */
   set(name: string, value: string): void {
-    this.#headers.push(name, value);
+    this.#headers[name] = value;
   }
 
   /** Responds with a value as JSON. */
@@ -116,7 +124,7 @@ export class Exchange {
     outgoing.socket?.setTimeout(0);
     const timer = setInterval(() => {
       if (!outgoing.headersSent) {
-        outgoing.writeHead(200, [...this.#headers, ...UNBUFFERED_JSON]);
+        outgoing.writeHead(200, { ...this.#headers, ...UNBUFFERED_JSON });
         this.#hasBegunEarly = true;
       }
       if (this.#isAwaited && !outgoing.writableNeedDrain) outgoing.write("\n");
@@ -138,7 +146,8 @@ export class Exchange {
 
   #respond(status: number, type: string, body: string | Uint8Array): void {
     if (this.#isAwaited) return void this.outgoing.end(body);
-    this.#headers.push("Content-Type", type, "Content-Length", String(Buffer.byteLength(body)));
+    this.set("Content-Type", type);
+    this.set("Content-Length", String(Buffer.byteLength(body)));
     this.outgoing.writeHead(status, this.#headers);
     this.outgoing.end(body);
   }
@@ -156,8 +165,8 @@ export class Exchange {
   /**
    * Reads the request body.
    * @param growTo called with the number of bytes that have arrived. If it throws, reading ends with that error.
-   * @throws {HttpProblem} 413 as soon as more than `maxBytes` have arrived, 408 when the body is not complete after
-   *   `timeoutMs`, 400 when the client closes the connection before the end of the body.
+   * @throws {HttpProblem} 413 as soon as more than `maxBytes` have arrived, 408 when `BODY_STEP_BYTES` take longer
+   *   than `timeoutMs`, 400 when the client closes the connection before the end of the body.
    */
   async readBody(maxBytes: number, timeoutMs: number, growTo: (bytes: number) => void): Promise<Uint8Array> {
     const { incoming } = this;
@@ -174,6 +183,7 @@ export class Exchange {
       const chunks: Buffer[] = [];
       let bytes = 0;
       const onData = (chunk: Buffer): void => {
+        if ((bytes % BODY_STEP_BYTES) + chunk.length >= BODY_STEP_BYTES) timer.refresh();
         bytes += chunk.length;
         if (bytes > maxBytes) return fail(tooLarge(maxBytes));
         try {
@@ -191,9 +201,14 @@ export class Exchange {
         fail(new HttpProblem(400, "aborted", "the connection closed before the end of the body"));
       const onTimeout = (): void =>
         fail(
-          new HttpProblem(408, "slow_client", `the body did not arrive within ${timeoutMs} ms`, {
-            Connection: "close",
-          }),
+          new HttpProblem(
+            408,
+            "slow_client",
+            `less than ${BODY_STEP_BYTES} bytes of the body arrived in ${timeoutMs} ms`,
+            {
+              Connection: "close",
+            },
+          ),
         );
       const timer = setTimeout(onTimeout, timeoutMs);
       const stopListening = (): void => {

@@ -33,7 +33,7 @@ export interface OpsLimits {
   readonly maxUnreadBytes: number;
   /** How long `/readyz` waits for the node to catch up. Default 800 ms, because Kubernetes waits 1 s for a probe. */
   readonly readyTimeoutMs: number;
-  /** How long the body may take to arrive, counted from the end of the headers. Default 10 s. */
+  /** How long a body, or each 16 KiB of a longer one, may take to arrive. Default 10 s. */
   readonly bodyTimeoutMs: number;
   /** How long the node may take for a command, a read, or a membership change. Default 10 s. */
   readonly callTimeoutMs: number;

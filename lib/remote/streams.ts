@@ -12,10 +12,13 @@ import { unavailable, type WireError } from "./wire-errors.js";
 
 /** The connection of one stream. */
 export interface FrameSink {
-  /** Calls `onWritten` once the frame has left this process, but not during this call. Many streams may get one frame. */
-  write(frame: Uint8Array, onWritten: () => void): void;
-  /** Closes the connection, without waiting for the client to read. */
-  end(): void;
+  /**
+   * Calls `onWritten` once the frame has left this process, but not during this call, and `onProgress` whenever a part
+   * of a long frame has left. Many streams may get one frame.
+   */
+  write(frame: Uint8Array, onWritten: () => void, onProgress?: () => void): void;
+  /** Closes the connection. @param isStuck true if the client has not taken an earlier frame, which is then dropped. */
+  end(isStuck: boolean): void;
 }
 
 export interface StreamLimits {
@@ -42,6 +45,7 @@ export interface Stream {
   toldIndex: LogIndex;
   /** True if the stream must send the current index, even if the view is the same. */
   isOwed: boolean;
+  /** When the last frame was written, or a part of it has left. */
   writtenAt: number;
 }
 
@@ -128,10 +132,10 @@ export class Streams {
     if (!this.isOpen(stream)) return;
     this.open.delete(keyOf(stream.caller, stream.user));
     this.tally.remove(stream.user);
-    if (error !== null && !this.blocked.has(stream))
-      stream.sink.write(this.codec.encode({ type: "end", error }), () => undefined);
+    const isStuck = this.blocked.has(stream);
+    if (error !== null && !isStuck) stream.sink.write(this.codec.encode({ type: "end", error }), () => undefined);
     this.unblock(stream);
-    stream.sink.end();
+    stream.sink.end(isStuck);
     if (this.open.size === 0) this.activity.unsubscribe();
   }
 
@@ -209,10 +213,14 @@ export class Streams {
     this.unread.set(frame, sharers + 1);
     this.blocked.set(stream, frame);
     stream.writtenAt = this.parts.clock.now();
-    stream.sink.write(frame, () => {
+    const onWritten = (): void => {
       this.unblock(stream);
       if (stream.isOwed) this.send(stream);
       else if (this.isOpen(stream) && this.isBehind(stream)) this.scheduleRound();
+    };
+    stream.sink.write(frame, onWritten, () => {
+      stream.writtenAt = this.parts.clock.now();
+      if (this.blocked.delete(stream)) this.blocked.set(stream, frame);
     });
     for (const oldest of this.blocked.keys()) {
       if (this.unreadBytes <= this.parts.limits.maxUnreadBytes || oldest === stream) break;

@@ -5,7 +5,7 @@ import { setImmediate as nextPass, setTimeout as sleep } from "node:timers/promi
 import { filter, firstValueFrom, merge, startWith, timer } from "rxjs";
 import { type AccessRole, forbidden, isForwarded } from "../ops/access.js";
 import type { Connections } from "../ops/connections.js";
-import { HttpProblem, type OpsRequest } from "../ops/exchange.js";
+import { BODY_STEP_BYTES, HttpProblem, type OpsRequest } from "../ops/exchange.js";
 import { type OpsOptions, OpsService } from "../ops/handler.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "../ops/limits.js";
 import { isLoopback } from "../transport/tcp/options.js";
@@ -193,12 +193,13 @@ export class HttpService {
   #createServer(tls: HttpServiceOptions["tls"]): Server {
     const { limits } = this;
     const { connections } = this.ops;
+    const bodyMs = limits.bodyTimeoutMs * Math.ceil(KV_LIMITS.maxValueBytes / BODY_STEP_BYTES);
     const options = {
       noDelay: true,
       requireHostHeader: false, // `#serve` checks the header
       handshakeTimeout: limits.headersTimeoutMs,
       headersTimeout: limits.headersTimeoutMs,
-      requestTimeout: limits.headersTimeoutMs + limits.bodyTimeoutMs + 1000,
+      requestTimeout: Math.min(limits.headersTimeoutMs + bodyMs + 1000, 2 ** 32 - 1), // Node.js keeps 32 bits
       keepAliveTimeout: limits.keepAliveTimeoutMs,
       connectionsCheckingInterval: Math.min(1000, limits.headersTimeoutMs),
     };

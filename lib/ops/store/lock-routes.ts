@@ -26,13 +26,13 @@ export function listLocks(exchange: Exchange, { service }: StoreRoutes, { maySee
 /** `PUT /locks/<name>`. Only status 200 means that the claim holds the lock, so that `curl --fail` is a safe test. */
 export async function putClaim(
   exchange: Exchange,
-  encodedName: string,
+  encodedName: string | null,
   routes: StoreRoutes,
   rights: Rights,
 ): Promise<void> {
   if (Number(exchange.header("content-length")) > 0)
     throw badParameter("this resource takes no body; put the parameters into the query, such as ?claim=…&ttlMs=10000");
-  const params = paramsOf(exchange.query, ["claim", "ttlMs", "waitMs", "token", "queue", "owner"]);
+  const params = paramsOf(exchange.query, ["claim", "ttlMs", "waitMs", "token", "queue", "owner", "name"]);
   const token = params.has("token") ? { token: numberParam(params, "token", 0, 1, Number.MAX_SAFE_INTEGER) } : {};
   const ttlMs = numberParam(params, "ttlMs", TTL_MS.default, TTL_MS.min, TTL_MS.max);
   const isTry = choiceParam(params, "queue", ["true", "false"], "true") === "false";
@@ -74,11 +74,11 @@ export async function putClaim(
 /** `DELETE /locks/<name>`. Releasing a claim that has ended already is no error. */
 export async function deleteClaim(
   exchange: Exchange,
-  encodedName: string,
+  encodedName: string | null,
   routes: StoreRoutes,
   rights: Rights,
 ): Promise<void> {
-  const claim = claimOf(encodedName, paramsOf(exchange.query, ["claim"]));
+  const claim = claimOf(encodedName, paramsOf(exchange.query, ["claim", "name"]));
   const coordinator = routes.service.coordinatorFor(claim.name, { owner: "" }, rights);
   await repeated((attempt) => coordinator.release(claim, attempt), routes, rights);
   exchange.empty(204);
@@ -105,9 +105,17 @@ function refusalOf(state: Exclude<ClaimState, { type: "held" }>, { name, token }
   return refusal("taken", `is held by ${holder ?? "another claim"}`);
 }
 
-/** @throws {HttpProblem} 400 */
-function claimOf(encodedName: string, params: ReadonlyMap<string, string>): ClaimId {
-  const [name, id] = [decodePercent(encodedName, "bad_name", "the name of the lock"), params.get("claim")];
+/**
+ * @param encodedName from the path; null if the query has the name. A proxy may change a path: nginx turns the lock
+ * `s3://a` into `s3:/a`, even if it is percent-encoded.
+ * @throws {HttpProblem} 400
+ */
+function claimOf(encodedName: string | null, params: ReadonlyMap<string, string>): ClaimId {
+  if (params.has("name") === (encodedName !== null))
+    throw new HttpProblem(400, "bad_name", "name the lock once: as /locks?name=<name>, or as /locks/<name>");
+  const name =
+    encodedName === null ? params.get("name") : decodePercent(encodedName, "bad_name", "the name of the lock");
+  const id = params.get("claim");
   if (!isName(name)) throw new HttpProblem(400, "bad_name", `the name of a lock must have 1 to ${MAX_NAME} characters`);
   if (!isSecret(id)) throw badParameter(`claim must be ${SECRET_RULE}; whoever guesses it can release the lock`);
   return { name, id };

@@ -52,7 +52,8 @@ interface StoreRoutesParts {
 export type RightsOf = () => Promise<Rights>;
 
 const HELP = {
-  "/locks": "GET: the locks, with their holders and queues",
+  "/locks":
+    "GET: the locks, with their holders and queues. PUT, DELETE ?name=: like /locks/<name>, for a name that a proxy would change in a path",
   "/locks/<name>":
     "PUT ?claim=&ttlMs=&waitMs=: makes or renews a claim, and answers 200 once it holds the lock; a holder adds token=. DELETE ?claim=: releases the claim",
   "/calls": "POST: for rxraft/client",
@@ -143,11 +144,11 @@ export class StoreRoutes {
   ): Readonly<Record<string, (rights: Rights) => Promise<void> | void>> {
     if (path === "/calls") return { POST: (rights) => this.calls(exchange, rights) };
     if (path === "/stream") return { GET: (rights) => openStream(exchange, this, rights, rightsOf) };
-    if (path === "/locks") return { GET: (rights) => listLocks(exchange, this, rights) };
     if (path === "/") return { GET: () => exchange.json({ resources: HELP }) };
-    const name = /^\/locks\/(.*)$/s.exec(path)?.[1];
+    const name = path === "/locks" ? null : /^\/locks\/(.*)$/s.exec(path)?.[1];
     if (name !== undefined)
       return {
+        ...(name === null && { GET: (rights) => listLocks(exchange, this, rights) }),
         PUT: (rights) => putClaim(exchange, name, this, rights),
         DELETE: (rights) => deleteClaim(exchange, name, this, rights),
       };

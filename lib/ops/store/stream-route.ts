@@ -1,16 +1,12 @@
-import { toBase64 } from "../../base/base64.js";
 import { AccessError, ConfigError, TransportError } from "../../base/errors.js";
 import { isCaller } from "../../remote/calls.js";
 import type { Rights } from "../../remote/rights.js";
 import type { OpenStream } from "../../remote/service.js";
-import type { FrameSink } from "../../remote/streams.js";
 import { badParameter, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
+import { EventSink } from "./event-sink.js";
 import type { RightsOf, StoreRoutes } from "./routes.js";
 
 const AUTHORIZE_MS = 15_000;
-
-/** The server-sent event of each frame. Many streams send the same frame. */
-const EVENTS = new WeakMap<Uint8Array, Buffer>();
 
 /** `GET /stream`: a client's view of the state and its patches, as server-sent events of MessagePack in base64. */
 export function openStream(
@@ -22,15 +18,10 @@ export function openStream(
   const { outgoing } = exchange;
   const caller = Object.fromEntries(paramsOf(exchange.query, ["id", "owner"]));
   if (!isCaller(caller)) throw badParameter("this resource is for rxraft/client, which sends an id and an owner");
-  const sink: FrameSink = {
-    write: (frame, onWritten) => void outgoing.write(eventOf(frame), onWritten),
-    end() {
-      stopLingering();
-      clearInterval(timer);
-      outgoing.end();
-      outgoing.destroy();
-    },
-  };
+  const sink = new EventSink(outgoing, () => {
+    stopLingering();
+    clearInterval(timer);
+  });
   const stream = opened(() => service.openStream(caller, rights, sink));
   const stopLingering = lingering.add(exchange, () => stream.end(new TransportError("the member's server is closing")));
   let isAsking = false;
@@ -65,10 +56,4 @@ function opened(open: () => OpenStream): OpenStream {
   } catch (error) {
     throw error instanceof ConfigError ? new HttpProblem(400, "no_state", error.message) : error;
   }
-}
-
-function eventOf(frame: Uint8Array): Buffer {
-  const event = EVENTS.get(frame) ?? Buffer.from(`data: ${toBase64(frame)}\n\n`, "latin1");
-  EVENTS.set(frame, event);
-  return event;
 }

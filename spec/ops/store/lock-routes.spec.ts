@@ -68,6 +68,14 @@ describe("the routes of locks", () => {
     expect(await served.member.tryLock(name)).toBeNull();
   });
 
+  it("take the name from the query too", async () => {
+    const path = `/locks?name=${encodeURIComponent("s3://a/../b +")}&${ADA}`;
+    expect(await call("PUT", path)).toMatch(/^200 /);
+    expect(await served.member.tryLock("s3://a/../b +")).toBeNull();
+    expect(await call("DELETE", path)).toBe("204 ");
+    expect(await call("GET", "/locks")).toBe('200 {"locks":[]}');
+  });
+
   it("refuse bad input, say what is allowed, and make no claim", async () => {
     const cases: [string, string, RegExp][] = [
       ["PUT", "/locks/job", /^400 .*claim must be .*16/],
@@ -83,6 +91,8 @@ describe("the routes of locks", () => {
       ["PUT", `/locks/job?${ADA}&owner=`, /^400 .*owner must have 1 to 256/],
       ["PUT", `/locks/${"x".repeat(257)}?${ADA}`, /^400 .*1 to 256 characters/],
       ["PUT", `/locks/?${ADA}`, /^400 .*1 to 256 characters/],
+      ["PUT", `/locks?${ADA}`, /^400 .*name the lock once/],
+      ["DELETE", `/locks/job?name=job&${ADA}`, /^400 .*name the lock once/],
       ["PUT", `/locks/%FF?${ADA}`, /^400 .*not percent-encoded UTF-8/],
       ["POST", `/locks/job?${ADA}`, /^405 .*takes PUT, DELETE/],
       ["GET", "/locks?name=job", /^400 .*takes none/],

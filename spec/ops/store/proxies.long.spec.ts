@@ -9,7 +9,7 @@ import { findFree } from "../../../lib/cli/cluster.js";
 import { Child } from "../../support/child.js";
 import { defined } from "../../support/defined.js";
 import { ask } from "../../support/http-request.js";
-import { ServedList, urlOf, when } from "../../support/served-store.js";
+import { ServedList, TOKENS, urlOf, when } from "../../support/served-store.js";
 
 test("14. if a proxy buffers the stream until it ends, the state still arrives, by polling", async () => {
   await using served = await ServedList.open();
@@ -85,6 +85,12 @@ if (isAbsent) process.stderr.write(`skipped the tests with nginx: ${NGINX} is ab
     await when(holder.connection, (connection) => connection === "live");
     await lock.release();
     expect((await waiting).fencingToken).toBeGreaterThan(lock.fencingToken);
+  });
+
+  it("leaves the name of a lock in the query as it is", async () => {
+    const claim = `${url}/locks?name=s3://a&claim=0123456789abcdef`;
+    expect(await ask(claim, { method: "PUT", token: TOKENS.write })).toMatch(/^200 /);
+    expect(await served.member.tryLock("s3://a")).toBeNull();
   });
 
   it("takes many large actions at once, and the client explains its refusal of one above 1 MB", async () => {
