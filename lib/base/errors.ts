@@ -257,6 +257,8 @@ export class DivergedError extends RaftError {
 export class OverloadedError extends RaftError {
   override readonly name = "OverloadedError";
   override readonly code = "RAFT_OVERLOADED";
+  /** When the call may be made again, if a limit of its rate has refused it. */
+  declare readonly retryAfterMs?: number;
 
   /**
    * @param limit the limit that was reached; Infinity if only the leader knows the limit.

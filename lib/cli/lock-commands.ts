@@ -2,7 +2,7 @@ import { filter, firstValueFrom, fromEvent, map, merge, type Observable, of, sha
 import { AccessError, RaftError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
 import { printable } from "../base/printable.js";
-import { TTL_MS } from "../coordination/claim.js";
+import { claimantText, TTL_MS } from "../coordination/claim.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { type Lock, TRUSTED_SHARE } from "../coordination/lock.js";
 import type { LockOverview } from "../coordination/overview.js";
@@ -168,8 +168,8 @@ function cliErrorOf(error: RaftError): CliError {
 
 function rowOf({ name, holder, queue, queueLength }: LockOverview): string[] {
   const more = queueLength > queue.length ? [`and ${queueLength - queue.length} more`] : [];
-  const waiting = [...queue.map(({ owner }) => owner), ...more].join(", ");
-  return [name, holder.owner, String(holder.token), `${holder.ttlMs / 1000} s`, waiting];
+  const waiting = [...queue.map(({ owner, user }) => claimantText(owner, user)), ...more].join(", ");
+  return [name, claimantText(holder.owner, holder.user), String(holder.token), `${holder.ttlMs / 1000} s`, waiting];
 }
 
 function quoted(text: string): string {

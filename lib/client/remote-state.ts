@@ -36,6 +36,7 @@ import type { Frame, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
 import type { Links } from "./links.js";
+import { renewals } from "./renewals.js";
 
 /** A view, and the index of the last action in its state. */
 export interface Shown {
@@ -183,7 +184,7 @@ export class RemoteState {
         last = shown;
       }),
     );
-    return merge(streamed, polls).pipe(
+    return merge(streamed, polls, renewals(link, this.surroundings.clock)).pipe(
       startWith(null),
       switchMap((confirmed) => (confirmed === null ? silence : silence.pipe(startWith("live" as const)))),
     );

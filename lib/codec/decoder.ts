@@ -80,6 +80,20 @@ export class Decoder {
     }
   }
 
+  /** Estimates the memory of what `decode` would return, without making it. The bytes need not be valid. */
+  weigh(bytes: Uint8Array): number {
+    let weight = 0;
+    for (this.#bytes = bytes; this.#at < bytes.length;) {
+      const token = bytes[this.#at] as number;
+      const body = this.#at + (token >= 0xc0 && token < 0xe0 ? (HEADER_BYTES[token - 0xc0] as number) : 1);
+      const length = body > bytes.length ? 0 : Math.min(this.#bodyBytes(token, body), bytes.length - body);
+      weight += weightOf(token, length);
+      this.#at = body + length;
+    }
+    this.#reset();
+    return weight;
+  }
+
   /** Reads all complete items. The caller may reuse the chunk afterwards. */
   push(chunk: Uint8Array): void {
     this.#missingBytes -= chunk.length;
@@ -272,6 +286,15 @@ export class Decoder {
   #malformed(what: string): Error {
     return new EncodingError(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
   }
+}
+
+/** The bytes that V8 needs for an item whose body has this length, with its place in its container. */
+function weightOf(token: number, length: number): number {
+  if (token < 0x80 || token >= 0xe0 || (token >= 0xc0 && token < 0xc4)) return 8; // a small integer, null or a boolean
+  if (token < 0xa0 || token >= 0xdc) return 64; // an object or an array
+  if (token < 0xc0 || token >= 0xd9) return 32 + 2 * length; // a string
+  if (token < 0xc7) return 200 + length; // bytes
+  return token >= 0xca && token < 0xd4 ? 32 : 120 + length; // a number; an extension, such as a date
 }
 
 function isSameAscii(text: string, bytes: Uint8Array, start: number, end: number): boolean {

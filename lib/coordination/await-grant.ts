@@ -2,7 +2,7 @@ import { TimeoutError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
-import { type ClaimRequest, type ClaimState, tooManyClaims } from "./claim.js";
+import { claimantText, type ClaimRequest, type ClaimState, tooManyClaims } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
 import { attemptMsOf, type Moment, momentOf, msSince, RENEWAL_SHARE } from "./lock.js";
 import { persist } from "./retrying.js";
@@ -51,7 +51,9 @@ export async function awaitGrant(
         diagnosis: `the cluster takes more than half the TTL of ${request.ttlMs} ms to answer; raise ttlMs`,
       });
     if (state.type === "queued" && clock.now() >= deadline)
-      throw new TimeoutError("lock", timeoutMs, { diagnosis: `${state.holder} holds ${JSON.stringify(request.name)}` });
+      throw new TimeoutError("lock", timeoutMs, {
+        diagnosis: `${claimantText(state.holder, state.user)} holds ${JSON.stringify(request.name)}`,
+      });
   }
 }
 

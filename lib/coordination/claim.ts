@@ -1,4 +1,5 @@
 import { OverloadedError } from "../base/errors.js";
+import { printable } from "../base/printable.js";
 import type { LogIndex } from "../core/entry.js";
 import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "./fields.js";
 import type { Capacity } from "./tally.js";
@@ -28,13 +29,13 @@ export interface LockProof extends ClaimId {
   readonly token: number;
 }
 
-/** Where a claim stands. `holder` is the owner of the first claim. */
+/** Where a claim stands. `holder` is the owner of the first claim, and `user` its user, unless that is "". */
 export type ClaimState =
   | { readonly type: "held"; readonly token: number }
   /** `index` is the entry that has renewed the claim last. */
-  | { readonly type: "queued"; readonly holder: string; readonly index: LogIndex }
+  | { readonly type: "queued"; readonly holder: string; readonly user?: string; readonly index: LogIndex }
   /** The claim has ended, or was not made. */
-  | { readonly type: "absent"; readonly holder: string | null }
+  | { readonly type: "absent"; readonly holder: string | null; readonly user?: string }
   | { readonly type: "full"; readonly limit: keyof Capacity };
 
 export function isClaimId(value: unknown): value is ClaimId {
@@ -50,6 +51,11 @@ export function isClaimRequest(value: unknown): value is ClaimRequest {
 
 export function isLockProof(value: unknown): value is LockProof {
   return isClaimId(value) && isCount(fieldsOf(value)["token"]);
+}
+
+/** Names a claimant for people. A client chooses its `owner` freely, so the user that the member has checked comes first. */
+export function claimantText(owner: string, user?: string | null): string {
+  return printable(user ? `user ${user} (${JSON.stringify(owner)})` : owner);
 }
 
 export function tooManyClaims(limit: keyof Capacity): OverloadedError {

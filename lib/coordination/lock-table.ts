@@ -64,9 +64,9 @@ export class LockTable {
   stateOf({ name, id }: ClaimId): ClaimState {
     const claim = this.find({ name, id });
     const holder = this.holderOf(name);
-    if (claim === undefined || holder === undefined) return { type: "absent", holder: holder?.owner ?? null };
+    if (claim === undefined || holder === undefined) return this.absent({ name, id });
     return claim.token === null
-      ? { type: "queued", holder: holder.owner, index: claim.index }
+      ? { type: "queued", ...named(holder), index: claim.index }
       : { type: "held", token: claim.token };
   }
 
@@ -132,6 +132,11 @@ export class LockTable {
   }
 
   private absent({ name }: ClaimId): ClaimState {
-    return { type: "absent", holder: this.holderOf(name)?.owner ?? null };
+    const holder = this.holderOf(name);
+    return { type: "absent", ...(holder === undefined ? { holder: null } : named(holder)) };
   }
+}
+
+function named({ owner, user }: Claimant): { readonly holder: string; readonly user?: string } {
+  return user === "" ? { holder: owner } : { holder: owner, user };
 }

@@ -1,3 +1,4 @@
+import { claimantText } from "./claim.js";
 import type { ConnectedClient, Desk } from "./desk.js";
 import type { Claim } from "./lock-table.js";
 import { lockOfSchedule } from "./schedule-table.js";
@@ -90,7 +91,8 @@ export function locksOf({ tables }: Desk): LockOverview[] {
 export function schedulesOf({ tables, plans }: Desk): ScheduleOverview[] {
   const schedules = [...tables.schedules].map(([name, { slot, attempt, term, next }]): ScheduleOverview => {
     const planned = plans.get(name)?.(slot) ?? next ?? Infinity;
-    const runner = tables.locks.holderOf(lockOfSchedule(name))?.owner ?? null;
+    const holder = tables.locks.holderOf(lockOfSchedule(name));
+    const runner = holder === undefined ? null : claimantText(holder.owner, holder.user);
     return { name, lastSlot: term === 0 ? null : slot, attempt, nextSlot: planned < Infinity ? planned : null, runner };
   });
   return schedules.sort(byName);

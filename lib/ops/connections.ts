@@ -3,7 +3,8 @@ import type { Socket } from "node:net";
 import { Subject } from "rxjs";
 import { Interruption } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
-import { discardRest } from "./exchange.js";
+import { Backlog } from "../remote/backlog.js";
+import { discardRest, type Exchange } from "./exchange.js";
 
 /** The estimated memory overhead of a request and its response, excluding headers and body. */
 const REQUEST_BYTES = 8 * 1024;
@@ -30,21 +31,23 @@ interface Connection {
 /**
  * Tracks the open connections and their requests, and protects the server from two kinds of abuse:
  * - If a client never reads its responses, they pile up in memory. When unread responses and pipelined requests
- *   together exceed `maxUnreadBytes`, the connection with the oldest unread response is closed.
+ *   together exceed `maxUnreadBytes`, the `Backlog` says which connection is closed.
  * - Clients that pipeline many requests and then disconnect waste parsing time. See `MAX_ABANDONED_PER_SECOND`.
  */
 export class Connections {
   /** Emits when a response is complete, or when its connection has closed. */
   readonly answered = new Subject<void>();
   readonly #open = new Map<Socket, Connection>();
-  /** The size in bytes of each unread response and each pipelined request, oldest first. */
-  readonly #unread = new Map<ServerResponse, number>();
+  /** The unread responses and the pipelined requests. */
+  readonly #unread: Backlog<ServerResponse>;
   #unreadBytes = 0;
   #ticks = 0;
   /** The number of abandoned requests in the second that ends at `until`. */
   #abandoned = { count: 0, until: 0 };
 
-  constructor(private readonly maxUnreadBytes: number) {}
+  constructor(private readonly maxUnreadBytes: number) {
+    this.#unread = new Backlog(maxUnreadBytes);
+  }
 
   get count(): number {
     return this.#open.size;
@@ -103,7 +106,7 @@ export class Connections {
 
     const { count, until } = this.#abandoned;
     if (count >= MAX_ABANDONED_PER_SECOND && performance.now() < until) return this.#close(socket);
-    this.#hold(outgoing, requestBytes(incoming));
+    this.#hold(outgoing, "", requestBytes(incoming));
     const [current = outgoing] = responses;
     if (connection.waiting === 0 && isWrite(current) && isWrite(outgoing)) return start(gone);
     connection.waiting += 1;
@@ -118,10 +121,11 @@ export class Connections {
   }
 
   /** If part of a finished response is still buffered in this process, counts it towards `maxUnreadBytes`. */
-  countUnread(outgoing: ServerResponse): void {
-    if (!outgoing.writableEnded || outgoing.writableLength === 0) return;
-    if (this.#open.get(outgoing.req.socket)?.responses.has(outgoing) === true)
-      this.#hold(outgoing, outgoing.writableLength);
+  countUnread({ outgoing, user, bodyBytes }: Exchange): void {
+    // A middleware for sessions or compression ends the response later, and keeps the body meanwhile.
+    const bytes = outgoing.writableEnded ? outgoing.writableLength : bodyBytes;
+    if (bytes > 0 && this.#open.get(outgoing.req.socket)?.responses.has(outgoing) === true)
+      this.#hold(outgoing, user, bytes);
   }
 
   /**
@@ -169,18 +173,18 @@ export class Connections {
     return oldest;
   }
 
-  #hold(outgoing: ServerResponse, bytes: number): void {
-    this.#unread.set(outgoing, (this.#unread.get(outgoing) ?? 0) + bytes);
+  #hold(outgoing: ServerResponse, user: string, bytes: number): void {
+    this.#unread.set(outgoing, user, this.#unread.bytesOf(outgoing) + bytes);
     this.#unreadBytes += bytes;
-    if (this.#unreadBytes <= this.maxUnreadBytes) return;
-    for (const oldest of this.#unread.keys()) {
-      this.#close(oldest.req.socket);
-      if (this.#unreadBytes <= this.maxUnreadBytes) break;
+    while (this.#unreadBytes > this.maxUnreadBytes) {
+      const first = this.#unread.firstToGo() as ServerResponse;
+      this.#close(first.req.socket);
+      this.#release(first);
     }
   }
 
   #release(outgoing: ServerResponse): void {
-    this.#unreadBytes -= this.#unread.get(outgoing) ?? 0;
+    this.#unreadBytes -= this.#unread.bytesOf(outgoing);
     this.#unread.delete(outgoing);
   }
 }

@@ -48,6 +48,10 @@ export class Exchange {
   readonly path: string;
   /** The query of the request, still percent-encoded; empty if the URL has no query. */
   readonly query: string;
+  /** The user of the request's grant; "" for a role. */
+  user = "";
+  /** The length of the response's body; 0 until it is sent, and for a stream. */
+  bodyBytes = 0;
   /**
    * Passing the headers to `writeHead` is faster than calling `setHeader`. They must be an object: widely used versions
    * of morgan, compression and express-session misread a flat list.
@@ -147,7 +151,8 @@ export class Exchange {
   #respond(status: number, type: string, body: string | Uint8Array): void {
     if (this.#isAwaited) return void this.outgoing.end(body);
     this.set("Content-Type", type);
-    this.set("Content-Length", String(Buffer.byteLength(body)));
+    this.bodyBytes = Buffer.byteLength(body);
+    this.set("Content-Length", String(this.bodyBytes));
     this.outgoing.writeHead(status, this.#headers);
     this.outgoing.end(body);
   }

@@ -280,7 +280,7 @@ export class OpsService {
       // After the client has closed the connection, errors are expected.
       if (problem.status === 500 && !exchange.gone.aborted) this.onError(error);
     } finally {
-      this.connections.countUnread(outgoing);
+      this.connections.countUnread(exchange);
     }
   }
 

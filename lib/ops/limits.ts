@@ -73,7 +73,7 @@ const MAX_LIMIT = 2 ** 31 - 1;
  */
 export function resolveLimits<Name extends string>(
   defaults: Readonly<Record<Name, number>>,
-  given: Partial<Record<Name, number>> = {},
+  given: Partial<Record<Name, number | undefined>> = {},
   maxima: Partial<Record<Name, number>> = {},
 ): Record<Name, number> {
   const names = Object.keys(defaults) as Name[];

@@ -10,6 +10,7 @@ import type { Reduced } from "../store/replicated-machine.js";
 import type { LoggedResult, SessionCommand } from "../store/sessions/session-command.js";
 import { hashed } from "../store/sessions/terms.js";
 import type { Served } from "../store/store.js";
+import type { ActionRate } from "./action-rate.js";
 import type { Calls, DispatchRequest } from "./protocol.js";
 import type { Rights } from "./rights.js";
 
@@ -26,6 +27,7 @@ export class Actions {
   constructor(
     private readonly desk: Desk,
     private readonly served: Served<unknown, unknown>,
+    private readonly rate: ActionRate | null,
     private readonly onError: (error: unknown) => void,
   ) {}
 
@@ -44,6 +46,7 @@ export class Actions {
     const { version, hasResult } = this.served;
     const allow = allowOf(rights);
     if (call.version > version) throw tooOld(version, call.version);
+    if (rights.user !== "") this.rate?.count(rights.user, call);
     const action = this.decode(call.action);
     const verdict = this.inOrder(call.secret, this.ask(allow, action, limits));
     if (!(isPromise(verdict) ? await verdict : verdict))

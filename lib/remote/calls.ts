@@ -12,6 +12,7 @@ export function isCall(value: unknown): value is Call {
   if (!isCount(call["timeoutMs"]) || call["timeoutMs"] === 0) return false;
   switch (call["type"] as Call["type"]) {
     case "hello":
+    case "renew":
       return true;
     case "claim":
       return isClaimRequest(call);

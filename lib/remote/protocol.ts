@@ -18,6 +18,9 @@ export const PROTOCOL = 1;
 /** A stream sends something at least this often. */
 export const HEARTBEAT_MS = 2_000;
 
+/** A client renews its stream this often. Without a renewal for twice as long, its member ends the stream. */
+export const RENEWAL_MS = 15_000;
+
 /** The most calls in one request. */
 export const MAX_BATCH = 256;
 
@@ -54,6 +57,8 @@ export interface Calls {
   close: [OfSession, null];
   /** The answer is an encoded `view` frame; null if the client has the view of the index `known` already. */
   read: [{ readonly known?: LogIndex }, Uint8Array | null];
+  /** Gives the caller's stream the rights of this request. The answer is false if this member has no such stream. */
+  renew: [object, boolean];
 }
 
 export type Call = {

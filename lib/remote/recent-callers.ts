@@ -1,5 +1,6 @@
 import type { Clock } from "../base/ports.js";
 import type { ConnectedClient } from "../coordination/desk.js";
+import { Tally } from "../coordination/tally.js";
 import type { Caller } from "./protocol.js";
 import { keyOf, type Stream } from "./streams.js";
 
@@ -7,24 +8,29 @@ import { keyOf, type Stream } from "./streams.js";
 const KEPT_MS = 30_000;
 /** A busy client is noted only this often. */
 const NOTE_MS = 1_000;
-const MAX_CALLERS = 10_000;
+/** Further clients are served, but not listed. */
+const MAX_CALLERS = { all: 10_000, ofUser: 200 };
 
 /** The clients that have called a member lately, for the dashboard. */
 export class RecentCallers {
   /** The most recent last. */
   private readonly callers = new Map<string, { readonly user: string; readonly owner: string; readonly at: number }>();
+  private readonly tally = new Tally(MAX_CALLERS);
 
   constructor(private readonly clock: Clock) {}
 
   note(caller: Caller, user: string): void {
     const [key, now] = [keyOf(caller, user), this.clock.now()];
     if (now - (this.callers.get(key)?.at ?? -Infinity) < NOTE_MS) return;
-    this.callers.delete(key);
-    this.callers.set(key, { user, owner: caller.owner, at: now });
-    for (const [oldest, { at }] of this.callers) {
-      if (this.callers.size <= MAX_CALLERS && now - at < KEPT_MS) break;
+    for (const [oldest, each] of this.callers) {
+      if (now - each.at < KEPT_MS) break;
       this.callers.delete(oldest);
+      this.tally.remove(each.user);
     }
+    if (this.callers.delete(key)) this.tally.remove(user);
+    if (this.tally.exceeded(user) !== null) return;
+    this.callers.set(key, { user, owner: caller.owner, at: now });
+    this.tally.add(user);
   }
 
   /** Lists them together with the clients of `streams`, each once. */

@@ -1,5 +1,6 @@
 import { unknownOptions } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
+import { isPromise } from "../base/ports.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 
 /** What one user may see and do. What a grant omits is forbidden. */
@@ -7,8 +8,8 @@ export interface Grant<S = unknown, A = unknown> {
   /** Names the user. Each user has its own keys of `dispatch`, and its own share of every limit. */
   readonly user: string | number;
   /**
-   * Returns the part of the state that the user sees, as plain data. It runs after each change, so it should be quick.
-   * Return parts of the state rather than copies: a part that has not changed then costs nothing.
+   * Returns the part of the state that the user sees, as plain data. It runs after each change, so it must be quick,
+   * and not async. Return parts of the state rather than copies: a part that has not changed then costs nothing.
    */
   readonly view?: (state: S) => unknown;
   /**
@@ -16,7 +17,7 @@ export interface Grant<S = unknown, A = unknown> {
    * its type says. An exception refuses the action.
    */
   readonly allow?: boolean | ((action: A) => boolean | Promise<boolean>);
-  /** True if the user may take the lock of this name. A schedule needs `schedule/<name>`. */
+  /** True if the user may take the lock of this name. A schedule needs `schedule/<name>`. It must not be async. */
   readonly locks?: boolean | ((name: string) => boolean);
 }
 
@@ -31,23 +32,40 @@ export interface Rights {
   readonly maySeeLock: (name: string) => boolean;
 }
 
+export type ViewingRights = Rights & { readonly view: NonNullable<Rights["view"]> };
+
 const yes = (): boolean => true;
 const no = (): boolean => false;
 const whole = (state: unknown): unknown => state;
 
 /**
  * The role `read` sees the whole state and all locks. `write` and `admin` may do everything.
+ * @param onError hears of a `locks` that is async.
  * @throws {ConfigError} if `verdict` is neither a role nor a grant.
  */
-export function rightsOf(verdict: unknown): Rights {
+export function rightsOf(verdict: unknown, onError?: (error: unknown) => void): Rights {
   if (verdict === "read") return { user: "", view: whole, allow: null, mayLock: no, maySeeLock: yes };
   if (verdict === "write" || verdict === "admin")
     return { user: "", view: whole, allow: yes, mayLock: yes, maySeeLock: yes };
   checkGrant(verdict);
   const { user, view = null, allow = false, locks = false } = verdict as Grant;
-  // A promise or any other value that is merely truthy allows nothing.
-  const mayLock = typeof locks === "boolean" ? () => locks : (name: string) => (locks(name) as unknown) === true;
+  const mayLock = typeof locks === "boolean" ? () => locks : strictly(locks, onError);
   return { user: String(user), view, allow: allow === true ? yes : allow || null, mayLock, maySeeLock: mayLock };
+}
+
+/** A promise or any other value that is merely truthy allows nothing. */
+function strictly(locks: (name: string) => unknown, onError?: (error: unknown) => void): Rights["mayLock"] {
+  let isReported = false; // a list of locks asks for each name
+  return (name) => {
+    const answer = locks(name);
+    if (!isPromise(answer)) return answer === true;
+    const report = (cause: unknown): void => {
+      if (!isReported) onError?.(new TypeError("a grant's `locks` must not be async; the lock was refused", { cause }));
+      isReported = true;
+    };
+    answer.then(report, report);
+    return false;
+  };
 }
 
 function checkGrant(verdict: unknown): void {

@@ -1,17 +1,19 @@
 import { AccessError, EncodingError, OverloadedError, StoppedError, TransportError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
-import type { Attempt, Coordinator } from "../coordination/coordinator.js";
+import { type ClaimId, MAX_CLAIMS } from "../coordination/claim.js";
+import type { Attempt, Coordinator, WaitRequest } from "../coordination/coordinator.js";
 import type { ConnectedClient, Desk } from "../coordination/desk.js";
 import { lockOfSchedule } from "../coordination/schedule-table.js";
 import { Tally } from "../coordination/tally.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
 import type { ReplicatedStore } from "../store/store.js";
+import { ActionRate } from "./action-rate.js";
 import { Actions } from "./actions.js";
 import { isCall } from "./calls.js";
 import type { Answer, Call, Caller, Calls } from "./protocol.js";
 import { RecentCallers } from "./recent-callers.js";
-import type { Rights } from "./rights.js";
+import type { Rights, ViewingRights } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { Views } from "./views.js";
 import { misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
@@ -19,9 +21,14 @@ import { misconfigured, toWire, unavailable, type WireError } from "./wire-error
 export interface ServiceLimits extends StreamLimits {
   /** The largest view of the state, encoded. Default 4 MiB. */
   readonly maxViewBytes: number;
+  /**
+   * The actions that one user may dispatch through this member in a minute, or at once after an idle minute. A further
+   * one gets an `OverloadedError` with `retryAfterMs`. Clients with a role don't count as a user. Default: no limit.
+   */
+  readonly maxActionsPerMinute?: number | undefined;
 }
 
-export const DEFAULT_SERVICE_LIMITS: ServiceLimits = {
+export const DEFAULT_SERVICE_LIMITS: Omit<ServiceLimits, "maxActionsPerMinute"> = {
   maxViewBytes: 4 << 20,
   maxStreams: 10_000,
   maxStreamsPerUser: 32,
@@ -41,8 +48,6 @@ interface ServiceParts {
 
 /** A stream as its connection controls it. */
 export interface OpenStream {
-  /** Goes on with the rights that `authorize` has given anew. */
-  changeRights(rights: Rights): void;
   /** @param error what the client is told. Without it, the client has gone. */
   end(error?: unknown): void;
 }
@@ -56,6 +61,8 @@ interface StateParts {
 }
 
 const MAX_CALLS = { all: 50_000, ofUser: 1_024 };
+/** Anybody may wait for a claim that this member does not know yet, so the claims don't limit the waits. */
+const MAX_WAITS = { all: MAX_CLAIMS.all, ofUser: 2 * MAX_CLAIMS.ofUser };
 const MAX_CALL_MS = 30_000;
 const FIRST_READ_MS = 4_000;
 
@@ -66,6 +73,7 @@ const FIRST_READ_MS = 4_000;
 export class StoreService {
   readonly desk: Desk;
   private readonly calls = new Tally(MAX_CALLS);
+  private readonly waits = new Tally(MAX_WAITS);
   /** Like a new stream, a read is answered with a whole view. So it has the same limits. */
   private readonly reads: Tally;
   private readonly state: StateParts | null;
@@ -108,16 +116,10 @@ export class StoreService {
   openStream(caller: Caller, rights: Rights, sink: FrameSink): OpenStream {
     const { store, streams } = this.requireState();
     if (this.isClosed) throw new StoppedError("stopping");
-    const stream = streams.add(caller, rights.user, viewOf(rights), sink);
+    const stream = streams.add(caller, viewing(rights), sink);
     const end = (error?: unknown): void => streams.end(stream, error === undefined ? null : this.failure(error));
     store.read({ timeoutMs: FIRST_READ_MS }).then(() => streams.begin(stream), end);
-    return {
-      end,
-      changeRights({ user, view }) {
-        if (user !== stream.user || view === null) streams.end(stream, unavailable("the client's rights have changed"));
-        else streams.changeView(stream, view);
-      },
-    };
+    return { end };
   }
 
   /** The calls of a client for one lock. @throws {AccessError} */
@@ -151,7 +153,9 @@ export class StoreService {
       problem: () => this.problem(),
       failureOf: (error) => this.viewFailure(error),
     });
-    return { store, actions: new Actions(desk, store.served, onError), views, streams };
+    const { maxActionsPerMinute } = limits;
+    const rate = maxActionsPerMinute === undefined ? null : new ActionRate(maxActionsPerMinute, desk.clock);
+    return { store, actions: new Actions(desk, store.served, rate, onError), views, streams };
   }
 
   private async execute(call: Call, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Calls[keyof Calls][1]> {
@@ -162,11 +166,9 @@ export class StoreService {
       case "claim":
         return this.coordinatorFor(call.name, caller, rights).claim(call, attempt);
       case "wait":
-        this.requireLeader();
-        return this.coordinatorFor(call.name, caller, rights).wait(call, { ...attempt, signal: gone });
+        return this.wait(call, caller, rights, { ...attempt, signal: gone });
       case "release":
-        // The right to a lock may have been taken away since. The id of the claim is proof enough.
-        await this.desk.coordinatorOf({ user: rights.user, owner: caller.owner }).release(call, attempt);
+        await this.coordinatorFor(call.name, caller, this.toRelease(call, rights)).release(call, attempt);
         return null;
       case "schedule":
         return this.coordinatorFor(lockOfSchedule(call.step.name), caller, rights).schedule(call, attempt);
@@ -182,12 +184,31 @@ export class StoreService {
       }
       case "read":
         return this.read(call.known, rights, attempt);
+      case "renew": {
+        const { streams } = this.requireState();
+        if (rights.view === null) streams.revoke(caller, rights.user);
+        return streams.renew(caller, viewing(rights));
+      }
     }
+  }
+
+  private wait(request: WaitRequest, caller: Caller, rights: Rights, attempt: Attempt): Promise<number | null> {
+    const coordinator = this.coordinatorFor(request.name, caller, rights);
+    this.requireLeader();
+    const exceeded = this.waits.exceeded(rights.user);
+    if (exceeded !== null) throw new OverloadedError("waits for locks", MAX_WAITS[exceeded], "retry later");
+    this.waits.add(rights.user);
+    return coordinator.wait(request, attempt).finally(() => this.waits.remove(rights.user));
+  }
+
+  /** The right to a lock may have been taken away since its claim was made. Its user may still end that claim. */
+  private toRelease(claim: ClaimId, rights: Rights): Rights {
+    return this.desk.tables.locks.find(claim)?.user === rights.user ? { ...rights, mayLock: () => true } : rights;
   }
 
   private async read(known: number | undefined, rights: Rights, { timeoutMs }: Attempt): Promise<Uint8Array | null> {
     const { store, views } = this.requireState();
-    const view = viewOf(rights);
+    const { view } = viewing(rights);
     const exceeded = this.reads.exceeded(rights.user);
     if (exceeded !== null) throw tooManyStreams(exceeded, this.parts.limits);
     this.reads.add(rights.user);
@@ -242,7 +263,7 @@ export class StoreService {
   }
 }
 
-function viewOf({ view }: Rights): NonNullable<Rights["view"]> {
-  if (view !== null) return view;
+function viewing(rights: Rights): ViewingRights {
+  if (rights.view !== null) return rights as ViewingRights;
   throw new AccessError("forbidden", "this client's grant has no `view`; give it one, or connect with `state: false`");
 }

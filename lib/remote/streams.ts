@@ -5,16 +5,17 @@ import { msgpackCodec } from "../codec/index.js";
 import { type Capacity, Tally } from "../coordination/tally.js";
 import type { LogIndex } from "../core/entry.js";
 import type { Served } from "../store/store.js";
-import { type Caller, type Frame, HEARTBEAT_MS } from "./protocol.js";
-import type { Rights } from "./rights.js";
+import { Backlog } from "./backlog.js";
+import { type Caller, type Frame, HEARTBEAT_MS, RENEWAL_MS } from "./protocol.js";
+import type { ViewingRights } from "./rights.js";
 import type { SentView, Views } from "./views.js";
 import { unavailable, type WireError } from "./wire-errors.js";
 
 /** The connection of one stream. */
 export interface FrameSink {
   /**
-   * Calls `onWritten` once the frame has left this process, but not during this call, and `onProgress` whenever a part
-   * of a long frame has left. Many streams may get one frame.
+   * Calls `onWritten` once the frame has left this process, but not during this call, and until then or `end`, `onProgress`
+   * whenever a part of a long frame has left. Many streams may get one frame.
    */
   write(frame: Uint8Array, onWritten: () => void, onProgress?: () => void): void;
   /** Closes the connection. @param isStuck true if the client has not taken an earlier frame, which is then dropped. */
@@ -28,7 +29,7 @@ export interface StreamLimits {
   readonly maxStreamsPerUser: number;
   /**
    * The memory for what clients have not read yet. Beyond it, the client that has kept its member waiting longest is
-   * disconnected. Default 64 MiB.
+   * disconnected, first of the users who have more than an eighth. Default 64 MiB.
    */
   readonly maxUnreadBytes: number;
 }
@@ -38,7 +39,10 @@ export interface Stream {
   readonly caller: Caller;
   readonly user: string;
   readonly sink: FrameSink;
-  view: NonNullable<Rights["view"]>;
+  /** Those of the request that has opened or renewed the stream last. */
+  rights: ViewingRights;
+  /** From this time on, the rights are too old, and the stream begins no frame. */
+  lapsesAt: number;
   /** Null until the stream has begun. */
   sent: (SentView & { readonly index: LogIndex }) | null;
   /** The index in the last frame. Actions of others that leave the view alone wait for the next sign of life. */
@@ -65,6 +69,7 @@ const ROUND_MS = 50;
 const TICK_MS = 250;
 /** A client that reads nothing for this long is disconnected, because its stream keeps an old state alive. */
 const STALL_MS = 30_000;
+const RIGHTS_MS = 2 * RENEWAL_MS;
 
 /** Sends the state to the clients of one member. */
 export class Streams {
@@ -73,8 +78,9 @@ export class Streams {
   /** By the user and the id of the client. */
   private readonly open = new Map<string, Stream>();
   private readonly tally: Tally;
-  /** The streams whose last frame has not left yet, the oldest first. They get nothing more meanwhile. */
+  /** The streams whose last frame has not left yet. They get nothing more meanwhile. */
   private readonly blocked = new Map<Stream, Uint8Array>();
+  private readonly backlog: Backlog<Stream>;
   /** How many blocked streams have each frame. */
   private readonly unread = new Map<Uint8Array, number>();
   private unreadBytes = 0;
@@ -85,6 +91,7 @@ export class Streams {
 
   constructor(private readonly parts: StreamsParts) {
     this.tally = new Tally({ all: parts.limits.maxStreams, ofUser: parts.limits.maxStreamsPerUser });
+    this.backlog = new Backlog(parts.limits.maxUnreadBytes);
   }
 
   get all(): Iterable<Stream> {
@@ -92,13 +99,15 @@ export class Streams {
   }
 
   /** Adds a stream, which sends nothing before `begin`. @throws {OverloadedError} */
-  add(caller: Caller, user: string, view: Stream["view"], sink: FrameSink): Stream {
+  add(caller: Caller, rights: ViewingRights, sink: FrameSink): Stream {
     const { clock, limits } = this.parts;
+    const { user } = rights;
     const earlier = this.open.get(keyOf(caller, user));
     if (earlier !== undefined) this.end(earlier, unavailable("the client has opened another stream"));
     const exceeded = this.tally.exceeded(user);
     if (exceeded !== null) throw tooManyStreams(exceeded, limits);
-    const stream = { caller, user, view, sink, sent: null, toldIndex: -1, isOwed: false, writtenAt: clock.now() };
+    const times = { writtenAt: clock.now(), lapsesAt: clock.now() + RIGHTS_MS };
+    const stream = { caller, user, rights, sink, sent: null, toldIndex: -1, isOwed: false, ...times };
     this.tally.add(user);
     this.open.set(keyOf(caller, user), stream);
     if (this.activity.closed) this.activate();
@@ -110,13 +119,21 @@ export class Streams {
     this.send(stream);
   }
 
-  /** Lets a stream go on with other rights. */
-  changeView(stream: Stream, view: Stream["view"]): void {
-    if (view === stream.view) return;
-    stream.view = view;
-    if (stream.sent === null) return;
-    stream.sent = { ...stream.sent, index: -1 };
-    this.scheduleRound();
+  /** Lets a client's stream go on with fresh rights. Returns false if it has none here. */
+  renew(caller: Caller, rights: ViewingRights): boolean {
+    const stream = this.open.get(keyOf(caller, rights.user));
+    if (stream === undefined) return false;
+    if (stream.sent !== null && rights.view !== stream.rights.view) stream.sent = { ...stream.sent, index: -1 };
+    stream.rights = rights;
+    stream.lapsesAt = this.parts.clock.now() + RIGHTS_MS;
+    if (this.isBehind(stream)) this.scheduleRound();
+    return true;
+  }
+
+  /** Ends a client's stream, if it has one here. */
+  revoke(caller: Caller, user: string): void {
+    const stream = this.open.get(keyOf(caller, user));
+    if (stream !== undefined) this.end(stream, unavailable("the client's rights have changed"));
   }
 
   /** Tells a client at once of the state that includes its action. */
@@ -168,7 +185,8 @@ export class Streams {
       const silentMs = now - stream.writtenAt;
       if (this.blocked.has(stream)) {
         if (silentMs >= STALL_MS) this.end(stream, null);
-      } else if (stream.sent !== null && silentMs > HEARTBEAT_MS - TICK_MS) this.confirm(stream);
+      } else if (now >= stream.lapsesAt) this.end(stream, unavailable("the client has not renewed its stream"));
+      else if (stream.sent !== null && silentMs > HEARTBEAT_MS - TICK_MS) this.confirm(stream);
     }
     this.parts.views.forget();
   }
@@ -194,9 +212,12 @@ export class Streams {
   }
 
   private send(stream: Stream): void {
-    if (!this.isOpen(stream) || this.blocked.has(stream)) return;
+    if (!this.isOpen(stream) || this.blocked.has(stream) || this.parts.clock.now() >= stream.lapsesAt) return;
     try {
-      const { index, value, maxBytes, frame, isEmpty } = this.parts.views.update(stream.view, stream.sent ?? undefined);
+      const { index, value, maxBytes, frame, isEmpty } = this.parts.views.update(
+        stream.rights.view,
+        stream.sent ?? undefined,
+      );
       stream.sent = { index, value, maxBytes };
       if (isEmpty && !stream.isOwed) return;
       stream.toldIndex = index;
@@ -212,26 +233,27 @@ export class Streams {
     if (sharers === 0) this.unreadBytes += frame.length;
     this.unread.set(frame, sharers + 1);
     this.blocked.set(stream, frame);
-    stream.writtenAt = this.parts.clock.now();
+    const onProgress = (): void => {
+      stream.writtenAt = this.parts.clock.now();
+      this.backlog.set(stream, stream.user, frame.length);
+    };
     const onWritten = (): void => {
       this.unblock(stream);
       if (stream.isOwed) this.send(stream);
       else if (this.isOpen(stream) && this.isBehind(stream)) this.scheduleRound();
     };
-    stream.sink.write(frame, onWritten, () => {
-      stream.writtenAt = this.parts.clock.now();
-      if (this.blocked.delete(stream)) this.blocked.set(stream, frame);
-    });
-    for (const oldest of this.blocked.keys()) {
-      if (this.unreadBytes <= this.parts.limits.maxUnreadBytes || oldest === stream) break;
-      this.end(oldest, null);
-    }
+    onProgress();
+    stream.sink.write(frame, onWritten, onProgress);
+    // A single frame may exceed the limit.
+    while (this.unreadBytes > this.parts.limits.maxUnreadBytes && this.unread.size > 1)
+      this.end(this.backlog.firstToGo() as Stream, null);
   }
 
   private unblock(stream: Stream): void {
     const frame = this.blocked.get(stream);
     if (frame === undefined) return;
     this.blocked.delete(stream);
+    this.backlog.delete(stream);
     const sharers = (this.unread.get(frame) ?? 1) - 1;
     if (sharers > 0) return void this.unread.set(frame, sharers);
     this.unread.delete(frame);

@@ -1,6 +1,7 @@
 import { CommandTooLargeError, EncodingError } from "../base/errors.js";
 import { encodeCommand, viewCodec } from "../codec/index.js";
 import type { LogIndex } from "../core/entry.js";
+import { synchronous } from "../store/checked-state.js";
 import type { Served } from "../store/store.js";
 import { patchBetween } from "./patch.js";
 import type { Frame } from "./protocol.js";
@@ -23,6 +24,8 @@ export interface Update extends SentView {
 type View = NonNullable<Rights["view"]>;
 
 const NOTHING: SentView = { value: Symbol("no view yet"), maxBytes: 0 };
+/** The frames that are kept for other clients have about this many times `maxViewBytes`. */
+const KEPT_VIEWS = 4;
 
 /** Encodes the views of the current state. Clients with the same view and the same previous view share the bytes. */
 export class Views {
@@ -31,6 +34,7 @@ export class Views {
   private values = new WeakMap<View, { readonly value: unknown }>();
   /** By the new value, then by the previous one. */
   private updates = new Map<unknown, Map<unknown, Update>>();
+  private keptBytes = 0;
 
   constructor(
     private readonly served: Pick<Served<unknown, unknown>, "shown" | "isMutable">,
@@ -40,12 +44,13 @@ export class Views {
   /** @throws {EncodingError} if the view is too large or not plain data. Also throws the exception of `view`. */
   update(view: View, previous: SentView = NOTHING): Update {
     const { state, index } = this.served.shown.value;
-    if (index !== this.index) this.forget(index);
+    if (index !== this.index || this.keptBytes > KEPT_VIEWS * this.maxViewBytes) this.forget(index);
     const { value } = this.values.get(view) ?? { value: this.compute(view, state) };
     this.values.set(view, { value });
     const byPrevious = this.updates.get(value) ?? new Map<unknown, Update>();
     this.updates.set(value, byPrevious);
     const update = byPrevious.get(previous.value) ?? this.encodeUpdate(view, value, previous);
+    if (!byPrevious.has(previous.value)) this.keptBytes += update.frame.length;
     byPrevious.set(previous.value, update);
     return update;
   }
@@ -55,11 +60,13 @@ export class Views {
     this.index = index;
     this.values = new WeakMap();
     this.updates = new Map();
+    this.keptBytes = 0;
   }
 
   /** A state that can change in place must be copied, or the next comparison would find no change. */
   private compute(view: View, state: unknown): unknown {
-    return this.served.isMutable ? this.codec.decode(this.encode(view(state))) : view(state);
+    const value = synchronous(view(state), "a grant's `view`");
+    return this.served.isMutable ? this.codec.decode(this.encode(value)) : value;
   }
 
   private encodeUpdate(view: View, value: unknown, previous: SentView): Update {

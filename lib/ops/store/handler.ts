@@ -1,3 +1,4 @@
+import type { ServerResponse } from "node:http";
 import { anything, checked, isStore, rule } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { requireDesk } from "../../coordination/desk.js";
@@ -8,15 +9,19 @@ import { Access, type AccessRole, isHostPattern, unauthorized } from "../access.
 import { Connections } from "../connections.js";
 import { Exchange, HttpProblem, isBasePath, type OpsRequest, type OpsResponse, problemOf } from "../exchange.js";
 import { warn } from "../handler.js";
+import { handleOrigin, isOrigin } from "./origins.js";
 import { resolveStoreLimits, type StoreLimits, StoreRoutes } from "./routes.js";
 
 type Verdict<S, A> = AccessRole | Grant<S, A> | null | undefined | false | "" | 0;
 
+/** A pipelined request waits for those before it. After this time, what middleware has said of its user is too old. */
+const MAX_QUEUED_MS = 10_000;
+
 export interface StoreHandlerOptions<S, A, Request extends OpsRequest = OpsRequest> {
   /**
    * Says what the sender of a request may see and do: a role or a grant. The role `read` sees the whole state and the
-   * locks, and `write` may do everything. Without a result, the request gets status 401. While a client follows the
-   * state, its first request is checked again every 15 s.
+   * locks, and `write` may do everything. Without a result, the request gets status 401. A client that follows the
+   * state renews its stream with a new request every 15 s. Without one for 30 s, the stream ends.
    */
   readonly authorize: (request: Request) => Verdict<S, A> | Promise<Verdict<S, A>>;
   /** The foreign sites whose pages may use the store, such as `https://app.example.com`. Default: none. */
@@ -78,28 +83,34 @@ export function storeHandler<S, A, Request extends OpsRequest = OpsRequest>(
   const rightsFor = async (exchange: Exchange): Promise<Rights> => {
     const verdict = await options.authorize(exchange.request as Request);
     if (!verdict) throw unauthorized(exchange);
-    return rightsOf(verdict);
+    return rightsOf(verdict, onError);
   };
-  const answer = async (exchange: Exchange): Promise<void> => {
+  const { clock } = routes.service.desk;
+  const answer = async (exchange: Exchange, arrivedAt: number, sharedOrigin: unknown): Promise<void> => {
     try {
+      if (clock.now() - arrivedAt > MAX_QUEUED_MS)
+        throw new HttpProblem(408, "slow_client", "the request has waited too long behind others on its connection");
       hosts.refuseForeignHost(exchange);
-      if (!handleOrigin(exchange, allowedOrigins))
+      if (!handleOrigin(exchange, allowedOrigins, sharedOrigin))
         await routes.answer(exchange, exchange.path, () => rightsFor(exchange));
     } catch (error) {
       const problem = problemOf(error);
       exchange.refuse(problem);
       if (problem.status === 500 && !exchange.gone.aborted) onError(error);
     } finally {
-      connections.countUnread(exchange.outgoing);
+      connections.countUnread(exchange);
     }
   };
   const serve = (request: Request, response: OpsResponse): void => {
     if ("hijack" in response) response.hijack(); // tells Fastify not to respond itself
     const outgoing = "hijack" in response ? response.raw : response;
-    connections.schedule(
-      outgoing,
-      (gone) => void answer(new Exchange(request, outgoing, gone, basePath.replace(/\/$/, ""))).catch(warn),
-    );
+    const arrivedAt = clock.now();
+    // Fastify keeps the headers in its reply.
+    const sharedOrigin = (response as Partial<ServerResponse>).getHeader?.("access-control-allow-origin");
+    connections.schedule(outgoing, (gone) => {
+      const exchange = new Exchange(request, outgoing, gone, basePath.replace(/\/$/, ""));
+      answer(exchange, arrivedAt, sharedOrigin).catch(warn);
+    });
   };
   return Object.assign(serve, { close: () => routes.close() });
 }
@@ -131,40 +142,4 @@ function problemsOf(store: unknown, options: { readonly authorize?: unknown } | 
   if (typeof authorize !== "function")
     problems.push({ option: "authorize", value: authorize === undefined ? undefined : "(hidden)", allowed });
   return problems;
-}
-
-function isOrigin(value: unknown): boolean {
-  return (
-    typeof value === "string" &&
-    URL.canParse(value) &&
-    [new URL(value).origin, `${new URL(value).protocol}//${new URL(value).host}`].includes(value)
-  );
-}
-
-/**
- * Lets the pages of `allowedOrigins` in, and keeps other foreign pages out. Every request that changes something needs a
- * preflight, which only these pages pass. Returns true if the request was such a preflight, and is answered.
- */
-function handleOrigin(exchange: Exchange, allowedOrigins: readonly string[]): boolean {
-  const { incoming, outgoing } = exchange;
-  const origin = exchange.header("origin");
-  const isPreflight = incoming.method === "OPTIONS" && origin !== undefined;
-  if (origin === undefined || !allowedOrigins.includes(origin)) {
-    // The application may answer the preflights of all its routes, so look at the request itself too.
-    if (!isPreflight && !["cross-site", "same-site"].includes(exchange.header("sec-fetch-site") ?? "")) return false;
-    throw new HttpProblem(
-      403,
-      "cross_origin",
-      `a page of ${origin ?? "another site"} may not use this store; add its origin to allowedOrigins`,
-    );
-  }
-  outgoing.setHeader("Access-Control-Allow-Origin", origin);
-  outgoing.setHeader("Access-Control-Allow-Credentials", "true");
-  outgoing.appendHeader("Vary", "Origin");
-  if (!isPreflight) return false;
-  exchange.set("Access-Control-Allow-Methods", "GET, POST, PUT, DELETE");
-  exchange.set("Access-Control-Allow-Headers", "Authorization, Content-Type, Rxraft-Protocol, Cache-Control, Pragma");
-  exchange.set("Access-Control-Max-Age", "600");
-  exchange.empty(204);
-  return true;
 }

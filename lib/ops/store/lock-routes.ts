@@ -2,7 +2,14 @@
 import { judge } from "../../base/judgement.js";
 import { limitsOf } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
-import { type ClaimId, type ClaimRequest, type ClaimState, tooManyClaims, TTL_MS } from "../../coordination/claim.js";
+import {
+  claimantText,
+  type ClaimId,
+  type ClaimRequest,
+  type ClaimState,
+  tooManyClaims,
+  TTL_MS,
+} from "../../coordination/claim.js";
 import type { Attempt } from "../../coordination/coordinator.js";
 import { isName, isSecret, MAX_NAME, SECRET_RULE } from "../../coordination/fields.js";
 import { RENEWAL_SHARE, TRUSTED_SHARE } from "../../coordination/lock.js";
@@ -90,19 +97,20 @@ function repeated<T>(call: (attempt: Attempt) => Promise<T>, routes: StoreRoutes
   const limits = limitsOf("lock", {}, DEFAULT_OPS_LIMITS.callTimeoutMs, clock);
   const { lifetime } = routes.service.desk;
   const patience = { ...PATIENCE, isTemporary: (error: unknown) => !lifetime.closed && judge(error) === "again" };
-  return routes.admit(user, 0, () => persist(call, limits, { clock, random: secureRandom }, patience));
+  return routes.admission.admit(user, 0, () => persist(call, limits, { clock, random: secureRandom }, patience));
 }
 
 function refusalOf(state: Exclude<ClaimState, { type: "held" }>, { name, token }: ClaimRequest): Error {
   if (state.type === "full") return tooManyClaims(state.limit);
-  const { holder } = state;
+  const { holder, user } = state;
+  const heldBy = `is held by ${holder === null ? "another claim" : claimantText(holder, user)}`;
   const refusal = (code: string, text: string): Error =>
-    new HttpProblem(409, code, `${JSON.stringify(name)} ${text}`, {}, { holder });
+    new HttpProblem(409, code, `${JSON.stringify(name)} ${text}`, {}, { holder, user });
   if (state.type === "queued")
-    return refusal("queued", `is held by ${state.holder}; repeat the request within its ttlMs to stay in the queue`);
+    return refusal("queued", `${heldBy}; repeat the request within its ttlMs to stay in the queue`);
   if (token !== undefined)
     return refusal("lost", "is no longer held by this claim; stop the work, and make a new claim");
-  return refusal("taken", `is held by ${holder ?? "another claim"}`);
+  return refusal("taken", heldBy);
 }
 
 /**

@@ -1,46 +1,19 @@
-import { AccessError, ConfigError, TransportError } from "../../base/errors.js";
+import { ConfigError, TransportError } from "../../base/errors.js";
 import { isCaller } from "../../remote/calls.js";
 import type { Rights } from "../../remote/rights.js";
 import type { OpenStream } from "../../remote/service.js";
 import { badParameter, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
 import { EventSink } from "./event-sink.js";
-import type { RightsOf, StoreRoutes } from "./routes.js";
-
-const AUTHORIZE_MS = 15_000;
+import type { StoreRoutes } from "./routes.js";
 
 /** `GET /stream`: a client's view of the state and its patches, as server-sent events of MessagePack in base64. */
-export function openStream(
-  exchange: Exchange,
-  { service, lingering }: StoreRoutes,
-  rights: Rights,
-  rightsOf: RightsOf,
-): void {
+export function openStream(exchange: Exchange, { service, lingering }: StoreRoutes, rights: Rights): void {
   const { outgoing } = exchange;
   const caller = Object.fromEntries(paramsOf(exchange.query, ["id", "owner"]));
   if (!isCaller(caller)) throw badParameter("this resource is for rxraft/client, which sends an id and an owner");
-  const sink = new EventSink(outgoing, () => {
-    stopLingering();
-    clearInterval(timer);
-  });
+  const sink = new EventSink(outgoing, () => stopLingering());
   const stream = opened(() => service.openStream(caller, rights, sink));
   const stopLingering = lingering.add(exchange, () => stream.end(new TransportError("the member's server is closing")));
-  let isAsking = false;
-  const timer = setInterval(() => {
-    if (isAsking) return stream.end(new TransportError(`authorize has not answered within ${AUTHORIZE_MS} ms`));
-    isAsking = true;
-    rightsOf().then(
-      (next) => {
-        isAsking = false;
-        stream.changeRights(next);
-      },
-      (error: unknown) =>
-        stream.end(
-          error instanceof HttpProblem
-            ? new AccessError("unauthorized", error.message)
-            : new Error("authorize has failed", { cause: error }),
-        ),
-    );
-  }, AUTHORIZE_MS).unref();
   outgoing.shouldKeepAlive = false;
   outgoing.socket?.setTimeout(0); // the stream has its own limits
   outgoing.writeHead(200, {

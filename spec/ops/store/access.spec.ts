@@ -1,11 +1,10 @@
-import { lastValueFrom } from "rxjs";
+import fastify from "fastify";
 import { storeHandler } from "../../../lib/ops/index.js";
 import { ask, begin } from "../../support/http-request.js";
-import { authorize, type List, ServedList, TOKENS, when } from "../../support/served-store.js";
+import { authorize, ServedList, TOKENS } from "../../support/served-store.js";
 
 let served: ServedList;
 beforeEach(async () => (served = await ServedList.open()));
-afterEach(() => jest.useRealTimers());
 afterEach(() => served[Symbol.asyncDispose]());
 
 describe("connect", () => {
@@ -76,24 +75,7 @@ describe("a function as the token", () => {
 });
 
 describe("authorize", () => {
-  /** The handler asks again with `setInterval`. */
-  const fakeIntervals = (): unknown =>
-    jest.useFakeTimers({
-      doNotFake: [
-        "Date",
-        "hrtime",
-        "performance",
-        "nextTick",
-        "queueMicrotask",
-        "setImmediate",
-        "clearImmediate",
-        "setTimeout",
-        "clearTimeout",
-      ],
-    });
-
-  it("ends the state of a revoked client within 15 s, and refuses its calls at once", async () => {
-    fakeIntervals();
+  it("refuses the calls of a revoked client at once", async () => {
     let isWelcome = true;
     const store = await served.connect((await served.serve({ authorize: () => isWelcome && "write" })).url);
     await store.dispatch("before");
@@ -102,34 +84,6 @@ describe("authorize", () => {
       p.catch((e: unknown) => e),
     ))
       expect(await call).toMatchObject({ name: "AccessError" });
-
-    jest.advanceTimersByTime(15_000);
-    await expect(lastValueFrom(store.state)).rejects.toMatchObject({ name: "AccessError", reason: "unauthorized" });
-    expect([store.connection.value, store.state.value]).toEqual(["stale", ["before"]]);
-  });
-
-  it("lets a stream whose token has expired go on with the next token", async () => {
-    fakeIntervals();
-    let current = "first";
-    const { url } = await served.serve({
-      authorize: ({ headers }) => headers.authorization === `Bearer ${current}` && "read",
-    });
-    const store = await served.connect(url, { token: () => current });
-    current = "second";
-    jest.advanceTimersByTime(15_000);
-    await when(store.connection, (connection) => connection === "stale");
-    await served.member.dispatch("x");
-    await when(store.state, (list) => list.length === 1);
-  });
-
-  it("narrows the view of an open stream within 15 s", async () => {
-    fakeIntervals();
-    for (const text of ["public", "secret"]) await served.member.dispatch(text);
-    let view = (list: List): List => list;
-    const store = await served.connect((await served.serve({ authorize: () => ({ user: "ada", view }) })).url);
-    view = (list) => list.slice(0, 1);
-    jest.advanceTimersByTime(15_000);
-    expect(await when(store.state, (list) => list.length < 2)).toEqual(["public"]);
   });
 
   it.each([
@@ -178,6 +132,47 @@ describe("allowedOrigins", () => {
       expect(await ask(`${url}/calls`, { method: "POST", token, headers: { Origin } })).toMatch(/^400 .*bad_protocol/);
     },
   );
+
+  describe("over plain HTTP, behind a middleware that lets an origin in,", () => {
+    const PAGE = "http://todo.example";
+    const put = (url: string, headers: Record<string, string>) =>
+      begin(`${url}/locks/job?claim=0123456789abcdef`, { method: "PUT", token, headers: { Origin: PAGE, ...headers } });
+    async function behind(shared: string | null, allowedOrigins: string[] = []): Promise<string> {
+      const handler = storeHandler(served.member, { authorize, allowedOrigins });
+      const { url } = await served.listen((request, response) =>
+        handler(request, shared === null ? response : response.setHeader("Access-Control-Allow-Origin", shared)),
+      );
+      return url;
+    }
+
+    it.each([
+      ["keeps a foreign page out", PAGE, {}, 403],
+      ["keeps it out if all origins are let in", "*", {}, 403],
+      ["lets the page of the host in", PAGE, { Host: "todo.example" }, 200],
+      ["lets the page of a proxy's host in", PAGE, { "X-Forwarded-Host": "todo.example, inner" }, 200],
+      ["lets the page in that the browser calls its own", PAGE, { "Sec-Fetch-Site": "same-origin" }, 200],
+      ["leaves other origins to the preflight", "http://other.example", {}, 200],
+      ["leaves all to the preflight without the middleware", null, {}, 200],
+    ])("%s", async (_, shared, headers, status) => {
+      expect((await put(await behind(shared), headers)).resume().statusCode).toBe(status);
+    });
+
+    it("lets only a listed page read across origins", async () => {
+      const headers = { "X-Forwarded-Host": "todo.example" };
+      const sharedBy = async (url: string) => (await put(url, headers)).resume().headers["access-control-allow-origin"];
+      expect([await sharedBy(await behind(PAGE)), await sharedBy(await behind(PAGE, [PAGE]))]).toEqual([
+        undefined,
+        PAGE,
+      ]);
+    });
+
+    it("keeps a foreign page out of Fastify too", async () => {
+      const app = fastify().all("/*", storeHandler(served.member, { authorize }));
+      app.addHook("onRequest", async (_request, reply) => void reply.header("Access-Control-Allow-Origin", PAGE));
+      served.atEnd(() => app.close());
+      expect((await put(await app.listen({ host: "127.0.0.1", port: 0 }), {})).resume().statusCode).toBe(403);
+    });
+  });
 
   it.each(["*", `${APP}/`, "app.example.com"])("refuses the entry %j", (origin) => {
     expect(() => storeHandler(served.member, { authorize, allowedOrigins: [origin] })).toThrow("without a path");

@@ -1,0 +1,47 @@
+import { Observable } from "rxjs";
+import { Interruption } from "../base/call.js";
+import { AccessError } from "../base/errors.js";
+import { judge } from "../base/judgement.js";
+import type { CallSignal, Clock } from "../base/ports.js";
+import { pause, within } from "../base/waits.js";
+import { type Link, RENEWAL_MS } from "../remote/protocol.js";
+import { fromWire } from "../remote/wire-errors.js";
+
+const ATTEMPT_MS = 5_000;
+/** A load balancer may pass a renewal to a member without the stream. The next one may have more luck. */
+const AFTER_MISS_MS = 500;
+const AFTER_FAILURE_MS = 3_000;
+
+/**
+ * Renews the stream of a link while it is subscribed. Errors if the client is no longer welcome. Other failures end
+ * nothing: if they last, the member ends the stream, and the client opens another.
+ */
+export function renewals(link: Link, clock: Clock): Observable<never> {
+  return new Observable((subscriber) => {
+    const ended = new Interruption();
+    keepRenewing(link, clock, ended).catch((error: unknown) => subscriber.error(error));
+    return () => ended.abort(null);
+  });
+}
+
+async function keepRenewing(link: Link, clock: Clock, ended: CallSignal): Promise<void> {
+  await pause(RENEWAL_MS, clock, ended);
+  while (!ended.aborted) await pause(await renew(link, clock, ended), clock, ended);
+}
+
+/** Resolves with the time until the next renewal. @throws {AccessError} */
+async function renew(link: Link, clock: Clock, signal: CallSignal): Promise<number> {
+  const request = new Interruption();
+  const limits = { operation: "keepAlive", deadline: clock.now() + ATTEMPT_MS, timeoutMs: ATTEMPT_MS, signal } as const;
+  try {
+    const answering = link.call({ type: "renew", timeoutMs: ATTEMPT_MS }, request);
+    const answer = await within(answering, limits, clock, () => `${link.name} has not answered`);
+    if ("error" in answer) throw fromWire(answer.error);
+    return answer.value === true ? RENEWAL_MS : AFTER_MISS_MS;
+  } catch (error) {
+    request.abort(error);
+    if (error instanceof AccessError) throw error;
+    // An older member refuses the call, and needs none.
+    return judge(error) === "again" ? AFTER_FAILURE_MS : RENEWAL_MS;
+  }
+}

@@ -1,0 +1,95 @@
+import { fromBase64 } from "../../base/base64.js";
+import { decodedBytes, msgpackCodec } from "../../codec/index.js";
+import { kindOf } from "../../codec/plain-data.js";
+import { fieldsOf } from "../../coordination/fields.js";
+import { isCaller } from "../../remote/calls.js";
+import { type Answer, type Caller, MAX_BATCH, PROTOCOL } from "../../remote/protocol.js";
+import type { Rights } from "../../remote/rights.js";
+import { type Exchange, HttpProblem } from "../exchange.js";
+import { DEFAULT_OPS_LIMITS } from "../limits.js";
+import type { StoreRoutes } from "./routes.js";
+
+interface Batch {
+  readonly caller: Caller;
+  readonly calls: readonly unknown[];
+  /** The memory of the request, once its actions are decoded too. */
+  readonly bytes: number;
+}
+
+/** A request may need this many times `maxBodyBytes` of memory. Rows of small objects need about ten times their bytes. */
+const MAX_GROWTH = 32;
+/** The memory of a request whose call travels alone. The longest names fit. */
+const MAX_LONE_BYTES = 8 << 10;
+
+const CODEC = msgpackCodec<unknown>();
+
+/** `POST /calls`: a batch of calls as MessagePack in base64, and their answers as MessagePack. */
+export async function answerCalls(exchange: Exchange, routes: StoreRoutes, rights: Rights): Promise<void> {
+  // A foreign page can't send this header without a preflight.
+  if (exchange.header("rxraft-protocol") !== String(PROTOCOL))
+    throw new HttpProblem(
+      400,
+      "bad_protocol",
+      `this member speaks version ${PROTOCOL} of the protocol of rxraft/client`,
+    );
+  const { service, admission, lingering } = routes;
+  const { maxBodyBytes } = routes.limits;
+  const answers = await admission.admit(rights.user, exchange.declaredLength(maxBodyBytes), async (growTo) => {
+    const body = await exchange.readBody(maxBodyBytes, DEFAULT_OPS_LIMITS.bodyTimeoutMs, growTo);
+    const { caller, calls, bytes } = batchIn(body, MAX_GROWTH * maxBodyBytes);
+    growTo(bytes);
+    const { type } = calls.length === 1 ? fieldsOf(calls[0]) : fieldsOf(null);
+    // A wait lasts long and needs next to no memory, so it leaves the admission.
+    if (type === "wait") return () => wait(exchange, routes, calls[0], caller, rights);
+    const given = await Promise.all(calls.map((call) => service.answer(call, caller, rights, exchange.gone)));
+    // A TCP balancer has led this connection to a member without the stream. The next one may lead to the right member.
+    if (type === "renew" && fieldsOf(given[0])["value"] === false) exchange.outgoing.shouldKeepAlive = false;
+    return given;
+  });
+  const encoded = CODEC.encode(typeof answers === "function" ? [await answers()] : answers);
+  lingering.dismissIfClosed(exchange);
+  if (!exchange.gone.aborted) exchange.bytes(encoded);
+}
+
+function wait(exchange: Exchange, routes: StoreRoutes, call: unknown, caller: Caller, rights: Rights): Promise<Answer> {
+  if (fieldsOf(call)["waitMs"] !== 0) routes.requireRoomToWait();
+  return routes.lingering.during(exchange, (ended) => routes.service.answer(call, caller, rights, ended));
+}
+
+/** Weighs before it decodes, because one byte can become an object. @throws {HttpProblem} 400 or 413 */
+function batchIn(body: Uint8Array, maxBytes: number): Batch {
+  let bytes = body.length;
+  const weigh = (encoded: Uint8Array): void => {
+    bytes += decodedBytes(encoded);
+    if (bytes > maxBytes)
+      throw new HttpProblem(413, "too_large", `decoded, it would need more than ${MAX_GROWTH} times maxBodyBytes`);
+  };
+  const encoded = orMalformed(() => fromBase64(new TextDecoder().decode(body)));
+  weigh(encoded);
+  const { caller, calls } = fieldsOf(orMalformed(() => CODEC.decode(encoded)));
+  if (!isCaller(caller) || !Array.isArray(calls) || calls.length > MAX_BATCH) throw malformed();
+  for (const { action } of calls.map(fieldsOf)) if (kindOf(action) === "bytes") weigh(action as Uint8Array);
+  if (calls.some(travelsAlone) && (calls.length > 1 || bytes > MAX_LONE_BYTES)) throw malformed();
+  return { caller: { id: caller.id, owner: caller.owner }, calls, bytes };
+}
+
+/**
+ * The answer to a read may be large, and a real wait is slow. Their requests must be short, too: a long one may take
+ * minutes to arrive, and would show the state by the rights of its beginning.
+ */
+function travelsAlone(call: unknown): boolean {
+  const { type, waitMs } = fieldsOf(call);
+  return type === "read" || type === "renew" || Boolean(waitMs);
+}
+
+function orMalformed<T>(decode: () => T): T {
+  try {
+    return decode();
+  } catch {
+    throw malformed();
+  }
+}
+
+function malformed(): HttpProblem {
+  return new HttpProblem(400, "bad_request", "the body is not a batch of calls of rxraft/client");
+}
