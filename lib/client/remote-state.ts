@@ -37,6 +37,7 @@ import type { Frame, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
 import { answerTo, type Links, TOO_SLOW } from "./links.js";
+import { renewals } from "./renewals.js";
 import { StreamRetries } from "./stream-retries.js";
 
 /** A view, and the index of the last action in its state. */
@@ -199,7 +200,7 @@ export class RemoteState {
         last = shown;
       }),
     );
-    return merge(streamed, polls).pipe(
+    return merge(streamed, polls, mayStream ? renewals(link, clock) : EMPTY).pipe(
       startWith(null),
       switchMap((confirmed) => (confirmed === null ? silence : silence.pipe(startWith("live" as const)))),
     );

@@ -1,7 +1,7 @@
 import { concatBytes } from "../base/chunks.js";
 import { EncodingError } from "../base/errors.js";
 import { EXTENSION } from "./encoder.js";
-import { MAX_DEPTH } from "./plain-data.js";
+import { STRICT } from "./plain-data.js";
 
 /** An array or map whose children are being read. */
 interface OpenContainer {
@@ -64,6 +64,7 @@ export class Decoder {
   constructor(
     private readonly maxValues: number,
     private readonly mode: "copies" | "frozen",
+    private readonly grammar = STRICT,
   ) {}
 
   /**
@@ -77,6 +78,20 @@ export class Decoder {
     } finally {
       this.#reset();
     }
+  }
+
+  /** Estimates the memory of what `decode` would return, without making it. The bytes need not be valid. */
+  weigh(bytes: Uint8Array): number {
+    let weight = 0;
+    for (this.#bytes = bytes; this.#at < bytes.length;) {
+      const token = bytes[this.#at] as number;
+      const body = this.#at + (token >= 0xc0 && token < 0xe0 ? (HEADER_BYTES[token - 0xc0] as number) : 1);
+      const length = body > bytes.length ? 0 : Math.min(this.#bodyBytes(token, body), bytes.length - body);
+      weight += weightOf(token, length);
+      this.#at = body + length;
+    }
+    this.#reset();
+    return weight;
   }
 
   /** Reads all complete items. The caller may reuse the chunk afterwards. */
@@ -144,7 +159,7 @@ export class Decoder {
 
   #openContainer(isMap: boolean, count: number): void {
     const depth = (this.#open?.depth ?? 0) + 1;
-    if (depth > MAX_DEPTH) throw this.#malformed(`nested deeper than ${MAX_DEPTH}`);
+    if (depth > this.grammar.maxDepth) throw this.#malformed(`nested deeper than ${this.grammar.maxDepth}`);
     const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
     if (count === 0) this.#add(this.#closed(container));
     else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null };
@@ -161,7 +176,7 @@ export class Decoder {
         open.key = null;
       } else {
         if (typeof value !== "string") throw this.#malformed("map key that is not a string");
-        if (value === "__proto__") throw this.#malformed("key __proto__");
+        if (value === "__proto__") this.#addProtoKey(container);
         open.key = value;
         return;
       }
@@ -172,6 +187,12 @@ export class Decoder {
     }
     this.#isComplete = true;
     this.#result = value;
+  }
+
+  /** Once the object has the property, assigning to it no longer sets the prototype. */
+  #addProtoKey(container: object): void {
+    if (!this.grammar.hasProtoKey) throw this.#malformed("key __proto__");
+    Object.defineProperty(container, "__proto__", { writable: true, enumerable: true, configurable: true });
   }
 
   #closed(container: object): object {
@@ -265,6 +286,15 @@ export class Decoder {
   #malformed(what: string): Error {
     return new EncodingError(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
   }
+}
+
+/** The bytes that V8 needs for an item whose body has this length, with its place in its container. */
+function weightOf(token: number, length: number): number {
+  if (token < 0x80 || token >= 0xe0 || (token >= 0xc0 && token < 0xc4)) return 8; // a small integer, null or a boolean
+  if (token < 0xa0 || token >= 0xdc) return 64; // an object or an array
+  if (token < 0xc0 || token >= 0xd9) return 32 + 2 * length; // a string
+  if (token < 0xc7) return 200 + length; // bytes
+  return token >= 0xca && token < 0xd4 ? 32 : 120 + length; // a number; an extension, such as a date
 }
 
 function isSameAscii(text: string, bytes: Uint8Array, start: number, end: number): boolean {
