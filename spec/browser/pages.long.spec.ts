@@ -143,6 +143,24 @@ describeInBrowser("a remote store in a page", (openTab) => {
     await tab.waitForFunction(() => store.connection.value === "stale");
   });
 
+  it("uses a new connection after a member has failed, which a TCP balancer may lead to another", async () => {
+    const failing = storeHandler(served.member, { authorize: () => "write" });
+    const well = storeHandler(served.member, { authorize: () => "write" });
+    const early = new Set<unknown>();
+    let isEarly = true;
+    const { server, url } = await served.listen((request, response) => {
+      if (request.url === "/") response.writeHead(200, { "Content-Type": "text/html" }).end(html);
+      else (early.has(request.socket) ? failing : well)(request, response);
+    });
+    server.on("connection", (socket) => isEarly && early.add(socket));
+    const tab = await openTab();
+    await tab.goto(url);
+    await connectIn(tab, url, { state: false });
+    isEarly = false;
+    failing.close();
+    expect(await tab.evaluate(() => store.dispatch("x"))).toMatchObject({ value: 1 });
+  });
+
   it("leaves no task pending in a zone of zone.js, as Angular needs to be stable, and still emits in that zone", async () => {
     const tab = await openTab();
     await tab.goto(await serveSite());
@@ -170,13 +188,13 @@ describeInBrowser("a remote store in a page", (openTab) => {
     expect(await seen.jsonValue()).toEqual({ isBusy: false, zones: ["app", "app", "app"] });
   });
 
-  it("works from an allowed origin with the user's cookie, and tells any other origin what to do", async () => {
+  it("works from an allowed origin with the user's cookie and own headers, and tells any other origin what to do", async () => {
     const [allowed, foreign] = [await serveSite(), await serveSite()];
     const url = `${await serveSite({ allowedOrigins: [allowed] })}/store`;
     const tab = await openTab();
 
     await tab.goto(allowed);
-    await connectIn(tab, url);
+    await connectIn(tab, url, { headers: { "X-CSRF-Token": "unguessable" } });
     expect(await tab.evaluate(() => store.dispatch("x").then(() => store.state.value))).toEqual(["x"]);
 
     await tab.goto(foreign);
@@ -208,7 +226,11 @@ function connectMany(tab: Page, length: number): Promise<void> {
   }, length);
 }
 
-function connectIn(tab: Page, url: string, options: { readonly timeoutMs?: number } = {}): Promise<void> {
+function connectIn(
+  tab: Page,
+  url: string,
+  options: { timeoutMs?: number; state?: boolean; headers?: Record<string, string> } = {},
+): Promise<void> {
   return tab.evaluate(
     async ({ url, options }) => void Object.assign(window, { store: await rxraft.connect<List>(url, options) }),
     { url, options },

@@ -1,10 +1,12 @@
 import { fromBase64 } from "../../base/base64.js";
+import { judge } from "../../base/judgement.js";
 import { decodedBytes, msgpackCodec } from "../../codec/index.js";
 import { kindOf } from "../../codec/plain-data.js";
 import { fieldsOf } from "../../coordination/fields.js";
 import { isCaller } from "../../remote/calls.js";
 import { type Answer, type Caller, MAX_BATCH, PROTOCOL } from "../../remote/protocol.js";
 import type { Rights } from "../../remote/rights.js";
+import { fromWire } from "../../remote/wire-errors.js";
 import { type Exchange, HttpProblem } from "../exchange.js";
 import { DEFAULT_OPS_LIMITS } from "../limits.js";
 import type { StoreRoutes } from "./routes.js";
@@ -46,9 +48,12 @@ export async function answerCalls(exchange: Exchange, routes: StoreRoutes, right
     if (type === "renew" && fieldsOf(given[0])["value"] === false) exchange.outgoing.shouldKeepAlive = false;
     return given;
   });
-  const encoded = CODEC.encode(typeof answers === "function" ? [await answers()] : answers);
+  const given = typeof answers === "function" ? [await answers()] : answers;
+  // A page can't choose its connection, and only a new one can lead through a TCP balancer to another member.
+  if (given.some((answer) => "error" in answer && judge(fromWire(answer.error)) !== "giveUp"))
+    exchange.outgoing.shouldKeepAlive = false;
   lingering.dismissIfClosed(exchange);
-  if (!exchange.gone.aborted) exchange.bytes(encoded);
+  if (!exchange.gone.aborted) exchange.bytes(CODEC.encode(given));
 }
 
 function wait(exchange: Exchange, routes: StoreRoutes, call: unknown, caller: Caller, rights: Rights): Promise<Answer> {

@@ -34,7 +34,8 @@ export function handleOrigin(exchange: Exchange, allowedOrigins: readonly string
   outgoing.appendHeader("Vary", "Origin");
   if (!isPreflight) return false;
   exchange.set("Access-Control-Allow-Methods", "GET, POST, PUT, DELETE");
-  exchange.set("Access-Control-Allow-Headers", "Authorization, Content-Type, Rxraft-Protocol, Cache-Control, Pragma");
+  // The option `headers` of `connect` may add any.
+  exchange.set("Access-Control-Allow-Headers", exchange.header("access-control-request-headers") ?? "Authorization");
   exchange.set("Access-Control-Max-Age", "600");
   exchange.empty(204);
   return true;

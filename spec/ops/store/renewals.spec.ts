@@ -37,7 +37,7 @@ afterEach(() => served[Symbol.asyncDispose]());
 async function client(token: () => string) {
   const clock = new ManualClock();
   const settings = { clock, random: () => 0, hasState: true, version: 0, requestTimeoutMs: 10_000 };
-  const store = await openRemoteStore<List, string>([new HttpLink(url, caller, token)], settings);
+  const store = await openRemoteStore<List, string>([new HttpLink(url, caller, { token })], settings);
   served.atEnd(() => store.stop());
   store.state.subscribe({ error: () => undefined });
   /** Lets 15 s pass for the client alone, and resolves with the status of its renewal. */
