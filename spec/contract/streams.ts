@@ -44,6 +44,7 @@ export function streams(test: Clause): void {
   for (const [how, end] of Object.entries({ throws: fail, rejects: () => Promise.reject(bug) }))
     test(`a handler that ${how} keeps its subscription, and is reported once`, async ({ store, unhandled }) => {
       const lengths: number[] = [];
+      // eslint-disable-next-line @typescript-eslint/no-misused-promises -- the subject of this test
       store.state.subscribe((list) => (lengths.push(list.length), end()));
       const { notes } = recorded(store.state);
       await store.dispatch("one");
@@ -54,7 +55,7 @@ export function streams(test: Clause): void {
 
   test("the handlers of connection, of a pipe, and of the end are guarded too", async ({ store, unhandled }) => {
     store.connection.subscribe(fail);
-    store.state.pipe(map(String)).subscribe(fail);
+    store.state.pipe(map((list) => list.length)).subscribe(fail);
     store.state.pipe(map(fail)).subscribe();
     store.state.subscribe({ complete: fail });
     await store.stop();
@@ -65,6 +66,7 @@ export function streams(test: Clause): void {
     class Faulty extends Subscriber<unknown> {
       override next = fail;
     }
+    // eslint-disable-next-line @typescript-eslint/no-deprecated -- programs still do this
     store.state.subscribe(new Faulty());
     const { notes } = recorded(store.state);
     await store.dispatch("one");
@@ -72,7 +74,7 @@ export function streams(test: Clause): void {
   });
 
   test("a handler may dispatch", async ({ store }) => {
-    store.state.subscribe((list) => list.length < 3 && store.dispatch(String(list.length)));
+    store.state.subscribe((list) => void (list.length < 3 && store.dispatch(String(list.length))));
     expect(await when(store.state, (list) => list.length === 3)).toEqual(["0", "1", "2"]);
   });
 }
