@@ -150,13 +150,8 @@ export {
 export type { ScheduleCommand, ScheduleProgress } from "./coordination/schedule-table.js";
 export { sessionCodec } from "./store/sessions/session-codec.js";
 export type { SessionCommand, SessionId, SessionRefusal, SessionResult } from "./store/sessions/session-command.js";
-export {
-  DEFAULT_SESSION_LIMITS,
-  type SessionMachine,
-  type SessionMachineOptions,
-  withSessions,
-} from "./store/sessions/session-machine.js";
-export type { SessionLimits } from "./store/sessions/session-table.js";
+export { type SessionMachine, type SessionMachineOptions, withSessions } from "./store/sessions/session-machine.js";
+export { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./store/sessions/session-limits.js";
 export { MemoryDisk } from "./storage/memory-disk.js";
 export { MemoryStorage } from "./storage/memory.js";
 export { MemoryNetwork, MemoryTransport } from "./transport/memory.js";

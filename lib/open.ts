@@ -17,7 +17,7 @@ import { type Probe, type Reduced, type Reducer, storeMachine } from "./store/re
 import { sessionCodec } from "./store/sessions/session-codec.js";
 import type { SessionCommand, SessionResult } from "./store/sessions/session-command.js";
 import { withSessions } from "./store/sessions/session-machine.js";
-import type { SessionLimits } from "./store/sessions/session-table.js";
+import type { SessionLimits } from "./store/sessions/session-limits.js";
 import { type ReplicatedNode, ReplicatedStore } from "./store/store.js";
 import { waitingRead } from "./store/waiting-read.js";
 import type { SecretSource, TlsSource } from "./transport/tcp.js";

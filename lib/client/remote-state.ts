@@ -36,7 +36,7 @@ import type { Frame, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
 import type { Links } from "./links.js";
-import { renewals } from "./renewals.js";
+import { renewedFrames } from "./renewals.js";
 
 /** A view, and the index of the last action in its state. */
 export interface Shown {
@@ -162,7 +162,7 @@ export class RemoteState {
   /** Shows the views of one member, and emits whenever it confirms the view. Errors when the member falls silent. */
   private through(link: Link): Observable<"live"> {
     const floor = this.current?.index ?? 0;
-    const stream = link.frames.pipe(
+    const stream = renewedFrames(link, this.surroundings.clock).pipe(
       map((bytes) => (bytes === null ? null : this.frameOf(bytes))),
       scan((streamed: Shown | null, frame) => this.afterFrame(streamed, frame), null),
       share(),
@@ -184,7 +184,7 @@ export class RemoteState {
         last = shown;
       }),
     );
-    return merge(streamed, polls, renewals(link, this.surroundings.clock)).pipe(
+    return merge(streamed, polls).pipe(
       startWith(null),
       switchMap((confirmed) => (confirmed === null ? silence : silence.pipe(startWith("live" as const)))),
     );

@@ -1,4 +1,4 @@
-import { Observable } from "rxjs";
+import { merge, Observable } from "rxjs";
 import { Interruption } from "../base/call.js";
 import { AccessError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
@@ -13,15 +13,16 @@ const AFTER_MISS_MS = 500;
 const AFTER_FAILURE_MS = 3_000;
 
 /**
- * Renews the stream of a link while it is subscribed. Errors if the client is no longer welcome. Other failures end
- * nothing: if they last, the member ends the stream, and the client opens another.
+ * The frames of a link, whose stream is renewed meanwhile. Errors if the client is no longer welcome. Other failures of
+ * a renewal end nothing: if they last, the member ends the stream, and the client opens another.
  */
-export function renewals(link: Link, clock: Clock): Observable<never> {
-  return new Observable((subscriber) => {
+export function renewedFrames(link: Link, clock: Clock): Link["frames"] {
+  const renewals = new Observable<never>((subscriber) => {
     const ended = new Interruption();
     keepRenewing(link, clock, ended).catch((error: unknown) => subscriber.error(error));
     return () => ended.abort(null);
   });
+  return merge(link.frames, renewals);
 }
 
 async function keepRenewing(link: Link, clock: Clock, ended: CallSignal): Promise<void> {

@@ -4,8 +4,7 @@ import { bytesCodec, type Codec, encodeToBytes, prepareCommand, type StateMachin
 import type { Entry } from "../core/entry.js";
 import { sessionCodec, UNCHECKED } from "../store/sessions/session-codec.js";
 import { isSessionCommand } from "../store/sessions/session-command.js";
-import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-machine.js";
-import type { SessionLimits } from "../store/sessions/session-table.js";
+import { DEFAULT_SESSION_LIMITS, type SessionLimits } from "../store/sessions/session-limits.js";
 
 /** The parts of a node that give its stored bytes their meaning. */
 export interface Application {

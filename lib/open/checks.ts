@@ -9,7 +9,7 @@ import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../engine/option
 import { isReporter } from "../events/reporter.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
 import { migrationProblems } from "../store/evolution/migrations.js";
-import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-machine.js";
+import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-limits.js";
 import type { TcpTransportOptions } from "../transport/tcp/options.js";
 
 type Unchecked = Readonly<Record<string, unknown>>;

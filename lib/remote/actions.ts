@@ -1,4 +1,4 @@
-import { AccessError, EncodingError, messageOf, OutdatedError, RaftError } from "../base/errors.js";
+import { AccessError, EncodingError, messageOf, OutdatedError, OverloadedError, RaftError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import { isPromise } from "../base/ports.js";
 import { within } from "../base/waits.js";
@@ -52,7 +52,11 @@ export class Actions {
     if (!(isPromise(verdict) ? await verdict : verdict))
       throw new AccessError("forbidden", "this client may not dispatch this action");
     try {
-      return { ...(await this.propose(this.commandOf(call, action, rights.user), limits)), hasResult };
+      const result = await this.propose(this.commandOf(call, action, rights.user), limits);
+      // The action had no effect, and will find room once its client has the answers to the earlier ones.
+      if (result.type === "refused" && result.reason === "beyondWindow")
+        throw new OverloadedError("the table of results", Infinity);
+      return { ...result, hasResult };
     } catch (error) {
       if (error instanceof RaftError) throw error;
       // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
@@ -106,7 +110,7 @@ export class Actions {
 
   private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {
     const agreed = this.desk.node.metrics.value.versions?.agreed.format ?? 0;
-    const isNewest = command.type === "command" && !this.served.isMutable && agreed >= PROTOTYPE_FORMAT;
+    const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
     const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
     const stamped = { ...command, wallTime: this.desk.clock.wallTime(), format };
     return (await this.desk.propose<LoggedResult<Reduced>>(stamped, limits)).value;

@@ -10,6 +10,7 @@ import { checkedState, synchronous } from "./checked-state.js";
 import type { StateChange } from "./evolution/changes.js";
 import { Evolution, type Program } from "./evolution/evolution.js";
 import { ShownState } from "./evolution/shown-state.js";
+import { RecentExceptions } from "./recent-exceptions.js";
 import { readHead, withHead } from "./snapshot-head.js";
 import { StateGuard } from "./unchecked-state.js";
 
@@ -81,13 +82,13 @@ export interface LocalOutcomes {
    * The latest exceptions of the reducer and of `result`, by the index of the action. They are no part of the
    * replicated state: a stack differs from node to node.
    */
-  readonly exceptions: ReadonlyMap<LogIndex, unknown>;
+  readonly exceptions: Pick<ReadonlyMap<LogIndex, unknown>, "has" | "get" | "size">;
   /** The highest format of rxraft that matters to the actions. They get it as soon as the cluster has agreed on it. */
   readonly format: number;
   /** True if every state is deeply frozen plain data. */
   readonly isFrozen: boolean;
-  /** A key drops a large result, and then says that its action has taken effect. So a refusal must never be large. */
-  readonly shortenedForKey: (outcome: Reduced) => Reduced;
+  /** A table drops a large result, and then says that its action has taken effect. So a refusal must never be large. */
+  readonly shortenedForKey: (outcome: Reduced, characters: number) => Reduced;
 }
 
 /** From this format on, the state may contain a `Buffer`. An older action that returns one stays refused. */
@@ -95,12 +96,6 @@ const BUFFER_FORMAT = 1;
 
 /** One frozen object for all actions, so that the session table encodes it only once. */
 const ACCEPTED: Reduced = Object.freeze({ ok: true });
-
-/** The characters of a refusal that are kept with its key. They are replicated state, so a change needs a new format. */
-const KEPT_MESSAGE = 1_000;
-
-/** A batch begins by dropping the oldest exceptions beyond this number. A retry may still ask for the others. */
-const KEPT_EXCEPTIONS = 1_000;
 
 /** Like `replicatedMachine`, with a result for each action, and with migrations. */
 export function storeMachine<S, A>(
@@ -113,7 +108,7 @@ export function storeMachine<S, A>(
   const evolution = new Evolution({ ...options, initial }, options.logsInitial === true);
   const shown = new ShownState(evolution);
   const resultCodec = msgpackCodec<unknown>();
-  const exceptions = new Map<LogIndex, unknown>();
+  const exceptions = new RecentExceptions();
   /** The state in the shape that the log has given it, and the entry that has changed it last. */
   let state = initial;
   let index = 0;
@@ -183,10 +178,10 @@ export function storeMachine<S, A>(
     exceptions,
     format: isFrozen ? PROTOTYPE_FORMAT : 0,
     isFrozen,
-    shortenedForKey: (outcome) =>
-      outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, KEPT_MESSAGE) },
+    shortenedForKey: (outcome, characters) =>
+      outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, characters) },
     apply(batch: readonly StoreEntry<A>[]): Reduced[] {
-      dropOldest(exceptions, KEPT_EXCEPTIONS);
+      exceptions.trim();
       const outcomes = batch.map((entry): Reduced => {
         if (entry.change !== undefined) return change(entry.change, entry.index);
         return probe === undefined ? reduce(entry) : probe(entry, () => reduce(entry), machine);
@@ -236,11 +231,4 @@ export function storeMachine<S, A>(
     },
   };
   return machine;
-}
-
-function dropOldest<K>(map: Map<K, unknown>, keep: number): void {
-  for (const key of map.keys()) {
-    if (map.size <= keep) return;
-    map.delete(key);
-  }
 }

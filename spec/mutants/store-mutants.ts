@@ -41,7 +41,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "applies an action whose lock has ended",
-    file: "lib/store/sessions/session-machine.ts",
+    file: "lib/store/sessions/judged-batch.ts",
     edits: [["lock !== undefined && !coordination.locks.isHeldBy(lock)", "false"]],
     circumstances: STORES,
     expectedFailure: /applies only under that lock/,

@@ -1,3 +1,4 @@
+import { clientsOf } from "../../lib/coordination/overview.js";
 import { rightsOf } from "../../lib/remote/rights.js";
 import { StoreCluster } from "../support/store-cluster.js";
 
@@ -80,4 +81,30 @@ test.each([
   const call = { type: "claim", ...claim, ttlMs: 10_000, timeoutMs: 1_000 };
   await cluster.run(service.answer(call, { ...CALLER, owner: "a\u001b[2J\nb" }, rightsOf(verdict)));
   await expect(cluster.run(store.lock("job", { timeoutMs: 500 }))).rejects.toThrow(`${shown} holds "job"`);
+});
+
+describe("one user's share", () => {
+  test("of the unread frames goes first, although another user's frame is older", async () => {
+    const cluster = await StoreCluster.started({ limits: { maxUnreadBytes: 10_000 } });
+    const ended: string[] = [];
+    for (const [i, user] of ["ann", ...new Array<string>(12).fill("eve")].entries()) {
+      const rights = rightsOf({ user, view: () => ["x".repeat(1_000)] });
+      const sink = { write: () => undefined, end: () => void ended.push(user) };
+      cluster.member("a").service.openStream({ id: String(i).padEnd(16, "i"), owner: "x" }, rights, sink);
+      await cluster.clock.advance(100);
+    }
+    expect(ended).toEqual(["eve", "eve", "eve", "eve"]);
+  });
+
+  test("of the waits and of the list of clients is 200 each", async () => {
+    const cluster = await StoreCluster.started();
+    const { service } = await cluster.leader();
+    const waits = [...new Array<string>(201).fill("eve"), "ann"].map((user, i) => {
+      const id = String(i).padEnd(16, "i");
+      const call = { type: "wait", name: "job", id, index: 1, waitMs: 100, timeoutMs: 1_000 };
+      return service.answer(call, { id, owner: "x" }, rightsOf({ user, locks: true }));
+    });
+    expect((await cluster.run(Promise.all(waits))).flatMap((answer, i) => ("error" in answer ? i : []))).toEqual([200]);
+    expect(clientsOf(service.desk)).toHaveLength(201);
+  });
 });

@@ -190,7 +190,7 @@ describe("a key", () => {
     expect(minutes).toEqual([0]);
 
     const table = new KeyTable();
-    table.add("", { name: "k", hash: 1 }, { index: 1, term: 1, bytes: null });
+    table.add("", { name: "k", hash: 1 }, { index: 1, term: 1, bytes: null }, true);
     for (let minute = 0; minute < 60; minute += 1) for (const again of [minute, minute]) table.endMinute(again);
     expect(table.find("", "k")).toBeDefined();
     table.endMinute(60);
@@ -200,7 +200,7 @@ describe("a key", () => {
   test("is refused when its user has too many, and other users go on", () => {
     const table = new KeyTable();
     const add = (user: string, n: number) =>
-      table.add(user, { name: String(n), hash: 1 }, { index: n, term: 1, bytes: null });
+      table.add(user, { name: String(n), hash: 1 }, { index: n, term: 1, bytes: null }, true);
     for (let n = 0; n < 5_000; n += 1) add("ann", n);
     expect([add("ann", 5_000), add("bob", 0)]).toEqual(["ofUser", null]);
   });

@@ -1,12 +1,16 @@
 import type { Lapsing } from "../../coordination/countdown.js";
 import { type Capacity, Tally } from "../../coordination/tally.js";
+import { invariant } from "../../core/invariant.js";
+import { ResultBudget } from "./result-budget.js";
 import type { CachedResult } from "./session-table.js";
 import { MAX_KEYS, type Terms } from "./terms.js";
 
 /** A key lasts for this many whole minutes, and for the rest of the minute in which it was made. */
 const KEPT_MINUTES = 60;
-/** A larger result is not kept with its key. So the table's size has a bound that no batching of entries can change. */
+/** A larger result is not kept with its key. */
 const MAX_RESULT_BYTES = 4 << 10;
+/** From format 3 on: the bytes of all results. The number of a user's keys bounds that user's share. */
+const RESULT_BYTES: Capacity = { all: 128 << 20, ofUser: Infinity };
 
 interface Key {
   readonly user: string;
@@ -28,6 +32,7 @@ export interface KeysView {
  * minute that has passed. A stopwatch for each key would begin anew at every restart, and might never reach an hour.
  */
 export class KeyTable {
+  readonly bytes = new ResultBudget(RESULT_BYTES);
   private minute: number;
   /** Oldest first. */
   private readonly keys = new Map<string, Key>();
@@ -45,12 +50,18 @@ export class KeyTable {
   }
 
   /** Adds the key of the command that has `record`, or names the limit that it would exceed. */
-  add(user: string, { name, hash }: NonNullable<Terms["key"]>, record: CachedResult): keyof Capacity | null {
+  add(
+    user: string,
+    { name, hash }: NonNullable<Terms["key"]>,
+    record: CachedResult,
+    isBounded: boolean,
+  ): keyof Capacity | null {
     const exceeded = this.tally.exceeded(user);
     if (exceeded !== null) return exceeded;
     const result = { index: record.index, term: record.term, bytes: null };
     this.insert({ user, name, hash, minute: this.minute, result });
     this.awaited.set(record, result);
+    this.bytes.expect(result, user, isBounded);
     return null;
   }
 
@@ -59,10 +70,12 @@ export class KeyTable {
     return this.awaited.size > 0 && this.awaited.has(record);
   }
 
-  noteResult(record: CachedResult, bytes: Uint8Array | null): void {
+  /** See `ResultBudget.fill`. */
+  noteResult(record: CachedResult, bytes: Uint8Array | null, briefly: () => Uint8Array | null): void {
     const result = this.awaited.get(record);
+    invariant(result !== undefined, () => `entry ${record.index} has made no key`);
     this.awaited.delete(record);
-    if (result !== undefined && (bytes?.length ?? 0) <= MAX_RESULT_BYTES) result.bytes = bytes;
+    this.bytes.fill(result, (bytes?.length ?? 0) <= MAX_RESULT_BYTES ? bytes : null, briefly);
   }
 
   /** The current minute, for a `Countdown`. Its number serves as the `index`. */
@@ -78,6 +91,7 @@ export class KeyTable {
       if (key.minute + KEPT_MINUTES >= this.minute) break;
       this.keys.delete(id);
       this.tally.remove(key.user);
+      this.bytes.free(key.result, key.user);
     }
   }
 
@@ -86,8 +100,11 @@ export class KeyTable {
   }
 
   private insert(key: Key): void {
-    this.keys.set(idOf(key.user, key.name), key);
+    const id = idOf(key.user, key.name);
+    invariant(!this.keys.has(id), () => `entry ${key.result.index} has made a key that exists`);
+    this.keys.set(id, key);
     this.tally.add(key.user);
+    this.bytes.count(key.result, key.user);
   }
 }
 

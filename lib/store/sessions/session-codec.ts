@@ -5,7 +5,8 @@ import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { FORMAT } from "../../core/versions.js";
 import { isStateChange } from "../evolution/changes.js";
-import { isCoordinated, isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } from "./session-command.js";
+import { isCoordinated, isSessionCommand, type LoggedCommand, type SessionCommand } from "./session-command.js";
+import { LIMITS } from "./session-limits.js";
 
 /*
  * A session command as bytes, big-endian. The first byte is the type. The other numbers are float64, which is exact for

@@ -3,8 +3,8 @@ import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount } from "../../c
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../../coordination/schedule-table.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../../coordination/tables.js";
 import type { LogIndex, Term } from "../../core/entry.js";
-import { isStateChange, type StateChange } from "../evolution/changes.js";
-import type { SessionLimits } from "./session-table.js";
+import { EVOLUTION_FORMAT, isStateChange, type StateChange } from "../evolution/changes.js";
+import { LIMITS, type SessionLimits } from "./session-limits.js";
 import { isTerms, type Terms, type TermsRefusal } from "./terms.js";
 
 /** The log index of the entry that opened the session. It is unique in the cluster. */
@@ -80,7 +80,7 @@ export type LoggedResult<R> =
   | CoordinationResult
   | { readonly type: "expired" }
   | { readonly type: "refused"; readonly reason: TermsRefusal }
-  /** The action of this key was applied before, but its result was too large to keep. */
+  /** The action of this key, or of a remote session, was applied before, but its result was too large to keep. */
   | { readonly type: "forgotten"; readonly index: LogIndex; readonly term: Term };
 
 /** A command of the application that a session has numbered. */
@@ -113,8 +113,6 @@ export type SessionResult<R> =
  *   the result.
  */
 export type SessionRefusal = "noSession" | "acknowledged" | "beyondWindow" | "malformed" | "resultLost";
-
-export const LIMITS = ["sessionTimeoutMs", "maxSessions", "maxResultsPerSession"] as const;
 
 /**
  * True if a decoded value is a session command. The check is deterministic, so all nodes agree.
@@ -169,6 +167,31 @@ export function termsOf(command: Stamped): Terms | undefined {
 /** True if the rules of format 2 hold for this command. */
 export function isCoordinated({ type, format }: { readonly type?: unknown; readonly format?: unknown }): boolean {
   return format === COORDINATION_FORMAT || (format === PROTOTYPE_FORMAT && type === "command");
+}
+
+/** True if the bounds on the results of clients hold for this command. They came with format 3. */
+export function isBounded(command: NumberedCommand<unknown>): boolean {
+  return command.format === PROTOTYPE_FORMAT && command.terms?.secret !== undefined;
+}
+
+/** The format that a command gives the table. The rules of a `command` of format 3 hold for itself alone. */
+export function formatOf(command: LoggedCommand<unknown>): number {
+  if (command.type === "locks" || command.type === "slots") return command.format;
+  if (isCoordinated(command)) return COORDINATION_FORMAT;
+  if (command.type === "initial" || command.type === "migrate") return EVOLUTION_FORMAT;
+  return command.type === "command" && command.format === 1 ? 1 : 0;
+}
+
+export function hasTime<C>(command: LoggedCommand<C>): command is Extract<SessionCommand<C>, { wallTime: number }> {
+  const { type } = command;
+  return type === "command" || type === "keepAlive" || type === "openSession" || type === "closeSession";
+}
+
+/** The version that a command claims to need. The command may be malformed. */
+export function versionOf(command: unknown): number {
+  const { type, version } = (command ?? {}) as { readonly type?: unknown; readonly version?: unknown };
+  const hasVersion = type === "command" || type === "plain" || type === "initial" || type === "migrate";
+  return typeof version === "number" && hasVersion ? version : 0;
 }
 
 function isListOfPairs(value: unknown): boolean {

@@ -4,38 +4,19 @@ import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { CoordinationTables, type CoordinationView } from "../../coordination/tables.js";
 import { type Capacity, Tally } from "../../coordination/tally.js";
 import type { LogIndex, Term } from "../../core/entry.js";
+import { invariant } from "../../core/invariant.js";
 import { KeyTable, type KeysView } from "./key-table.js";
-import type { SessionId } from "./session-command.js";
+import { ResultBudget } from "./result-budget.js";
+import { isBounded, type NumberedCommand, type SessionId, termsOf } from "./session-command.js";
+import type { SessionLimits } from "./session-limits.js";
+import { SkippedEntries } from "./skipped-entries.js";
 import { MAX_REMOTE_SESSIONS, type TermsRefusal } from "./terms.js";
-
-/**
- * The limits of client sessions. Nodes may be configured with different limits. To keep the replicas consistent, the
- * node that opens a session writes its own limits into the log entry, and all nodes apply the entry with these limits.
- * The entry's `sessionTimeoutMs` and `maxResultsPerSession` then hold for the whole life of the session.
- */
-export interface SessionLimits {
-  /**
-   * A session expires after being idle for this long. Time without a leader does not count. Until the cluster has
-   * format 2 (see `upgrade`), it does count, and so does the difference between the nodes' clocks. Default 300 000.
-   */
-  readonly sessionTimeoutMs: number;
-  /**
-   * The maximum number of open sessions in the cluster. Opening a session evicts the least recently used sessions until
-   * the new session fits. The sessions of remote stores are counted apart, and evict nothing. Default 10 000.
-   */
-  readonly maxSessions: number;
-  /**
-   * The maximum number of results that the cluster stores for each session. A session can't have more pending commands
-   * than this. Default 1 000.
-   */
-  readonly maxResultsPerSession: number;
-}
 
 /** The stored result of a session's command. Retries of the command return it. */
 export interface CachedResult {
   readonly index: LogIndex;
   readonly term: Term;
-  /** The encoded result. Null until the command is applied. Stays null if the result can't be encoded. */
+  /** The encoded result. Null until the command is applied. Stays null if it can't be encoded, or finds no room. */
   bytes: Uint8Array | null;
   /** Why the command had no effect. A late copy of the command must be refused too, even if the reason has gone. */
   readonly refusal?: TermsRefusal;
@@ -94,11 +75,17 @@ export interface TableView {
  * - The other kinds are refusals; see `SessionRefusal`.
  */
 type CommandAdmission =
-  | { readonly kind: "first" | "again"; readonly result: CachedResult }
+  | { readonly kind: "first"; readonly result: CachedResult; readonly remote: RemoteOwner | null }
+  | { readonly kind: "again"; readonly result: CachedResult }
   | { readonly kind: "noSession" | "acknowledged" | "beyondWindow" };
 
 /** A remote session has a smaller window, because a cluster has many more clients than members. */
 const MAX_REMOTE_RESULTS = 256;
+/** From format 3 on: the bytes of the results of remote sessions. See `ResultBudget`. */
+const REMOTE_RESULT_BYTES: Capacity = { all: 64 << 20, ofUser: 8 << 20 };
+/** From format 3 on: while remote sessions have this many results, each has only the `CROWDED_WINDOW`. */
+const REMOTE_RESULTS: Capacity = { all: 100_000, ofUser: 10_000 };
+export const CROWDED_WINDOW = 8;
 
 /**
  * The open sessions and their cached results (thesis §6.3). The table is part of the replicated state, so
@@ -108,6 +95,7 @@ export class SessionTable {
   readonly skipped: SkippedEntries;
   readonly coordination: CoordinationTables;
   readonly keys: KeyTable;
+  readonly remoteBytes = new ResultBudget(REMOTE_RESULT_BYTES);
   /** The highest state machine version required by any command so far. */
   neededVersion: number;
   /**
@@ -121,6 +109,7 @@ export class SessionTable {
   /** Least recently used first: `touch` moves a session to the end. */
   private readonly sessions: Map<SessionId, Session>;
   private readonly remoteSessions = new Tally(MAX_REMOTE_SESSIONS);
+  private readonly remoteResults = new Tally(REMOTE_RESULTS);
   /** The last of `sessions`, if `touch` has put it there. A session that is used again and again need not move. */
   private newest: Session | null = null;
   /** The number of `view` calls so far. */
@@ -144,8 +133,14 @@ export class SessionTable {
     this.time = from.time;
     this.coordination = new CoordinationTables({ claims: from.claims ?? [], schedules: from.schedules });
     this.keys = new KeyTable(from.keys);
-    for (const { remote } of from.sessions) if (remote !== null) this.remoteSessions.add(remote.user);
+    for (const { remote, results } of from.sessions) {
+      if (remote === null) continue;
+      this.remoteSessions.add(remote.user);
+      this.remoteResults.add(remote.user, results.size);
+      for (const record of results.values()) this.remoteBytes.count(record, remote.user);
+    }
     this.sessions = new Map(from.sessions.map((session) => [session.id, session]));
+    invariant(this.sessions.size === from.sessions.length, () => "two sessions of the snapshot have one id");
     this.skipped = new SkippedEntries(from.skippedFrom, from.entriesWithoutEffect);
   }
 
@@ -193,29 +188,39 @@ export class SessionTable {
     return this.add(index, { ...limits, maxResultsPerSession }, remote);
   }
 
+  /** True if the remote sessions of this user, or of all, have too many results. */
+  isCrowdedFor(user: string): boolean {
+    return this.remoteResults.exceeded(user) !== null;
+  }
+
   /** Decides whether the command of the entry at `index` is new. Also keeps the session alive, like `keepAlive`. */
-  admit(
-    id: SessionId,
-    sequence: number,
-    ackedThrough: number,
-    index: LogIndex,
-    term: Term,
-    secret?: string,
-  ): CommandAdmission {
-    const session = this.touch(id, ackedThrough, index, secret);
+  admit(command: NumberedCommand<unknown>, index: LogIndex, term: Term): CommandAdmission {
+    const { sequence } = command;
+    const session = this.touch(command.session, command.ackedThrough, index, termsOf(command)?.secret);
     if (session === null) return { kind: "noSession" };
     if (sequence <= session.ackedThrough) return { kind: "acknowledged" };
     const known = session.results.get(sequence);
     if (known !== undefined) return { kind: "again", result: known };
     if (sequence > session.ackedThrough + session.maxResultsPerSession) return { kind: "beyondWindow" };
+    const { remote } = session;
+    if (remote !== null) {
+      const isFarAhead = sequence > session.ackedThrough + CROWDED_WINDOW;
+      if (isFarAhead && isBounded(command) && this.isCrowdedFor(remote.user)) return { kind: "beyondWindow" };
+      this.remoteResults.add(remote.user);
+    }
     const result: CachedResult = { index, term, bytes: null };
     session.results.set(sequence, result);
-    return { kind: "first", result };
+    return { kind: "first", result, remote };
   }
 
   /** Gives the command that `admit` has just found to be new another result, because it will not be applied. */
   replaceResult(id: SessionId, sequence: number, result: CachedResult): void {
-    this.sessions.get(id)?.results.set(sequence, result);
+    const session = this.sessions.get(id);
+    invariant(
+      session?.generation === this.generation && session.results.get(sequence)?.bytes === null,
+      () => `command ${sequence} of session ${id} is not new`,
+    );
+    session.results.set(sequence, result);
   }
 
   /** Keeps a session alive and deletes its acknowledged results. Returns false if the session does not exist. */
@@ -241,6 +246,7 @@ export class SessionTable {
    * shared session before changing it, so the view never changes.
    */
   view(): TableView {
+    invariant(this.remoteBytes.isSettled, () => "a snapshot was taken in the middle of a batch");
     this.generation += 1;
     return {
       neededVersion: this.neededVersion,
@@ -283,13 +289,38 @@ export class SessionTable {
         : { ...found, results: new Map(found.results), generation: this.generation };
     session.lastActiveAt = this.time;
     if (this.format >= COORDINATION_FORMAT) session.activeIndex = index;
-    if (ackedThrough > session.ackedThrough) acknowledge(session, ackedThrough);
+    if (ackedThrough > session.ackedThrough) this.acknowledge(session, ackedThrough);
     if (session !== this.newest) {
       this.sessions.delete(id);
       this.sessions.set(id, session);
       this.newest = session;
     }
     return session;
+  }
+
+  /**
+   * Deletes the results up to and including `through`. For speed, loops over either the newly acknowledged sequence
+   * numbers or the stored results, whichever are fewer.
+   */
+  private acknowledge(session: Session, through: number): void {
+    const { results, ackedThrough } = session;
+    session.ackedThrough = through;
+    if (through - ackedThrough <= results.size) {
+      for (let sequence = ackedThrough + 1; sequence <= through; sequence += 1) this.deleteResult(session, sequence);
+    } else {
+      for (const sequence of results.keys()) if (sequence <= through) this.deleteResult(session, sequence);
+    }
+  }
+
+  private deleteResult({ results, remote }: Session, sequence: number): void {
+    if (remote !== null) this.free(results.get(sequence), remote);
+    results.delete(sequence);
+  }
+
+  private free(record: CachedResult | undefined, { user }: RemoteOwner): void {
+    if (record === undefined) return;
+    this.remoteResults.remove(user);
+    this.remoteBytes.free(record, user);
   }
 
   private expire(
@@ -302,65 +333,10 @@ export class SessionTable {
     this.notify({ type: "SessionExpired", session: session.id, index, reason, idleMs });
   }
 
-  private remove({ id, remote }: Session): void {
-    this.sessions.delete(id);
-    if (remote !== null) this.remoteSessions.remove(remote.user);
-  }
-}
-
-/**
- * Deletes the results up to and including `through`. For speed, loops over either the newly acknowledged sequence
- * numbers or the stored results, whichever are fewer.
- */
-function acknowledge(session: Session, through: number): void {
-  const { results, ackedThrough } = session;
-  session.ackedThrough = through;
-  if (through - ackedThrough <= results.size) {
-    for (let sequence = ackedThrough + 1; sequence <= through; sequence += 1) results.delete(sequence);
-  } else {
-    for (const sequence of results.keys()) if (sequence <= through) results.delete(sequence);
-  }
-}
-
-/** `SkippedEntries` grows to `2 * REMEMBERED` indexes, then drops the older half. */
-const REMEMBERED = 4096;
-
-/**
- * The log indexes of commands that were skipped because they were retries or were refused.
- * `ReplicatedStore.actions` leaves these commands out when it replays the log. The list is part of the replicated
- * state. To limit its size, the oldest indexes are deleted.
- */
-class SkippedEntries {
-  private readonly indexes: LogIndex[];
-  private readonly known: Set<LogIndex>;
-
-  /**
-   * @param knownFrom every skipped entry at or after this index is listed in `indexes`.
-   * @param indexes in ascending order.
-   */
-  constructor(
-    public knownFrom: LogIndex = 0,
-    indexes: readonly LogIndex[] = [],
-  ) {
-    this.indexes = [...indexes];
-    this.known = new Set(indexes);
-  }
-
-  has(index: LogIndex): boolean {
-    return this.known.has(index);
-  }
-
-  add(index: LogIndex): void {
-    this.indexes.push(index);
-    this.known.add(index);
-    if (this.indexes.length < 2 * REMEMBERED) return;
-    for (const forgotten of this.indexes.splice(0, REMEMBERED)) {
-      this.known.delete(forgotten);
-      this.knownFrom = forgotten + 1;
-    }
-  }
-
-  toArray(): readonly LogIndex[] {
-    return [...this.indexes];
+  private remove({ id, remote, results }: Session): void {
+    invariant(this.sessions.delete(id), () => `session ${id} has ended twice`);
+    if (remote === null) return;
+    this.remoteSessions.remove(remote.user);
+    for (const record of results.values()) this.free(record, remote);
   }
 }

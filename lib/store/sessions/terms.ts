@@ -76,7 +76,9 @@ export function errorOfTerms(
   { key, lock }: { readonly key?: { readonly name: string } | undefined; readonly lock?: LockProof | undefined },
 ): RaftError | null {
   if (result.type === "forgotten") {
-    const cause = new Error("it is too large to be kept with the key");
+    const cause = new Error(
+      `it is too large to be kept ${key === undefined ? "for a repeated attempt" : "with the key"}`,
+    );
     return new ResultLostError(result.index, result.term, { cause });
   }
   switch (result.type === "refused" ? result.reason : null) {

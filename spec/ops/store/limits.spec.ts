@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage, type ServerResponse } from "node:http";
 import { lastValueFrom } from "rxjs";
+import { msgpackCodec } from "../../../lib/index.js";
 import { storeHandler } from "../../../lib/ops/index.js";
 import { ask, begin } from "../../support/http-request.js";
 import { authorize, type List, ServedList, TOKENS, when } from "../../support/served-store.js";
@@ -31,6 +32,29 @@ describe("the limits of bodies", () => {
     const store = await served.connect((await served.serve()).url);
     await expect(store.dispatch("x".repeat(1 << 20))).rejects.toMatchObject({ name: "CommandTooLargeError" });
     expect(await store.dispatch("small")).toMatchObject({ value: 1 });
+  });
+
+  it("take a large action of small objects beside another request of its user, and refuse one of only empty ones", async () => {
+    const { url } = await served.serve({ authorize: () => ({ user: "ada", allow: true, locks: true }) });
+    const store = await served.connect(url, { state: false });
+    const rows = Array.from({ length: 150_000 }, () => ({ a: 1 }));
+    await Promise.all([store.dispatch(rows as never), store.lock("job")]);
+    await expect(store.dispatch(new Array(700_000).fill({}) as never)).rejects.toMatchObject({
+      name: "CommandTooLargeError",
+      message: expect.stringContaining("decoded, it would need more than 32 times maxBodyBytes"),
+    });
+    expect(served.member.state.value).toHaveLength(1);
+  });
+
+  it("take a wait with the longest names", async () => {
+    const [name, id] = ["€".repeat(256), "i".repeat(64)];
+    const calls = [{ type: "wait", name, id, index: 2 ** 50, waitMs: 1, timeoutMs: 1_000 }];
+    const body = Buffer.from(msgpackCodec().encode({ caller: { id, owner: name }, calls })).toString("base64");
+    const { server, url } = await served.serve();
+    const answer = ask(`${url}/calls`, { ...post, body });
+    await once(server, "request");
+    server.close(); // ends the wait
+    expect(await answer).toMatch(/^200 /);
   });
 
   it("refuse what is no batch of calls", async () => {
@@ -107,6 +131,15 @@ describe("the limits of streams", () => {
     for (const [upstream, response] of upstreams) upstream.pipe(response);
     for (const store of slow) await when(store.state, ([text]) => text === last);
   });
+});
+
+it("maxActionsPerMinute counts the actions of a batch, and must be a whole number", async () => {
+  const options = { authorize: () => ({ user: "ada", allow: true }), limits: { maxActionsPerMinute: 3 } };
+  const store = await served.connect((await served.serve(options)).url, { state: false });
+  const outcomes = await Promise.allSettled(["1", "2", "3", "4"].map((text) => store.dispatch(text)));
+  expect(outcomes[3]).toMatchObject({ reason: { name: "OverloadedError", retryAfterMs: expect.any(Number) } });
+  expect(served.member.state.value).toEqual(["1", "2", "3"]);
+  expect(() => storeHandler(served.member, { authorize, limits: { maxActionsPerMinute: 0.5 } })).toThrow("from 1 to");
 });
 
 it("refuses an unknown limit", () => {

@@ -1,0 +1,200 @@
+import type { Committed } from "../../base/ports.js";
+import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
+import type { LogIndex } from "../../core/entry.js";
+import { EVOLUTION_FORMAT, type StateChange } from "../evolution/changes.js";
+import type { StoreEntry } from "../replicated-machine.js";
+import {
+  formatOf,
+  hasTime,
+  isBounded,
+  isSessionCommand,
+  type LoggedCommand,
+  type LoggedResult,
+  type NumberedCommand,
+  type SessionCommand,
+  type SessionResult,
+  termsOf,
+  versionOf,
+} from "./session-command.js";
+import { checkedLimits, type SessionLimits } from "./session-limits.js";
+import { type CachedResult, CROWDED_WINDOW, type SessionTable } from "./session-table.js";
+import type { TableWatch } from "./table-watch.js";
+import type { Terms } from "./terms.js";
+
+/** Says where the result of a log entry comes from. It is the result itself, except for a new command and for a retry. */
+export type Verdict<R> = LoggedResult<R> | typeof FIRST | Repetition;
+
+/** The command is a retry, or its key is known. */
+export interface Repetition {
+  readonly type: "again";
+  /** Holds the result of the original command. */
+  readonly record: CachedResult;
+  /** True if the command has a key or a remote session. The table does not keep all results of those. */
+  readonly mayBeForgotten: boolean;
+  /** The record of a remote session that awaits the result of the known key. */
+  readonly copy?: CachedResult;
+}
+
+/** The command is new, and is the next one in the inner machine's batch. */
+const FIRST = { type: "first" } as const;
+
+/** What the inner (wrapped) state machine is. */
+export interface InnerKind {
+  /** True if it has rules that depend on the format, as the machine of a store has. */
+  readonly hasFormats: boolean;
+  /** True if it takes `initial` and migrations from the log. */
+  readonly evolves: boolean;
+}
+
+/** Applies a batch of the log to the session table, and picks the commands that the inner machine must apply. */
+export class JudgedBatch<C, R> {
+  /** The batch of the inner machine. */
+  readonly entries: Committed<C>[] = [];
+  /** For each of `entries`, the record that saves its result for retries; null without a session. */
+  readonly records: (CachedResult | null)[] = [];
+  /** One for each entry of the log. */
+  readonly verdicts: readonly Verdict<R>[];
+
+  constructor(
+    batch: readonly Committed<SessionCommand<C>>[],
+    readonly table: SessionTable,
+    private readonly watch: TableWatch,
+    private readonly inner: InnerKind,
+  ) {
+    this.verdicts = batch.map((entry) => this.judge(entry));
+  }
+
+  private judge(entry: Committed<SessionCommand<C>>): Verdict<R> {
+    const { table, watch } = this;
+    const { index, term } = entry;
+    const command = entry.command as LoggedCommand<C>;
+    if (!isSessionCommand(command)) return this.refuse(index, "malformed"); // a client may have sent anything
+    table.neededVersion = Math.max(table.neededVersion, versionOf(command));
+    if (formatOf(command) > table.format) {
+      table.format = formatOf(command);
+      watch.haveSessionsChanged = true;
+    }
+    if (hasTime(command)) table.advanceTime(command.wallTime, index);
+    switch (command.type) {
+      case "command":
+        return this.judgeNumbered(entry, command);
+      case "plain":
+        return this.pass(entry, command, null);
+      case "openSession":
+        watch.haveSessionsChanged = true;
+        return this.open(index, checkedLimits(command), termsOf(command));
+      case "keepAlive":
+        return table.keepAlive(command.session, command.ackedThrough, index)
+          ? { type: "kept" }
+          : { type: "refused", reason: "noSession" };
+      case "closeSession":
+        table.close(command.session, index, termsOf(command)?.secret, watch.isWrapped);
+        return { type: "closed" };
+      case "expire":
+        for (const [session, activeIndex] of command.sessions) table.expireIdle(session, activeIndex, index);
+        if (command.minute !== undefined) table.keys.endMinute(command.minute);
+        return { type: "expired" };
+      case "locks":
+      case "slots":
+        watch.haveLocksChanged ||= command.type === "locks";
+        return table.coordination.apply(command, index);
+      case "openSchedule":
+      case "startSlot":
+      case "finishSlot":
+        return { type: "schedule", ...table.coordination.applyOfLeader(command, term) };
+      case "initial":
+      case "migrate":
+        return this.passChange(entry, command);
+      default:
+        return command satisfies never;
+    }
+  }
+
+  private open(index: LogIndex, limits: SessionLimits, { secret, user = "" }: Terms = {}): LoggedResult<R> {
+    const { table } = this;
+    const opened = secret === undefined ? table.open(index, limits) : table.openRemote(index, limits, { secret, user });
+    if (typeof opened === "string")
+      return { type: "refused", reason: opened === "all" ? "sessions" : "sessionsOfUser" };
+    const { id: session, sessionTimeoutMs, maxResultsPerSession: window } = opened;
+    // Only the answer has the narrower window. A client that keeps to it need not repeat commands that found no room.
+    const isCrowded = secret !== undefined && table.format >= EVOLUTION_FORMAT && table.isCrowdedFor(user);
+    const maxResultsPerSession = isCrowded ? Math.min(window, CROWDED_WINDOW) : window;
+    return { type: "opened", session, sessionTimeoutMs, maxResultsPerSession };
+  }
+
+  private judgeNumbered(entry: Committed<unknown>, command: NumberedCommand<C>): Verdict<R> {
+    const { table } = this;
+    const { index, term } = entry;
+    const terms = termsOf(command);
+    const admission = table.admit(command, index, term);
+    if (admission.kind === "again") return this.repeat(index, admission.result, terms);
+    if (admission.kind !== "first") return this.refuse(index, admission.kind);
+    const { result: record, remote } = admission;
+    const instead = terms === undefined ? null : this.weigh(terms, record, isBounded(command));
+    if (instead === null) {
+      if (remote !== null) table.remoteBytes.expect(record, remote.user, isBounded(command));
+      return this.pass(entry, command, record);
+    }
+    if (remote === null || instead.refusal !== undefined) {
+      table.replaceResult(command.session, command.sequence, instead);
+      return this.repeat(index, instead, terms);
+    }
+    // The session may outlive the key, so the key's result counts among the session's too.
+    const copy = { index: instead.index, term: instead.term, bytes: null };
+    table.replaceResult(command.session, command.sequence, copy);
+    table.remoteBytes.expect(copy, remote.user, isBounded(command));
+    return { ...this.repeat(index, instead, terms), copy };
+  }
+
+  private repeat(index: LogIndex, record: CachedResult, terms: Terms | undefined): Repetition {
+    this.table.skipped.add(index);
+    return { type: "again", record, mayBeForgotten: (terms?.key ?? terms?.secret) !== undefined };
+  }
+
+  /**
+   * Returns the result that a new command gets instead of being applied; null if its terms are met. A known key comes
+   * first: its action has taken effect, even if the lock has been lost since.
+   */
+  private weigh({ user = "", key, lock }: Terms, record: CachedResult, isBounded: boolean): CachedResult | null {
+    const { keys, coordination } = this.table;
+    const known = key && keys.find(user, key.name);
+    if (known !== undefined) return known.hash === key?.hash ? known.result : { ...record, refusal: "keyReused" };
+    if (lock !== undefined && !coordination.locks.isHeldBy(lock)) return { ...record, refusal: "lockLost" };
+    if (key === undefined) return null;
+    this.watch.haveSessionsChanged = true;
+    const exceeded = keys.add(user, key, record, isBounded);
+    return exceeded === null ? null : { ...record, refusal: exceeded === "all" ? "keys" : "keysOfUser" };
+  }
+
+  private pass(
+    { index, term }: Committed<unknown>,
+    logged: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
+    record: CachedResult | null,
+  ): typeof FIRST {
+    const { command, isUnchecked, version = 0 } = logged;
+    const isNewest = logged.type === "command" && logged.format === PROTOTYPE_FORMAT;
+    const ofStore = isNewest ? PROTOTYPE_FORMAT : Math.min(this.table.format, PROTOTYPE_FORMAT - 1);
+    const format = this.inner.hasFormats ? ofStore : 0;
+    const entry = format === 0 ? { index, term, command } : { index, term, command, format };
+    const versioned = version === 0 || !this.inner.evolves ? entry : { index, term, command, format, version };
+    this.entries.push(isUnchecked === true ? { ...versioned, isUnchecked } : versioned);
+    this.records.push(record);
+    return FIRST;
+  }
+
+  private passChange({ index, term }: Committed<unknown>, change: StateChange): Verdict<R> {
+    if (!this.inner.evolves) return this.refuse(index, "malformed");
+    const entry: StoreEntry<C> = { index, term, command: undefined as C, change };
+    this.entries.push(entry);
+    this.records.push(null);
+    return FIRST;
+  }
+
+  private refuse(
+    index: LogIndex,
+    reason: "noSession" | "acknowledged" | "beyondWindow" | "malformed",
+  ): SessionResult<R> {
+    this.table.skipped.add(index);
+    return { type: "refused", reason };
+  }
+}
