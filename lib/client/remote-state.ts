@@ -37,7 +37,7 @@ import type { Frame, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
 import { answerTo, type Links, TOO_SLOW } from "./links.js";
-import { renewals } from "./renewals.js";
+import { renewedFrames } from "./renewals.js";
 import { StreamRetries } from "./stream-retries.js";
 
 /** A view, and the index of the last action in its state. */
@@ -175,7 +175,7 @@ export class RemoteState {
   private through(link: Link, mayStream: boolean): Observable<"live"> {
     const { clock } = this.surroundings;
     const floor = this.current?.index ?? 0;
-    const stream = (mayStream ? link.frames : NEVER).pipe(
+    const stream = (mayStream ? renewedFrames(link, clock) : NEVER).pipe(
       tap((bytes) => (this.stream = bytes === null ? "receiving" : "waiting")),
       finalize(() => (this.stream = "none")),
       map((bytes) => (bytes === null ? null : this.frameOf(bytes))),
@@ -200,7 +200,7 @@ export class RemoteState {
         last = shown;
       }),
     );
-    return merge(streamed, polls, mayStream ? renewals(link, clock) : EMPTY).pipe(
+    return merge(streamed, polls).pipe(
       startWith(null),
       switchMap((confirmed) => (confirmed === null ? silence : silence.pipe(startWith("live" as const)))),
     );
