@@ -74,7 +74,9 @@ export function streams(test: Clause): void {
   });
 
   test("a handler may dispatch", async ({ store }) => {
-    store.state.subscribe((list) => void (list.length < 3 && store.dispatch(String(list.length))));
+    const calls: Promise<unknown>[] = [];
+    store.state.subscribe((list) => list.length < 3 && calls.push(store.dispatch(String(list.length))));
     expect(await when(store.state, (list) => list.length === 3)).toEqual(["0", "1", "2"]);
+    expect(await Promise.all(calls)).toMatchObject([{ value: 1 }, { value: 2 }, { value: 3 }]);
   });
 }
