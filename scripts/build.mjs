@@ -18,7 +18,7 @@ import { embeddedModules } from "./embedded-modules.mjs";
 
 const PACKAGES = /^(node:|@|[\w-]+(\/|$))/;
 /** Bundlers drop an unused file, but keep the large tables of these files if they share a chunk with used code. */
-const DROPPABLE_FILES = ["events/text.js"];
+const DROPPABLE_FILES = ["events/metrics-fold.js", "events/text.js"];
 
 const [directory = "dist"] = process.argv.slice(2);
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
