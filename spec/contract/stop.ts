@@ -1,4 +1,4 @@
-import { cronCoordinator, StoppedError, whileHolding } from "../../lib/index.js";
+import { cronCoordinator, ProposalIndeterminateError, StoppedError, whileHolding } from "../../lib/index.js";
 import { outcomeOf } from "../support/memory-cluster.js";
 import { recorded } from "../support/recorded.js";
 import type { Clause } from "./stage.js";
@@ -45,11 +45,15 @@ export function stop(test: Clause): void {
 
   test("tells the truth about the actions that are under way", async ({ store, other }) => {
     await store.dispatch("first");
-    const outcome = outcomeOf(store.dispatch("second"));
+    const outcome = store.dispatch("second").then(
+      () => "done",
+      (error: unknown) =>
+        error instanceof ProposalIndeterminateError ? `in doubt: ${error.reason}` : (error as Error).name,
+    );
     await store.stop();
+    const told = await outcome;
     const hasEffect = (await other.read()).includes("second");
-    const truthful = ["ProposalIndeterminateError", hasEffect ? "resolved" : "StoppedError"];
-    expect(truthful).toContain((outcome.error as Error | undefined)?.name ?? outcome.state);
+    expect(["in doubt: stopped", hasEffect ? "done" : "StoppedError"]).toContain(told);
   });
 
   test("may be called twice, by `await using`, and by a handler", async ({ store, other, unhandled }) => {
