@@ -1,6 +1,7 @@
 import { concatBytes } from "../base/chunks.js";
 import { EncodingError } from "../base/errors.js";
 import { EXTENSION } from "./encoder.js";
+import { bodyBytes, headerBytes, headerNumber } from "./items.js";
 import { STRICT } from "./plain-data.js";
 import type { RowsBuilder } from "./rows.js";
 
@@ -29,12 +30,6 @@ const SHORT_TEXT_BYTES = 12;
 /** Recent keys up to this length are remembered, in a table with `KEY_SLOTS` places. */
 const SHORT_KEY_BYTES = 31;
 const KEY_SLOTS = 256;
-
-/**
- * Each MessagePack item begins with a type byte, its "token". This table has the size of the item's header, token
- * included, for the tokens 0xc0 to 0xdf. The value of a number counts as part of its header.
- */
-const HEADER_BYTES = [1, 1, 1, 1, 2, 3, 5, 2, 3, 5, 5, 9, 2, 3, 5, 9, 2, 3, 5, 9, 1, 1, 1, 1, 1, 2, 3, 5, 3, 5, 3, 5];
 
 /**
  * Reads one MessagePack value from untrusted bytes. The decoder uses an explicit stack instead of recursion, so it can
@@ -85,20 +80,6 @@ export class Decoder {
     }
   }
 
-  /** Estimates the memory of what `decode` would return, without making it. The bytes need not be valid. */
-  weigh(bytes: Uint8Array): number {
-    let weight = 0;
-    for (this.#bytes = bytes; this.#at < bytes.length;) {
-      const token = bytes[this.#at] as number;
-      const body = this.#at + (token >= 0xc0 && token < 0xe0 ? (HEADER_BYTES[token - 0xc0] as number) : 1);
-      const length = body > bytes.length ? 0 : Math.min(this.#bodyBytes(token, body), bytes.length - body);
-      weight += weightOf(token, length);
-      this.#at = body + length;
-    }
-    this.#reset();
-    return weight;
-  }
-
   /** Reads all complete items. The caller may reuse the chunk afterwards. */
   push(chunk: Uint8Array): void {
     this.#missingBytes -= chunk.length;
@@ -111,8 +92,8 @@ export class Decoder {
     while (this.#at < bytes.length) {
       if (this.#isComplete) throw this.#malformed("trailing bytes");
       const token = bytes[this.#at] as number;
-      const body = this.#at + (token >= 0xc0 && token < 0xe0 ? (HEADER_BYTES[token - 0xc0] as number) : 1);
-      const end = body > bytes.length ? body : body + this.#bodyBytes(token, body);
+      const body = this.#at + headerBytes(token);
+      const end = body > bytes.length ? body : body + bodyBytes(token, bytes, this.#at, body);
       if (end > bytes.length) {
         this.#missingBytes = end - bytes.length;
         return void this.#waiting.push(new Uint8Array(bytes.subarray(this.#at)));
@@ -137,21 +118,8 @@ export class Decoder {
     this.#result = undefined;
   }
 
-  #bodyBytes(token: number, body: number): number {
-    if (token < 0xc0) return token < 0xa0 ? 0 : token - 0xa0;
-    if ((token >= 0xc4 && token <= 0xc6) || (token >= 0xd9 && token <= 0xdb)) return this.#headerNumber(body);
-    // The body of an extension begins with one byte for its type.
-    if (token >= 0xc7 && token <= 0xc9) return 1 + this.#headerNumber(body);
-    return token >= 0xd4 && token <= 0xd8 ? 1 + (1 << (token - 0xd4)) : 0;
-  }
-
-  /**
-   * Reads the rest of the header after the token, as an unsigned number. `body` is the position where the header ends.
-   */
   #headerNumber(body: number): number {
-    let number = 0;
-    for (let at = this.#at + 1; at < body; at += 1) number = number * 256 + (this.#bytes[at] as number);
-    return number;
+    return headerNumber(this.#bytes, this.#at, body);
   }
 
   #readItem(token: number, body: number, end: number): void {
@@ -194,6 +162,7 @@ export class Decoder {
       } else {
         if (typeof value !== "string") throw this.#malformed("map key that is not a string");
         if (value === "__proto__") this.#addProtoKey(container);
+        else if (value.length <= 4 && value.charCodeAt(0) <= 0x39) keepSparse(open, Number(value));
         open.key = value;
         return;
       }
@@ -305,13 +274,15 @@ export class Decoder {
   }
 }
 
-/** The bytes that V8 needs for an item whose body has this length, with its place in its container. */
-function weightOf(token: number, length: number): number {
-  if (token < 0x80 || token >= 0xe0 || (token >= 0xc0 && token < 0xc4)) return 8; // a small integer, null or a boolean
-  if (token < 0xa0 || token >= 0xdc) return 64; // an object or an array
-  if (token < 0xc0 || token >= 0xd9) return 32 + 2 * length; // a string
-  if (token < 0xc7) return 200 + length; // bytes
-  return token >= 0xca && token < 0xd4 ? 32 : 120 + length; // a number; an extension, such as a date
+/**
+ * For `{ 999: 0 }`, V8 makes an array of 1,500 places, so six bytes would become 12 kB. An object that has had the highest
+ * index keeps such keys in a hash table instead. V8 itself does that for longer indexes, and for larger objects.
+ */
+function keepSparse({ container, count }: OpenContainer, index: number): void {
+  const HIGHEST = 2 ** 32 - 2;
+  if (!(index > 4 * count) || count >= 1024 || HIGHEST in container) return;
+  Reflect.set(container, HIGHEST, null);
+  Reflect.deleteProperty(container, HIGHEST);
 }
 
 function isSameAscii(text: string, bytes: Uint8Array, start: number, end: number): boolean {

@@ -138,11 +138,6 @@ export function frozenDecoder(): (bytes: Uint8Array) => unknown {
   return (bytes) => decoder.decode(bytes);
 }
 
-/** Estimates the memory of the value that these bytes of MessagePack would give. It may be 100 times their length. */
-export function decodedBytes(bytes: Uint8Array): number {
-  return new Decoder(Infinity, "copies").weigh(bytes);
-}
-
 /** Decodes one value from a stream, chunk by chunk, and deeply freezes the value. A chunk may end at any byte. */
 export async function decodeFrozen(chunks: AsyncIterable<Uint8Array>, newTable?: () => RowsBuilder): Promise<unknown> {
   const decoder = new Decoder(Infinity, "frozen", newTable);

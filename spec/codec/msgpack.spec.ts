@@ -280,3 +280,11 @@ describe("encodeCommand", () => {
     expect(encodeCommand({ ...codec, encode: () => Uint8Array.of(7) }, "x", 100, 2)).toEqual(Uint8Array.of(0, 0, 7));
   });
 });
+
+test("keys that look like indexes survive, also the highest", () => {
+  const codec = msgpackCodec<unknown>();
+  // MessagePack may list them in any order: { "4294967294": 1, "999": 2 }
+  const bytes = new Uint8Array([0x82, ...codec.encode("4294967294"), 1, ...codec.encode("999"), 2]);
+  expect(codec.decode(bytes)).toStrictEqual({ 999: 2, 4294967294: 1 });
+  expect(codec.decode(codec.encode({ a: 1, 999: 2 }))).toStrictEqual({ 999: 2, a: 1 });
+});

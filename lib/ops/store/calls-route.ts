@@ -1,6 +1,7 @@
 import { fromBase64 } from "../../base/base64.js";
-import { decodedBytes, msgpackCodec } from "../../codec/index.js";
+import { msgpackCodec } from "../../codec/index.js";
 import { kindOf } from "../../codec/plain-data.js";
+import { decodedBytes } from "../../codec/weight.js";
 import { fieldsOf } from "../../coordination/fields.js";
 import { isCaller } from "../../remote/calls.js";
 import { type Answer, type Caller, MAX_BATCH, PROTOCOL } from "../../remote/protocol.js";
@@ -68,7 +69,9 @@ function batchIn(body: Uint8Array, maxBytes: number): Batch {
   weigh(encoded);
   const { caller, calls } = fieldsOf(orMalformed(() => CODEC.decode(encoded)));
   if (!isCaller(caller) || !Array.isArray(calls) || calls.length > MAX_BATCH) throw malformed();
+  const withoutActions = bytes;
   for (const { action } of calls.map(fieldsOf)) if (kindOf(action) === "bytes") weigh(action as Uint8Array);
+  bytes += bytes - withoutActions; // the node decodes a copy of each action for itself
   if (calls.some(travelsAlone) && (calls.length > 1 || bytes > MAX_LONE_BYTES)) throw malformed();
   return { caller: { id: caller.id, owner: caller.owner }, calls, bytes };
 }

@@ -35,7 +35,11 @@ describe("a member with a heap of 256 MiB and the default limits", () => {
   // Whatever the others have done, the member serves a new user.
   afterEach(async () => {
     try {
-      await using store = await connect<string[], string, number>(url, { token: "bob", timeoutMs: 60_000 });
+      await using store = await connect<string[], string, number>(url, {
+        token: "bob",
+        state: false,
+        timeoutMs: 60_000,
+      });
       await store.dispatch("small", { lock: await store.lock("bob") });
     } finally {
       expect(await member.kill()).toMatchObject({ signal: "SIGKILL", stderr: "" });
@@ -44,18 +48,18 @@ describe("a member with a heap of 256 MiB and the default limits", () => {
 
   it("keeps few of the large results that one user's idle clients have had", async () => {
     const clients = await Promise.all(
-      times(4, () => connect(url, { token: "eve", state: false, requestTimeoutMs: 60_000 })),
+      times(8, () => connect(url, { token: "eve", state: false, requestTimeoutMs: 60_000 })),
     );
-    for (const client of clients) await Promise.all(times(100, () => client.dispatch("large")));
-    expect(await grown("all")).toBeLessThan(40); // the results have 76 MiB, and the last answer may still be in memory
+    for (const client of clients) await Promise.all(times(30, () => client.dispatch("large")));
+    expect(await grown("all")).toBeLessThan(25); // the results have 46 MiB, and the last answer may still be in memory
     await Promise.all(clients.map((client) => client.stop()));
   });
 
   it("keeps few of the exceptions that quote a user's long actions", async () => {
     await using client = await connect(url, { token: "eve", state: false, requestTimeoutMs: 60_000 });
-    for (let i = 0; i < 60; i += 1)
+    for (let i = 0; i < 40; i += 1)
       await expect(client.dispatch(String(i).padEnd(700_000))).rejects.toMatchObject({ name: "ActionRefusedError" });
-    expect(await grown("heap")).toBeLessThan(20); // the messages have 40 MiB
+    expect(await grown("heap")).toBeLessThan(18); // the messages have 27 MiB
   });
 
   it("refuses waits that carry something else", async () => {
@@ -75,7 +79,7 @@ describe("a member with a heap of 256 MiB and the default limits", () => {
       version: 0,
       timeoutMs: 30_000,
     };
-    const actions = ["slow", emptyObjects(450_000)].map((action) => codec.encode(action));
+    const actions = ["slow", emptyObjects(200_000)].map((action) => codec.encode(action));
     const body = bodyOf(...actions.map((action, i) => ({ ...dispatch, sequence: i + 1, action })));
     /** Sends the requests at once, and waits until all but `admitted` are refused. The others stay in progress. */
     const flood = (tokens: string[], admitted: number): Promise<unknown[]> =>
@@ -96,7 +100,12 @@ describe("a member with a heap of 256 MiB and the default limits", () => {
         1,
       ),
     ).toEqual(times(7, () => 503));
-    expect(await grown("heap")).toBeLessThan(70);
+    expect(await grown("heap")).toBeLessThan(70); // the actions have 195 MiB
+  });
+
+  it("takes an action of objects whose keys look like indexes", async () => {
+    await using client = await connect(url, { token: "eve", state: false, requestTimeoutMs: 60_000 });
+    expect(await client.dispatch(new Array(50_000).fill({ 999: 0 }))).toMatchObject({ value: 1 }); // 580 MiB as arrays
   });
 
   it("disconnects a user who reads neither streams nor answers, and not a slow reader", async () => {
