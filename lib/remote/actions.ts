@@ -1,4 +1,4 @@
-import { AccessError, EncodingError, messageOf, OutdatedError, RaftError } from "../base/errors.js";
+import { AccessError, EncodingError, messageOf, OutdatedError, OverloadedError, RaftError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import { isPromise } from "../base/ports.js";
 import { within } from "../base/waits.js";
@@ -10,6 +10,7 @@ import type { Reduced } from "../store/replicated-machine.js";
 import type { LoggedResult, SessionCommand } from "../store/sessions/session-command.js";
 import { hashed } from "../store/sessions/terms.js";
 import type { Served } from "../store/store.js";
+import type { ActionRate } from "./action-rate.js";
 import type { Calls, DispatchRequest } from "./protocol.js";
 import type { Rights } from "./rights.js";
 
@@ -26,6 +27,7 @@ export class Actions {
   constructor(
     private readonly desk: Desk,
     private readonly served: Served<unknown, unknown>,
+    private readonly rate: ActionRate | null,
     private readonly onError: (error: unknown) => void,
   ) {}
 
@@ -44,12 +46,17 @@ export class Actions {
     const { version, hasResult } = this.served;
     const allow = allowOf(rights);
     if (call.version > version) throw tooOld(version, call.version);
+    if (rights.user !== "") this.rate?.count(rights.user, call);
     const action = this.decode(call.action);
     const verdict = this.inOrder(call.secret, this.ask(allow, action, limits));
     if (!(isPromise(verdict) ? await verdict : verdict))
       throw new AccessError("forbidden", "this client may not dispatch this action");
     try {
-      return { ...(await this.propose(this.commandOf(call, action, rights.user), limits)), hasResult };
+      const result = await this.propose(this.commandOf(call, action, rights.user), limits);
+      // The action had no effect, and will find room once its client has the answers to the earlier ones.
+      if (result.type === "refused" && result.reason === "beyondWindow")
+        throw new OverloadedError("the table of results", Infinity);
+      return { ...result, hasResult };
     } catch (error) {
       if (error instanceof RaftError) throw error;
       // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
@@ -103,7 +110,7 @@ export class Actions {
 
   private async propose(command: Partial<SessionCommand<unknown>>, limits: Limits): Promise<LoggedResult<Reduced>> {
     const agreed = this.desk.node.metrics.value.versions?.agreed.format ?? 0;
-    const isNewest = command.type === "command" && !this.served.isMutable && agreed >= PROTOTYPE_FORMAT;
+    const isNewest = command.type === "command" && agreed >= PROTOTYPE_FORMAT;
     const format = isNewest ? PROTOTYPE_FORMAT : COORDINATION_FORMAT;
     const stamped = { ...command, wallTime: this.desk.clock.wallTime(), format };
     return (await this.desk.propose<LoggedResult<Reduced>>(stamped, limits)).value;

@@ -1,6 +1,7 @@
 /** Applies entries. A batch is one transaction of SQLite, with a savepoint for each entry. */
 import { type Committed, isPromise } from "../base/ports.js";
 import type { LogIndex } from "../core/entry.js";
+import type { RecentExceptions } from "../store/recent-exceptions.js";
 import type { Reduced } from "../store/replicated-machine.js";
 import type { Connection } from "./connection.js";
 import { type Database, reasonOf } from "./driver.js";
@@ -14,7 +15,7 @@ export interface Workplace {
   readonly connection: Connection;
   readonly tables: OwnTables;
   /** Gets the exception of each refused entry, by its index. */
-  readonly exceptions: Map<LogIndex, unknown>;
+  readonly exceptions: RecentExceptions;
 }
 
 /** How one kind of entry is applied. */

@@ -7,7 +7,8 @@ import type { Committed } from "../base/ports.js";
 import type { LogIndex } from "../core/entry.js";
 import { REJOIN } from "../engine/databases/start.js";
 import type { Shown } from "../store/evolution/shown-state.js";
-import { dropOldExceptions, type Reduced } from "../store/replicated-machine.js";
+import { RecentExceptions } from "../store/recent-exceptions.js";
+import type { Reduced } from "../store/replicated-machine.js";
 import { applyCalls, applyMigration, type Workplace } from "./batch.js";
 import { Connection, type Rules } from "./connection.js";
 import { isDamage } from "./damage.js";
@@ -44,7 +45,7 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
   readonly migrated = new Subject<LoggedMigration & { readonly index: LogIndex }>();
   /** Says how the file is damaged; null as long as no damage is known. */
   readonly damage = new BehaviorSubject<string | null>(null);
-  readonly exceptions = new Map<LogIndex, unknown>();
+  readonly exceptions = new RecentExceptions();
   private place: Opened | null = null;
 
   constructor(private readonly parts: MachineParts) {}
@@ -96,7 +97,7 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
   apply(batch: readonly Committed<Entry>[], mark: string): Reduced[] {
     const { index, term, command } = batch.at(-1) as Committed<Entry>;
     const isNext = isMigration(command) && command.migration === this.version + 1;
-    dropOldExceptions(this.exceptions);
+    this.exceptions.trim();
     const outcomes = this.withRoom(() =>
       isNext ? this.migrate({ index, term, command }, mark) : applyCalls(this.opened, batch, mark),
     );
