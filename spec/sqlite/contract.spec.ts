@@ -1,4 +1,4 @@
-import { defaultIfEmpty, map, switchMap } from "rxjs";
+import { map } from "rxjs";
 import { connect } from "../../lib/client/index.js";
 import { storeHandler } from "../../lib/ops/index.js";
 import type { Sql } from "../../lib/sqlite/index.js";
@@ -22,21 +22,19 @@ const IN_SQL = {
   },
 };
 
-/** The contract dispatches words, and finds the list in `state`. So a live query is joined to the database's `state`. */
+/** The contract dispatches words, and finds the list in `state`. A live query takes its place until the database closes. */
 async function asList(opening: ReturnType<typeof open>) {
   const db = await opening;
   await db.migrate(1);
   let latest: List = [];
   db.live(list).subscribe((rows) => (latest = rows));
-  const lists = () => db.live(list).pipe(defaultIfEmpty(null), map(() => latest));
-  const state = Object.defineProperties(db.state.pipe(switchMap(lists)), {
-    value: { get: () => latest },
-    getValue: { value: () => latest },
-  });
-  const store = Object.assign(Object.create(db), {
-    state,
-    dispatch: (word: string, options: never) => db.dispatch(["add", word], options),
-    read: (options: never) => db.read(list, options),
+  const value = { value: { get: () => latest }, getValue: { value: () => latest } };
+  const lists = () =>
+    db.metrics.value.runningState === "running" ? db.live(() => latest) : db.state.pipe(map(() => latest));
+  const store = Object.create(db, {
+    state: { get: () => Object.defineProperties(lists(), value) },
+    dispatch: { value: (word: string, options: never) => db.dispatch(["add", word], options) },
+    read: { value: (options: never) => db.read(list, options) },
   }) as ListStore;
   return { db, store };
 }
@@ -44,7 +42,11 @@ async function asList(opening: ReturnType<typeof open>) {
 /** `a` is the only voter, so it needs no election, and goes on alone. */
 function open(members: Members, id: "a" | "b", settings: Partial<StoreSettings> = {}) {
   const { a = "", b = "" } = members.peers;
-  return members.open(id, IN_SQL, id === "a" ? { peers: { a } } : { ...settings, peers: undefined as never, listen: b });
+  return members.open(
+    id,
+    IN_SQL,
+    id === "a" ? { peers: { a } } : { ...settings, peers: undefined as never, listen: b },
+  );
 }
 
 describeWithSqlite("SQLite", () => {
@@ -54,24 +56,26 @@ describeWithSqlite("SQLite", () => {
     const members = await cluster("a", "b");
     const [a, joining] = [await asList(open(members, "a")), open(members, "b", settings)];
     await joining;
-    await a.db.node.changeMembership({ learners: ["b"], nodes: { b: members.peers["b"] ?? "" } });
+    await a.db.node.changeMembership({ voters: ["a"], learners: ["b"], nodes: { b: members.peers["b"] ?? "" } });
     const { store } = await asList(joining);
     return { store, other: a.store, [Symbol.asyncDispose]: () => store.stop() };
   });
 
+  // Only a grant has a view, and each user has keys of its own. So the other store is a second client of the user.
   describeStore("a client over HTTP", async (settings) => {
-    const { db, store: other } = await asList(open(await cluster("a"), "a"));
-    // The user "" shares its keys with the members, and only a role has it.
-    const grant = { user: "ann", allow: true, locks: true, view: () => other.state.value };
+    const { db, store: member } = await asList(open(await cluster("a"), "a"));
+    const grant = { user: "ann", allow: true, locks: true, view: () => member.state.value };
     const cleanUps: (() => unknown)[] = [];
     const { url } = await listen(storeHandler(db, { authorize: () => grant }), (cleanUp) => cleanUps.push(cleanUp));
-    const client = await connect<List, unknown, number>(url, settings);
-    const dispatch = client.dispatch.bind(client);
-    const store = Object.assign(client, { dispatch: (word: string, options: never) => dispatch(["add", word], options) });
+    const connected = async (options: Partial<StoreSettings>): Promise<ListStore> => {
+      const client = await connect<List, unknown, number>(url, options);
+      const dispatch = client.dispatch.bind(client);
+      cleanUps.unshift(() => client.stop());
+      return Object.assign(client, { dispatch: (word: string, call: never) => dispatch(["add", word], call) });
+    };
     const dispose = async (): Promise<void> => {
-      await store.stop();
       for (const cleanUp of cleanUps) await cleanUp();
     };
-    return { store, other, [Symbol.asyncDispose]: dispose };
+    return { other: await connected({}), store: await connected(settings), [Symbol.asyncDispose]: dispose };
   });
 });
