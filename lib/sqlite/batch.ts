@@ -1,5 +1,6 @@
 /** Applies entries. A batch is one transaction of SQLite, with a savepoint for each entry. */
 import { type Committed, isPromise } from "../base/ports.js";
+import { kindOfCopied } from "../codec/plain-data.js";
 import type { LogIndex } from "../core/entry.js";
 import type { RecentExceptions } from "../store/recent-exceptions.js";
 import type { Reduced } from "../store/replicated-machine.js";
@@ -96,13 +97,27 @@ function runCall(place: Workplace, call: Call, index: LogIndex): Reduced {
   if (call.forgetsRefusal === true) tables.forgetRefusal();
   return outcomeOf(place, index, now, () => {
     requireVersion(place, call.version);
-    // The transaction may change its arguments, and may have to run again.
-    const copies = args.map((each) => (typeof each === "object" ? structuredClone(each) : each));
-    const value = transaction({ sql: connection.transactionSql, now, seed, user }, ...(copies as never[]));
+    const value = transaction({ sql: connection.transactionSql, now, seed, user }, ...(copyOf(args) as never[]));
     if (!isPromise(value)) return value;
     value.catch(() => undefined); // an unhandled rejection would end the process of every member
     throw new Error("the transaction has returned a Promise; it must not be async");
   });
+}
+
+/** A transaction may change its arguments, and may have to run again. `structuredClone` is slow for bytes. */
+function copyOf(value: unknown): unknown {
+  switch (kindOfCopied(value)) {
+    case "array":
+      return (value as unknown[]).map(copyOf);
+    case "object":
+      return Object.fromEntries(Object.entries(value as object).map(([key, field]) => [key, copyOf(field)]));
+    case "bytes":
+      return Uint8Array.prototype.slice.call(value);
+    case "date":
+      return new Date(value as Date);
+    default:
+      return value;
+  }
 }
 
 /** A member that runs the example migrates with the first call that needs it, from the text in its own program. */
