@@ -15,7 +15,6 @@ import type { NodeId } from "../core/entry.js";
 import { SeenRequests } from "../engine/calls/forwarded-requests.js";
 import { hasCommands } from "../engine/calls/joined-commands.js";
 import type { CommandRun } from "../engine/command-runs.js";
-import { isAboutComparison } from "../engine/comparison/link.js";
 import type { Note } from "../engine/comparison/note.js";
 import type { Delivery, Inspector } from "../engine/comparison/port.js";
 import { APPLY_RUNS, type RemoteMachine } from "../engine/context.js";
@@ -212,8 +211,7 @@ export class BackpressureTransport implements Transport {
 
   #receive(inbound: Inbound): void {
     const { from, message } = inbound;
-    // A message of the comparison may begin with a zero, too.
-    if (message.type === "forwardRequest" && hasCommands(message) && !isAboutComparison(message)) {
+    if (message.type === "forwardRequest" && hasCommands(message)) {
       // Of a request that arrives twice, one copy must not be refused here while the other takes effect.
       if (!this.#seen.isNew(from, message.id)) return;
       if (this.options.isBehind()) {
