@@ -13,6 +13,7 @@ import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions
 import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { catchUp } from "./store/catch-up.js";
 import type { Migrations } from "./store/evolution/migrations.js";
+import type { NoQueries, Queries } from "./store/queries/interface.js";
 import { type Probe, type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
 import { sessionCodec } from "./store/sessions/session-codec.js";
 import type { SessionCommand, SessionResult } from "./store/sessions/session-command.js";
@@ -159,7 +160,7 @@ type StoreNodeOptions<S, A> =
   | Omit<OpenNodeOptions<A, Reduced, void, S>, "stateMachine">
   | Omit<RaftNodeOptions<A, Reduced, void, S>, "stateMachine">;
 
-export interface OpenReplicatedOptions<S, A, R = never> {
+export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
   readonly node: StoreNodeOptions<S, A>;
   readonly reducer: Reducer<S, A>;
   /** The state before the first action. The cluster logs it once; later, only `migrations` change it. */
@@ -182,6 +183,11 @@ export interface OpenReplicatedOptions<S, A, R = never> {
    * of the node that dispatches it, so the first action of an upgraded node stops all older nodes.
    */
   readonly versionOf?: (action: A) => number;
+  /**
+   * Questions about the state that `query` and `follow` ask by name, on members and on remote stores. `user` is that of
+   * the client's grant, and empty for a role or a member. The argument may be any plain data from the network.
+   */
+  readonly queries?: Q & Queries<{ readonly state: S; readonly user: string }>;
   /**
    * Changes the shape of the state, by the `version` that each change leads to: `{ 1: { before: oldReducer, up } }`. Once
    * all members have a migration, they try it; if their results are equal, all apply it at the same entry. Until then,
@@ -216,19 +222,19 @@ export interface OpenReplicatedOptions<S, A, R = never> {
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
-export function openReplicated<S, A, R = never>(
-  options: OpenReplicatedOptions<S, A, R>,
+export function openReplicated<S, A, R = never, Q = NoQueries>(
+  options: OpenReplicatedOptions<S, A, R, Q>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
-): Promise<ReplicatedStore<S, A, R>> {
+): Promise<ReplicatedStore<S, A, R, Q>> {
   return openStore(options, onCreated);
 }
 
 /** Like `openReplicated`. A test cluster passes a probe. */
-export async function openStore<S, A, R>(
-  options: OpenReplicatedOptions<S, A, R>,
+export async function openStore<S, A, R, Q>(
+  options: OpenReplicatedOptions<S, A, R, Q>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
   probe?: Probe,
-): Promise<ReplicatedStore<S, A, R>> {
+): Promise<ReplicatedStore<S, A, R, Q>> {
   checkStoreOptions(options);
   checkOnCreated(onCreated);
   const { version = 0, versionOf } = options;
@@ -258,7 +264,15 @@ export async function openStore<S, A, R>(
   });
   const { maxPendingBytes } = memoryShares(options.node);
   const settings = { clock: clockOf(node), requestTimeoutMs, maxPendingBytes, maxPendingProposals, doesNodeWait: true };
-  return new ReplicatedStore({ node, reduced, machine, actionCodec: commandCodec, hasSessionCodec: true, ...settings });
+  return new ReplicatedStore({
+    node,
+    queries: options.queries,
+    reduced,
+    machine,
+    actionCodec: commandCodec,
+    hasSessionCodec: true,
+    ...settings,
+  });
 }
 
 function clockOf({ metrics }: Pick<ObservedNode, "metrics">): Clock {

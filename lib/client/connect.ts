@@ -3,7 +3,8 @@ import { anything, checked, positive, rule, whole } from "../base/check.js";
 import type { ConfigProblem } from "../base/errors.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { newSecret, secureRandom } from "../coordination/surroundings.js";
-import type { Store } from "../store/interface.js";
+import type { RemoteStore, Store } from "../store/interface.js";
+import type { UnknownQueries } from "../store/queries/interface.js";
 import { credentialProblems, type Credentials } from "./credentials.js";
 import { HttpLink } from "./http-link.js";
 import { clientClock, isPageShown, pageUrl, processName } from "./page.js";
@@ -45,10 +46,19 @@ export interface ConnectOptions extends CallOptions, Credentials {
  * todos.state.subscribe({ next: render, error: showError });
  * await todos.dispatch({ type: 'add', text: 'Buy milk' });
  */
-export async function connect<S = unknown, A = unknown, R = never>(
+export function connect<S = unknown, A = unknown, R = never, Q = UnknownQueries>(
+  urls: string | URL | readonly (string | URL)[],
+  options?: ConnectOptions,
+): Promise<RemoteStore<S, A, R, Q>>;
+/** @hidden `ReturnType<typeof connect>` and mocks take the last signature, so a fake of `Store` still fits them. */
+export function connect<S = unknown, A = unknown, R = never>(
+  urls: string | URL | readonly (string | URL)[],
+  options?: ConnectOptions,
+): Promise<Store<S, A, R>>;
+export async function connect(
   urls: string | URL | readonly (string | URL)[],
   options: ConnectOptions = {},
-): Promise<Store<S, A, R>> {
+): Promise<Store<unknown, unknown>> {
   const problems: ConfigProblem[] = [];
   const bases = basesOf(urls, problems);
   const { token, headers, timeoutMs, signal } = options ?? {}; // `checked` refuses null

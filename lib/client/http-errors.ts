@@ -1,6 +1,7 @@
 /** What a failed request means. The response may come from a member, from a proxy, or from another program. */
 import { AccessError, CommandTooLargeError, messageOf, RaftError, TransportError } from "../base/errors.js";
 import { misconfigured } from "../remote/wire-errors.js";
+import { withoutQueries } from "../store/queries/question.js";
 import { bodyOf, type HttpResponse } from "./http.js";
 import { NoStoreError, UnsentError } from "./links.js";
 
@@ -46,6 +47,7 @@ function errorOf(status: number, code: unknown, message: string, url: string, bo
     return Object.assign(new CommandTooLargeError(bodyBytes, NaN), { message: text });
   }
   if (status >= 500 || status === 408) return new TransportError(message);
+  if (code === "method_not_allowed") return withoutQueries();
   if (code === "no_state" || code === "no_locks") return misconfigured(`${url}: ${message}`);
   const what =
     status === 0 || (status >= 300 && status < 400)

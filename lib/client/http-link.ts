@@ -6,7 +6,7 @@ import { TransportError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import { msgpackCodec } from "../codec/index.js";
-import { type Answer, type Call, type Caller, type Link, PROTOCOL } from "../remote/protocol.js";
+import { type Answer, type Call, type Caller, type Following, type Link, PROTOCOL } from "../remote/protocol.js";
 import { Batcher } from "./batcher.js";
 import { type Credentials, headersOf } from "./credentials.js";
 import { refusalOf, transportError } from "./http-errors.js";
@@ -22,11 +22,6 @@ const HELLO = { type: "hello", timeoutMs: 1_000 } as const;
 
 /** The way to a `storeHandler`: calls are POSTs, and the stream is server-sent events. Both carry MessagePack. */
 export class HttpLink implements Link {
-  readonly frames = new Observable<Uint8Array | null>((subscriber) => {
-    const ended = new Interruption();
-    this.stream(subscriber, ended).catch((error: unknown) => subscriber.error(error));
-    return () => ended.abort(null);
-  });
   readonly mayStream: Observable<boolean>;
   private readonly codec = msgpackCodec<unknown>();
   /** One request at a time, so that actions keep their order. Locks don't wait for them. */
@@ -58,6 +53,14 @@ export class HttpLink implements Link {
     if (call.type === "claim" && call.token !== undefined) return this.renewals.add(call, signal);
     if (call.type === "claim" || call.type === "release") return this.locks.add(call, signal);
     return call.type === "wait" ? this.wait(call, signal) : this.callAlone(call, signal, onLife);
+  }
+
+  frames(following?: Following): Observable<Uint8Array | null> {
+    return new Observable((subscriber) => {
+      const ended = new Interruption();
+      this.stream(subscriber, ended, following).catch((error: unknown) => subscriber.error(error));
+      return () => ended.abort(null);
+    });
   }
 
   reconnect(): void {
@@ -111,9 +114,14 @@ export class HttpLink implements Link {
     }
   }
 
-  private async stream(subscriber: Subscriber<Uint8Array | null>, signal: CallSignal): Promise<never> {
+  private async stream(
+    subscriber: Subscriber<Uint8Array | null>,
+    signal: CallSignal,
+    following?: Following,
+  ): Promise<never> {
     const query = `?${new URLSearchParams({ ...this.caller }).toString()}`;
-    const response = await this.request("/stream", query, "text/event-stream", signal);
+    const body = following && toBase64(this.codec.encode(following));
+    const response = await this.request("/stream", query, "text/event-stream", signal, body);
     let frames = 0;
     const parser = createParser({
       maxBufferSize: MAX_BODY_BYTES,

@@ -25,7 +25,7 @@ export {
 } from "../base/errors.js";
 export type { Lock, LockOptions } from "../coordination/lock.js";
 export type { LiveValue } from "../events/metrics.js";
-export type { Connection, Dispatched, DispatchOptions, Store } from "../store/interface.js";
+export type { Connection, Dispatched, DispatchOptions, RemoteStore, Store, StoreOf } from "../store/interface.js";
 export { cronCoordinator } from "../store/jobs/cron-coordinator.js";
 export type { Job } from "../store/jobs/job-runner.js";
 export { type HoldingSlotContext, onSchedule } from "../store/jobs/on-schedule.js";

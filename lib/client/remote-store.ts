@@ -17,8 +17,10 @@ import {
   DISPATCH_OPTIONS,
   type Dispatched,
   type DispatchOptions,
-  type Store,
+  type RemoteStore,
 } from "../store/interface.js";
+import type { LiveAnswer, UnknownQueries } from "../store/queries/interface.js";
+import { questionOf } from "../store/queries/question.js";
 import { conditionsOf } from "../store/sessions/terms.js";
 import { storeStreams } from "../store/streams.js";
 import { Links } from "./links.js";
@@ -43,13 +45,13 @@ export const UNHANDLED_ERROR_OPTION = rule<RemoteSettings["onUnhandledError"]>(
 );
 
 /** Opens a store on links of any kind. Resolves once a member has accepted the client, and has sent the view. */
-export async function openRemoteStore<S, A, R = never>(
+export async function openRemoteStore<S, A, R = never, Q = UnknownQueries>(
   links: readonly Link[],
   settings: RemoteSettings,
   options: CallOptions = {},
-): Promise<Store<S, A, R>> {
+): Promise<RemoteStore<S, A, R, Q>> {
   const limits = limitsOf("connect", options, settings.requestTimeoutMs, settings.clock);
-  const store = new RemoteStore<S, A, R>(new Links(links, settings, settings.firstLink), settings);
+  const store = new StoreOnLinks<S, A, R>(new Links(links, settings, settings.firstLink), settings);
   try {
     await store.open(limits);
     return store;
@@ -60,7 +62,7 @@ export async function openRemoteStore<S, A, R = never>(
 }
 
 /** The store of a process that is not a member. */
-class RemoteStore<S, A, R> implements Store<S, A, R> {
+class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   readonly state: LiveValue<S>;
   readonly connection: LiveValue<Connection>;
   readonly locker: Locker;
@@ -74,17 +76,16 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
     private readonly links: Links,
     private readonly settings: RemoteSettings,
   ) {
-    const remoteState = new RemoteState(links, settings);
     const { clock, random, hasState, requestTimeoutMs } = settings;
     const failures = new ListenerFailures(settings.onUnhandledError, () => undefined);
-    this.remoteState = remoteState;
+    const remoteState = (this.remoteState = new RemoteState(links, settings, failures));
     this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs, failures);
     this.session = new RemoteSession({ ...settings, links, stopped: this.stopped.signal });
     const views = remoteState.shown.pipe(
       map((shown) => shown?.view as S),
       distinctUntilChanged(),
     );
-    const { connection } = hasState ? remoteState : links;
+    const { connection } = remoteState;
     const streams = storeStreams({
       state: hasState
         ? { values: views, current: () => remoteState.shown.value?.view as S }
@@ -99,12 +100,11 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
 
   async open(limits: Limits): Promise<void> {
     const { links, remoteState, settings } = this;
-    if (!settings.hasState) {
-      await persist((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
-      return;
-    }
-    remoteState.follow(settings.isShown ?? of(true));
-    await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
+    const { hasState, isShown = of(true) } = settings;
+    if (!hasState) await persist((attempt) => links.call("hello", {}, attempt), limits, settings, { attemptMs: 2_000 });
+    remoteState.follow(isShown);
+    if (hasState)
+      await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
   }
 
   dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
@@ -116,7 +116,16 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
   }
 
   read(options: CallOptions = {}): Promise<S> {
-    return this.limited("read", options, undefined, async (limits) => (await this.remoteState.read(limits))?.view as S);
+    return this.limited("read", options, undefined, (limits) => this.remoteState.read(limits) as Promise<S>);
+  }
+
+  query(name: string, ...[argument, options = {}]: readonly unknown[]): Promise<never> {
+    const ask = (limits: Limits): Promise<unknown> => this.remoteState.query(questionOf(name, argument), limits);
+    return this.limited("read", options as CallOptions, undefined, ask) as Promise<never>;
+  }
+
+  follow(name: string, ...[argument]: readonly unknown[]): LiveAnswer<never> {
+    return this.remoteState.queries.followed.follow(name, argument);
   }
 
   lock(name: string, options?: LockOptions): Promise<Lock> {
@@ -161,8 +170,6 @@ class RemoteStore<S, A, R> implements Store<S, A, R> {
     this.stopped.abort(reason);
     this.remoteState.end();
     await closing;
-    if (this.links.connection.value === "live") this.links.connection.next("stale");
-    this.links.connection.complete();
   }
 }
 

@@ -4,7 +4,7 @@ import { AccessError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
 import type { CallSignal, Clock } from "../base/ports.js";
 import { pause, within } from "../base/waits.js";
-import { type Link, RENEWAL_MS } from "../remote/protocol.js";
+import { type Following, type Link, RENEWAL_MS } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 
 const ATTEMPT_MS = 5_000;
@@ -16,13 +16,13 @@ const AFTER_FAILURE_MS = 3_000;
  * The frames of a link, whose stream is renewed meanwhile. Errors if the client is no longer welcome. Other failures of
  * a renewal end nothing: if they last, the member ends the stream, and the client opens another.
  */
-export function renewedFrames(link: Link, clock: Clock): Link["frames"] {
+export function renewedFrames(link: Link, clock: Clock, following?: Following): Observable<Uint8Array | null> {
   const renewals = new Observable<never>((subscriber) => {
     const ended = new Interruption();
     keepRenewing(link, clock, ended).catch((error: unknown) => subscriber.error(error));
     return () => ended.abort(null);
   });
-  return merge(link.frames, renewals);
+  return merge(link.frames(following), renewals);
 }
 
 async function keepRenewing(link: Link, clock: Clock, ended: CallSignal): Promise<void> {

@@ -9,6 +9,7 @@ import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../engine/option
 import { isReporter } from "../events/reporter.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
 import { migrationProblems } from "../store/evolution/migrations.js";
+import { queryProblems } from "../store/queries/runner.js";
 import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-limits.js";
 import type { TcpTransportOptions } from "../transport/tcp/options.js";
 
@@ -32,6 +33,7 @@ const STORE_OPTIONS = Object.keys({
   version: true,
   versionOf: true,
   migrations: true,
+  queries: true,
   comparable: true,
   stateCodec: true,
   sessions: true,
@@ -111,7 +113,7 @@ export function checkStoreOptions(options: unknown): void {
     problems.push({ option: "reducer", value: reducer, allowed: "a function (state, action) => nextState" });
   if (initial === undefined)
     problems.push({ option: "initial", value: initial, allowed: "the state before the first action, or null" });
-  problems.push(...migrationProblems(options));
+  problems.push(...migrationProblems(options), ...queryProblems(options["queries"]));
   problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
   refuse([...problems, ...typeProblems(options)]);
 }

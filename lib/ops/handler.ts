@@ -321,5 +321,9 @@ function handlerOf(resource: Resource, { path, incoming: { method = "" } }: Exch
 }
 
 export function warn(error: unknown): void {
-  process.emitWarning(error instanceof Error ? error : textOf(error));
+  try {
+    process.emitWarning(error instanceof Error ? error : textOf(error));
+  } catch {
+    process.emitWarning(textOf(error)); // under Jest, Node.js takes the test's errors for no errors
+  }
 }

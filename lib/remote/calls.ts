@@ -3,7 +3,8 @@ import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "../coordin
 import { isScheduleRequest } from "../coordination/tables.js";
 import { MAX_WAIT_MS } from "../coordination/await-grant.js";
 import { kindOf } from "../codec/plain-data.js";
-import type { Call, Caller } from "./protocol.js";
+import { bytesOf, MAX_FOLLOWED, type Question } from "../store/queries/question.js";
+import type { Call, Caller, Following } from "./protocol.js";
 
 /** Checks what a client has sent. Nothing behind this function checks it again. */
 export function isCall(value: unknown): value is Call {
@@ -36,7 +37,11 @@ export function isCall(value: unknown): value is Call {
         (lock === undefined || isLockProof(lock))
       );
     case "read":
-      return isOptionalCount(call["known"]);
+      return isOptionalCount(call["known"]) && (call["following"] === undefined || isFollowing(call["following"]));
+    case "query":
+      return isQuestion(call) && bytesOf([call]) <= MAX_FOLLOWED.bytes;
+    case "follow":
+      return isQueryList(call);
     default:
       return false;
   }
@@ -45,4 +50,20 @@ export function isCall(value: unknown): value is Call {
 export function isCaller(value: unknown): value is Caller {
   const { id, owner } = fieldsOf(value);
   return isSecret(id) && isName(owner);
+}
+
+export function isFollowing(value: unknown): value is Following {
+  return typeof fieldsOf(value)["hasView"] === "boolean" && isQueryList(value);
+}
+
+function isQueryList(value: unknown): boolean {
+  const { edition, queries } = fieldsOf(value);
+  if (!isCount(edition) || !Array.isArray(queries) || queries.length > MAX_FOLLOWED.queries) return false;
+  const isAsked = (query: unknown): query is Question => isCount(fieldsOf(query)["id"]) && isQuestion(query);
+  return queries.every(isAsked) && bytesOf(queries) <= MAX_FOLLOWED.bytes;
+}
+
+function isQuestion(value: unknown): value is Question {
+  const { name, argument } = fieldsOf(value);
+  return isName(name) && kindOf(argument) === "bytes";
 }

@@ -6,10 +6,11 @@ import type { WaitRequest } from "../coordination/coordinator.js";
 import type { ScheduleProgress } from "../coordination/schedule-table.js";
 import type { ScheduleRequest } from "../coordination/tables.js";
 import type { LogIndex } from "../core/entry.js";
+import type { Question } from "../store/queries/question.js";
 import type { Reduced } from "../store/replicated-machine.js";
 import type { LoggedResult, SessionId } from "../store/sessions/session-command.js";
 import type { Conditions } from "../store/sessions/terms.js";
-import type { Patch } from "./patch.js";
+import type { Patch } from "../codec/patch.js";
 import type { WireError } from "./wire-errors.js";
 
 /** Later versions add calls and fields. A member refuses a call that it doesn't know, and a client skips such a frame. */
@@ -45,6 +46,22 @@ export interface DispatchRequest extends OfSession, Conditions {
   readonly version: number;
 }
 
+export interface AskedQuery extends Question {
+  /** Names the query in the frames. A client never uses an id twice. */
+  readonly id: number;
+}
+
+/** All queries that a client follows. A member ignores a list whose `edition` is not above that of its last one. */
+export interface QueryList {
+  readonly edition: number;
+  readonly queries: readonly AskedQuery[];
+}
+
+/** What a client wants of a stream or a read, if that is not just the view. */
+export interface Following extends QueryList {
+  readonly hasView: boolean;
+}
+
 /** For each type of call: its request, and the value of its answer. */
 export interface Calls {
   hello: [object, null];
@@ -55,8 +72,12 @@ export interface Calls {
   open: [{ readonly secret: string }, LoggedResult<never>];
   dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean }];
   close: [OfSession, null];
-  /** The answer is an encoded `view` frame; null if the client has the view of the index `known` already. */
-  read: [{ readonly known?: LogIndex }, Uint8Array | null];
+  /** The answer is the first frame of a stream; null if the client has that of the index `known` already. */
+  read: [{ readonly known?: LogIndex; readonly following?: Following }, Uint8Array | null];
+  /** The answer is an encoded `view` frame. */
+  query: [Question, Uint8Array];
+  /** Replaces the queries of the caller's stream. The answer is false if this member has no such stream. */
+  follow: [QueryList, boolean];
   /** Gives the caller's stream the rights of this request. The answer is false if this member has no such stream. */
   renew: [object, boolean];
 }
@@ -71,6 +92,13 @@ export type Answer = { readonly value: unknown } | { readonly error: WireError }
 export type Frame =
   | { readonly type: "view"; readonly index: LogIndex; readonly view: unknown }
   | { readonly type: "patch"; readonly index: LogIndex; readonly patch: Patch }
+  /** The view and each answer are an encoded `view` or `patch` frame. What has not changed is left out. */
+  | {
+      readonly type: "answers";
+      readonly index: LogIndex;
+      readonly view: Uint8Array | null;
+      readonly answers: readonly (readonly [id: number, news: Uint8Array | WireError])[];
+    }
   | { readonly type: "heartbeat" }
   | { readonly type: "end"; readonly error: WireError };
 
@@ -89,5 +117,5 @@ export interface Link {
   /** Emits whether the link can spare a connection for `frames`. Default: always. */
   readonly mayStream?: Observable<boolean>;
   /** Emits each encoded `Frame`, and null when a part of one has arrived. Errors like `call`, and never completes. */
-  readonly frames: Observable<Uint8Array | null>;
+  frames(following?: Following): Observable<Uint8Array | null>;
 }

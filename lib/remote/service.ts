@@ -1,4 +1,5 @@
 import { AccessError, EncodingError, OverloadedError, StoppedError, TransportError } from "../base/errors.js";
+import { judge } from "../base/judgement.js";
 import type { CallSignal } from "../base/ports.js";
 import { type ClaimId, MAX_CLAIMS } from "../coordination/claim.js";
 import type { Attempt, Coordinator, WaitRequest } from "../coordination/coordinator.js";
@@ -7,20 +8,27 @@ import { lockOfSchedule } from "../coordination/schedule-table.js";
 import { Tally } from "../coordination/tally.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
+import type { Question } from "../store/queries/question.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { ActionRate } from "./action-rate.js";
 import { Actions } from "./actions.js";
+import { type AnswersParts, failureOf, requireQuery } from "./answers.js";
+import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
-import type { Answer, Call, Caller, Calls } from "./protocol.js";
+import { Picture } from "./picture.js";
+import type { Answer, Call, Caller, Calls, Following } from "./protocol.js";
 import { RecentCallers } from "./recent-callers.js";
-import type { Rights, ViewingRights } from "./rights.js";
+import { requireSight, type Rights } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
+import { Turns } from "./turns.js";
 import { Views } from "./views.js";
-import { misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
+import { fromWire, misconfigured, toWire, unavailable, type WireError } from "./wire-errors.js";
 
 export interface ServiceLimits extends StreamLimits {
-  /** The largest view of the state, encoded. Default 4 MiB. */
+  /** The largest view of the state together with the answers of a client's queries, encoded. Default 4 MiB. */
   readonly maxViewBytes: number;
+  /** The answers of followed queries that a handler remembers, encoded. One user gets an eighth. Default 64 MiB. */
+  readonly maxAnswerBytes: number;
   /**
    * The actions that one user may dispatch through this member in a minute, or at once after an idle minute. A further
    * one gets an `OverloadedError` with `retryAfterMs`. Clients with a role don't count as a user. Default: no limit.
@@ -30,6 +38,7 @@ export interface ServiceLimits extends StreamLimits {
 
 export const DEFAULT_SERVICE_LIMITS: Omit<ServiceLimits, "maxActionsPerMinute"> = {
   maxViewBytes: 4 << 20,
+  maxAnswerBytes: 64 << 20,
   maxStreams: 10_000,
   maxStreamsPerUser: 32,
   maxUnreadBytes: 64 << 20,
@@ -56,7 +65,8 @@ export interface OpenStream {
 interface StateParts {
   readonly store: ServedStore;
   readonly actions: Actions;
-  readonly views: Views;
+  readonly answering: AnswersParts;
+  readonly turns: Turns;
   readonly streams: Streams;
 }
 
@@ -113,10 +123,10 @@ export class StoreService {
   }
 
   /** Sends the view after a linearizable read, then its changes. @throws what `toWire` knows. */
-  openStream(caller: Caller, rights: Rights, sink: FrameSink): OpenStream {
-    const { store, streams } = this.requireState();
+  openStream(caller: Caller, rights: Rights, sink: FrameSink, following?: Following): OpenStream {
+    const { store, streams, answering } = this.requireState();
     if (this.isClosed) throw new StoppedError("stopping");
-    const stream = streams.add(caller, viewing(rights), sink);
+    const stream = streams.add(caller, rights.user, new Picture(answering, rights, following), sink);
     const end = (error?: unknown): void => streams.end(stream, error === undefined ? null : this.failure(error));
     store.read({ timeoutMs: FIRST_READ_MS }).then(() => streams.begin(stream), end);
     return { end };
@@ -145,17 +155,21 @@ export class StoreService {
   private partsOf(store: ServedStore): StateParts {
     const { desk, limits, onError } = this.parts;
     const views = new Views(store.served, limits.maxViewBytes);
+    const kept = new Tally({ all: limits.maxAnswerBytes, ofUser: USER_SHARE * limits.maxAnswerBytes });
+    const answering = { runner: store.served.queries, views, kept, limits, onError };
+    const turns = new Turns(desk.clock);
     const streams = new Streams({
       clock: desk.clock,
       shown: store.served.shown,
       views,
+      turns,
       limits,
       problem: () => this.problem(),
       failureOf: (error) => this.viewFailure(error),
     });
     const { maxActionsPerMinute } = limits;
     const rate = maxActionsPerMinute === undefined ? null : new ActionRate(maxActionsPerMinute, desk.clock);
-    return { store, actions: new Actions(desk, store.served, rate, onError), views, streams };
+    return { store, actions: new Actions(desk, store.served, rate, onError), answering, turns, streams };
   }
 
   private async execute(call: Call, caller: Caller, rights: Rights, gone?: CallSignal): Promise<Calls[keyof Calls][1]> {
@@ -183,11 +197,19 @@ export class StoreService {
         return result;
       }
       case "read":
-        return this.read(call.known, rights, attempt);
-      case "renew": {
+        return this.read(call, rights, attempt);
+      case "query":
+        return this.query(call, rights, attempt);
+      case "follow": {
         const { streams } = this.requireState();
-        if (rights.view === null) streams.revoke(caller, rights.user);
-        return streams.renew(caller, viewing(rights));
+        requireSight(rights);
+        if (!streams.has(caller, rights.user)) return false;
+        return this.afterRead(rights.user, attempt, () => streams.follow(caller, rights, call));
+      }
+      case "renew": {
+        const isRenewed = this.requireState().streams.renew(caller, rights); // also takes away what the client has lost
+        requireSight(rights);
+        return isRenewed;
       }
     }
   }
@@ -206,25 +228,52 @@ export class StoreService {
     return this.desk.tables.locks.find(claim)?.user === rights.user ? { ...rights, mayLock: () => true } : rights;
   }
 
-  private async read(known: number | undefined, rights: Rights, { timeoutMs }: Attempt): Promise<Uint8Array | null> {
-    const { store, views } = this.requireState();
-    const { view } = viewing(rights);
-    const exceeded = this.reads.exceeded(rights.user);
+  private read({ known, following }: Calls["read"][0], rights: Rights, attempt: Attempt): Promise<Uint8Array | null> {
+    const { answering } = this.requireState();
+    const picture = new Picture(answering, rights, following);
+    return this.afterRead(rights.user, attempt, () => {
+      if (answering.views.currentIndex === known) return null;
+      try {
+        return picture.update().frame;
+      } catch (error) {
+        throw fromWire(this.viewFailure(error));
+      } finally {
+        picture.close();
+      }
+    });
+  }
+
+  private query(question: Question, rights: Rights, attempt: Attempt): Promise<Uint8Array> {
+    const { answering } = this.requireState();
+    const { runner, views } = answering;
+    requireQuery(question, rights, runner);
+    return this.afterRead(rights.user, attempt, () => {
+      try {
+        return views.update(() => runner.run(question, rights.user)).frame;
+      } catch (error) {
+        throw failureOf(question.name, error, answering);
+      }
+    });
+  }
+
+  /** Runs `work` after a linearizable read, in the user's turn. */
+  private async afterRead<T>(user: string, { timeoutMs }: Attempt, work: () => T): Promise<T> {
+    const { store, turns, answering, streams } = this.requireState();
+    const exceeded = this.reads.exceeded(user);
     if (exceeded !== null) throw tooManyStreams(exceeded, this.parts.limits);
-    this.reads.add(rights.user);
-    await store.read({ timeoutMs }).finally(() => this.reads.remove(rights.user));
-    if (store.served.shown.value.index === known) return null;
+    this.reads.add(user);
     try {
-      return views.update(view).frame;
-    } catch (error) {
-      throw new EncodingError(this.viewFailure(error).message);
+      await store.read({ timeoutMs });
+      return await turns.result(user, work);
     } finally {
-      views.forget();
+      this.reads.remove(user);
+      if (streams.isEmpty) answering.views.forget(); // otherwise the streams do that
     }
   }
 
   /** A view that fails on one member fails on all, so the client must not try again. */
   private viewFailure(error: unknown): WireError {
+    if (judge(error) === "again") return this.failure(error);
     this.parts.onError(error);
     const own =
       error instanceof EncodingError
@@ -261,9 +310,4 @@ export class StoreService {
       "the key-value service has locks and schedules, but no state and no actions; connect with `state: false`",
     );
   }
-}
-
-function viewing(rights: Rights): ViewingRights {
-  if (rights.view !== null) return rights as ViewingRights;
-  throw new AccessError("forbidden", "this client's grant has no `view`; give it one, or connect with `state: false`");
 }

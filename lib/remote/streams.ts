@@ -6,9 +6,11 @@ import { type Capacity, Tally } from "../coordination/tally.js";
 import type { LogIndex } from "../core/entry.js";
 import type { Served } from "../store/store.js";
 import { Backlog } from "./backlog.js";
-import { type Caller, type Frame, HEARTBEAT_MS, RENEWAL_MS } from "./protocol.js";
-import type { ViewingRights } from "./rights.js";
-import type { SentView, Views } from "./views.js";
+import type { Picture } from "./picture.js";
+import { type Caller, type Frame, HEARTBEAT_MS, type QueryList, RENEWAL_MS } from "./protocol.js";
+import type { Rights } from "./rights.js";
+import type { Turns } from "./turns.js";
+import type { Views } from "./views.js";
 import { unavailable, type WireError } from "./wire-errors.js";
 
 /** The connection of one stream. */
@@ -34,17 +36,19 @@ export interface StreamLimits {
   readonly maxUnreadBytes: number;
 }
 
-/** One client's stream. It has no queue: it remembers the last view that it has sent, and then sends the difference. */
+/** One client's stream. It has no queue: it remembers what it has sent, and then sends the difference. */
 export interface Stream {
   readonly caller: Caller;
   readonly user: string;
   readonly sink: FrameSink;
-  /** Those of the request that has opened or renewed the stream last. */
-  rights: ViewingRights;
+  /** Has the rights of the request that has opened or renewed the stream last. */
+  readonly picture: Picture;
   /** From this time on, the rights are too old, and the stream begins no frame. */
   lapsesAt: number;
-  /** Null until the stream has begun. */
-  sent: (SentView & { readonly index: LogIndex }) | null;
+  /** True once a linearizable read has ended. */
+  hasBegun: boolean;
+  /** True while the stream waits for its turn. */
+  isQueued: boolean;
   /** The index in the last frame. Actions of others that leave the view alone wait for the next sign of life. */
   toldIndex: LogIndex;
   /** True if the stream must send the current index, even if the view is the same. */
@@ -57,6 +61,7 @@ interface StreamsParts {
   readonly clock: Clock;
   readonly shown: Served<unknown, unknown>["shown"];
   readonly views: Views;
+  readonly turns: Turns;
   readonly limits: StreamLimits;
   /** Says why this member's state is not up to date; null if it is. Called every `TICK_MS`. */
   readonly problem: () => string | null;
@@ -98,16 +103,29 @@ export class Streams {
     return this.open.values();
   }
 
+  get isEmpty(): boolean {
+    return this.open.size === 0;
+  }
+
   /** Adds a stream, which sends nothing before `begin`. @throws {OverloadedError} */
-  add(caller: Caller, rights: ViewingRights, sink: FrameSink): Stream {
+  add(caller: Caller, user: string, picture: Picture, sink: FrameSink): Stream {
     const { clock, limits } = this.parts;
-    const { user } = rights;
     const earlier = this.open.get(keyOf(caller, user));
     if (earlier !== undefined) this.end(earlier, unavailable("the client has opened another stream"));
     const exceeded = this.tally.exceeded(user);
     if (exceeded !== null) throw tooManyStreams(exceeded, limits);
     const times = { writtenAt: clock.now(), lapsesAt: clock.now() + RIGHTS_MS };
-    const stream = { caller, user, rights, sink, sent: null, toldIndex: -1, isOwed: false, ...times };
+    const stream = {
+      caller,
+      user,
+      picture,
+      sink,
+      hasBegun: false,
+      isQueued: false,
+      toldIndex: -1,
+      isOwed: false,
+      ...times,
+    };
     this.tally.add(user);
     this.open.set(keyOf(caller, user), stream);
     if (this.activity.closed) this.activate();
@@ -116,30 +134,38 @@ export class Streams {
 
   /** Sends the whole view. Call it after a linearizable read. */
   begin(stream: Stream): void {
+    stream.hasBegun = true;
     this.send(stream);
   }
 
-  /** Lets a client's stream go on with fresh rights. Returns false if it has none here. */
-  renew(caller: Caller, rights: ViewingRights): boolean {
+  has(caller: Caller, user: string): boolean {
+    return this.open.has(keyOf(caller, user));
+  }
+
+  /** Lets a client's stream go on with fresh rights. Returns false if it has none here. @throws {AccessError} */
+  renew(caller: Caller, rights: Rights): boolean {
     const stream = this.open.get(keyOf(caller, rights.user));
     if (stream === undefined) return false;
-    if (stream.sent !== null && rights.view !== stream.rights.view) stream.sent = { ...stream.sent, index: -1 };
-    stream.rights = rights;
+    if (stream.picture.hasView && rights.view === null)
+      this.end(stream, unavailable("the client's rights have changed"));
+    stream.picture.renew(rights);
     stream.lapsesAt = this.parts.clock.now() + RIGHTS_MS;
     if (this.isBehind(stream)) this.scheduleRound();
     return true;
   }
 
-  /** Ends a client's stream, if it has one here. */
-  revoke(caller: Caller, user: string): void {
-    const stream = this.open.get(keyOf(caller, user));
-    if (stream !== undefined) this.end(stream, unavailable("the client's rights have changed"));
+  /** Replaces the queries of a client's stream. Call it after a linearizable read. Returns false if it has no stream here. */
+  follow(caller: Caller, rights: Rights, list: QueryList): boolean {
+    const stream = this.open.get(keyOf(caller, rights.user));
+    stream?.picture.follow(list, rights);
+    if (stream !== undefined && this.isBehind(stream)) this.send(stream);
+    return stream !== undefined;
   }
 
   /** Tells a client at once of the state that includes its action. */
   flush(caller: Caller, user: string): void {
     const stream = this.open.get(keyOf(caller, user));
-    if (!stream?.sent || stream.toldIndex === this.parts.shown.value.index) return;
+    if (!stream?.hasBegun || stream.toldIndex === this.parts.shown.value.index) return;
     stream.isOwed = true;
     this.send(stream);
   }
@@ -149,6 +175,7 @@ export class Streams {
     if (!this.isOpen(stream)) return;
     this.open.delete(keyOf(stream.caller, stream.user));
     this.tally.remove(stream.user);
+    stream.picture.close();
     const isStuck = this.blocked.has(stream);
     if (error !== null && !isStuck) stream.sink.write(this.codec.encode({ type: "end", error }), () => undefined);
     this.unblock(stream);
@@ -186,7 +213,7 @@ export class Streams {
       if (this.blocked.has(stream)) {
         if (silentMs >= STALL_MS) this.end(stream, null);
       } else if (now >= stream.lapsesAt) this.end(stream, unavailable("the client has not renewed its stream"));
-      else if (stream.sent !== null && silentMs > HEARTBEAT_MS - TICK_MS) this.confirm(stream);
+      else if (stream.hasBegun && silentMs > HEARTBEAT_MS - TICK_MS) this.confirm(stream);
     }
     this.parts.views.forget();
   }
@@ -196,7 +223,7 @@ export class Streams {
    * view from between them, and would show that one for ever.
    */
   private confirm(stream: Stream): void {
-    if (stream.toldIndex === this.parts.shown.value.index) return this.write(stream, this.heartbeat);
+    if (stream.isQueued || stream.toldIndex === this.parts.shown.value.index) return this.write(stream, this.heartbeat);
     stream.isOwed = true;
     this.send(stream);
   }
@@ -207,18 +234,23 @@ export class Streams {
     this.cancelRound ??= clock.schedule(Math.max(0, this.roundAt + ROUND_MS - clock.now()), () => {
       this.cancelRound = null;
       this.roundAt = clock.now();
-      for (const stream of this.open.values()) if (this.isBehind(stream)) this.send(stream);
+      for (const stream of this.open.values()) if (this.isBehind(stream)) this.send(stream, "add");
     });
   }
 
-  private send(stream: Stream): void {
+  private send(stream: Stream, when: "run" | "add" = "run"): void {
+    if (stream.isQueued) return;
+    stream.isQueued = true;
+    this.parts.turns[when](stream.user, () => {
+      stream.isQueued = false;
+      this.sendNow(stream);
+    });
+  }
+
+  private sendNow(stream: Stream): void {
     if (!this.isOpen(stream) || this.blocked.has(stream) || this.parts.clock.now() >= stream.lapsesAt) return;
     try {
-      const { index, value, maxBytes, frame, isEmpty } = this.parts.views.update(
-        stream.rights.view,
-        stream.sent ?? undefined,
-      );
-      stream.sent = { index, value, maxBytes };
+      const { index, frame, isEmpty } = stream.picture.update();
       if (isEmpty && !stream.isOwed) return;
       stream.toldIndex = index;
       stream.isOwed = false;
@@ -260,8 +292,8 @@ export class Streams {
     this.unreadBytes -= frame.length;
   }
 
-  private isBehind({ sent }: Stream): boolean {
-    return sent !== null && sent.index !== this.parts.shown.value.index;
+  private isBehind({ hasBegun, picture }: Stream): boolean {
+    return hasBegun && picture.index !== this.parts.shown.value.index;
   }
 
   private isOpen(stream: Stream): boolean {

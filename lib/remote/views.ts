@@ -3,7 +3,7 @@ import { encodeCommand, viewCodec } from "../codec/index.js";
 import type { LogIndex } from "../core/entry.js";
 import { synchronous } from "../store/checked-state.js";
 import type { Served } from "../store/store.js";
-import { patchBetween } from "./patch.js";
+import { type KnownChanges, patchBetween } from "../codec/patch.js";
 import type { Frame } from "./protocol.js";
 import type { Rights } from "./rights.js";
 
@@ -27,11 +27,15 @@ const NOTHING: SentView = { value: Symbol("no view yet"), maxBytes: 0 };
 /** The frames that are kept for other clients have about this many times `maxViewBytes`. */
 const KEPT_VIEWS = 4;
 
-/** Encodes the views of the current state. Clients with the same view and the same previous view share the bytes. */
+/** A view or an answer has more than `maxViewBytes`. */
+export class TooLargeError extends EncodingError {}
+
+/** Encodes the views of the current state, and the answers of queries. Clients with the same view and the same previous view share the bytes. */
 export class Views {
   private readonly codec = viewCodec<unknown>();
   private index: LogIndex = -1;
-  private values = new WeakMap<View, { readonly value: unknown }>();
+  private values = new Map<View | string, { readonly value: unknown }>();
+  private known: KnownChanges = new Map();
   /** By the new value, then by the previous one. */
   private updates = new Map<unknown, Map<unknown, Update>>();
   private keptBytes = 0;
@@ -41,26 +45,43 @@ export class Views {
     private readonly maxViewBytes: number,
   ) {}
 
-  /** @throws {EncodingError} if the view is too large or not plain data. Also throws the exception of `view`. */
-  update(view: View, previous: SentView = NOTHING): Update {
+  /**
+   * @param key is the same for views that return the same.
+   * @throws {EncodingError} if the view is too large or not plain data. Also throws the exception of `view`.
+   */
+  update(view: View, previous: SentView = NOTHING, key: View | string = view): Update {
     const { state, index } = this.served.shown.value;
     if (index !== this.index || this.keptBytes > KEPT_VIEWS * this.maxViewBytes) this.forget(index);
-    const { value } = this.values.get(view) ?? { value: this.compute(view, state) };
-    this.values.set(view, { value });
-    const byPrevious = this.updates.get(value) ?? new Map<unknown, Update>();
-    this.updates.set(value, byPrevious);
-    const update = byPrevious.get(previous.value) ?? this.encodeUpdate(view, value, previous);
-    if (!byPrevious.has(previous.value)) this.keptBytes += update.frame.length;
-    byPrevious.set(previous.value, update);
-    return update;
+    const { value } = this.values.get(key) ?? { value: this.compute(view, state) };
+    this.values.set(key, { value });
+    return this.updateTo(value, previous);
+  }
+
+  get currentIndex(): LogIndex {
+    return this.served.shown.value.index;
+  }
+
+  /** Encodes a frame whose parts have met the limit. */
+  encodeFrame(frame: Frame): Uint8Array {
+    return this.codec.encode(frame);
   }
 
   /** Drops the shared bytes. Without this call, they pile up while the state stays the same. */
   forget(index = this.index): void {
     this.index = index;
-    this.values = new WeakMap();
+    this.values = new Map();
+    this.known = new Map();
     this.updates = new Map();
     this.keptBytes = 0;
+  }
+
+  private updateTo(value: unknown, previous: SentView): Update {
+    const byPrevious = this.updates.get(value) ?? new Map<unknown, Update>();
+    this.updates.set(value, byPrevious);
+    const update = byPrevious.get(previous.value) ?? this.encodeUpdate(value, previous);
+    if (!byPrevious.has(previous.value)) this.keptBytes += update.frame.length;
+    byPrevious.set(previous.value, update);
+    return update;
   }
 
   /** A state that can change in place must be copied, or the next comparison would find no change. */
@@ -69,20 +90,20 @@ export class Views {
     return this.served.isMutable ? this.codec.decode(this.encode(value)) : value;
   }
 
-  private encodeUpdate(view: View, value: unknown, previous: SentView): Update {
+  private encodeUpdate(value: unknown, previous: SentView): Update {
     const { index } = this;
     if (previous === NOTHING) {
       const frame = this.encode({ type: "view", index, view: value } satisfies Frame);
       return { index, value, frame, maxBytes: frame.length, isEmpty: false };
     }
-    const patch = patchBetween(previous.value, value);
+    const patch = patchBetween(previous.value, value, this.known);
     const frame = this.tryEncode({ type: "patch", index, patch });
-    if (frame === null) return this.update(view);
+    if (frame === null) return this.updateTo(value, NOTHING);
     const maxBytes = previous.maxBytes + (patch.length === 0 ? 0 : frame.length);
     const update = { index, value, frame, maxBytes, isEmpty: patch.length === 0 };
     if (update.isEmpty || (maxBytes <= this.maxViewBytes && frame.length < previous.maxBytes / 2)) return update;
     // The view may be smaller than its patch, or may have outgrown its limit. Only encoding it can tell.
-    const whole = this.update(view);
+    const whole = this.updateTo(value, NOTHING);
     return whole.frame.length < frame.length ? whole : { ...update, maxBytes: whole.maxBytes };
   }
 
@@ -101,7 +122,7 @@ export class Views {
       return encodeCommand(this.codec, value, this.maxViewBytes);
     } catch (error) {
       if (!(error instanceof CommandTooLargeError)) throw error;
-      throw new EncodingError(
+      throw new TooLargeError(
         `the view has more than ${this.maxViewBytes} bytes; give the user a smaller \`view\`, or raise limits.maxViewBytes`,
       );
     }

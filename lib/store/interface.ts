@@ -1,6 +1,7 @@
 import { type Applied, CALL_OPTIONS, type CallOptions } from "../base/call.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
 import type { LiveValue } from "../events/metrics.js";
+import type { Querying, UnknownQueries } from "./queries/interface.js";
 
 /** What `dispatch` resolves with: the action's position in the log, and its `value` if the store has a `result`. */
 export type Dispatched<R = never> = [R] extends [never] ? Omit<Applied<void>, "value"> : Applied<R>;
@@ -53,3 +54,20 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
   /** Ends the store's jobs, and aborts and releases its locks. Waits up to two seconds for that. */
   stop(): Promise<void>;
 }
+
+/** What `connect` resolves with. `Q` is the type of the members' option `queries`; `StoreOf` fills in all four. */
+export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQueries>
+  extends Store<S, A, R>, Querying<Q> {}
+
+/** The types that a `storeHandler` serves. Only the compiler knows this field. */
+export interface Serving<Remote> {
+  readonly "~remote"?: Remote;
+}
+
+/**
+ * The type of the remote stores of a `storeHandler`, with its view, actions, results and queries.
+ * @example
+ * import type { handler } from './member.js';
+ * const todos: StoreOf<typeof handler> = await connect('/todos');
+ */
+export type StoreOf<Handler extends Serving<unknown>> = NonNullable<Handler["~remote"]>;

@@ -1,5 +1,5 @@
 import { BehaviorSubject, defer, filter, ignoreElements, map, type Observable } from "rxjs";
-import type { Applied, CommittedOptions, ReadOptions } from "../base/call.js";
+import type { Applied, CallOptions, CommittedOptions, ReadOptions } from "../base/call.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { ActionRefusedError, ResultLostError, StoppedError, StorageError } from "../base/errors.js";
 import { limitsOf } from "../base/limits.js";
@@ -17,6 +17,9 @@ import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { Shown } from "./evolution/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store } from "./interface.js";
+import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
+import { MemberQueries } from "./queries/member-queries.js";
+import { QueryRunner } from "./queries/runner.js";
 import type { LocalOutcomes, Reduced, ReplicatedMachine } from "./replicated-machine.js";
 import type { SessionCommand, SessionResult } from "./sessions/session-command.js";
 import type { SessionMachine } from "./sessions/session-machine.js";
@@ -34,6 +37,9 @@ interface ReplicatedStoreParts<S, A> {
   /** The state machine of the node: `reduced` with client sessions. */
   readonly machine: Pick<SessionMachine<A, Reduced, void, S>, "hasEffect" | "effectsKnownFrom" | "versioning">;
   readonly actionCodec: Codec<A>;
+  readonly queries?: Queries | undefined;
+  /** Makes the first argument of a query. Default: `{ state, user }`. See `QueryRunner`. */
+  readonly queryContext?: (user: string) => unknown;
   /** The node's clock. */
   readonly clock?: Clock | undefined;
   /**
@@ -61,6 +67,7 @@ export interface Served<S, A> {
   readonly hasResult: boolean;
   readonly actionCodec: Codec<A>;
   readonly version: number;
+  readonly queries: QueryRunner;
 }
 
 /** A committed action and its position in the log. */
@@ -83,7 +90,9 @@ export type ActionsOptions = CommittedOptions;
  * counter.state.subscribe({ next: console.log, error: console.error });
  * await counter.dispatch(1);
  */
-export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
+export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S, A, R>, Querying<Q> {
+  /** @hidden Only the compiler knows this field. `storeHandler` takes the types of its clients from it. */
+  declare readonly "~queries"?: Q;
   /** The store's node. Use it for membership and leadership. `node.read` waits for a leader, like `store.read`. */
   readonly node: ReplicatedNode<S, A>;
   /**
@@ -103,6 +112,7 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
 
   private readonly surroundings: Surroundings & { readonly requestTimeoutMs: number };
   private madeLocker: Locker | null = null;
+  private readonly queries: MemberQueries;
   private readonly readState: ReplicatedNode<S, A>["read"];
   private readonly session: StoreSession<A, Reduced, Dispatched<R>>;
   private readonly machine: ReplicatedStoreParts<S, A>["machine"];
@@ -120,6 +130,8 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     maxPendingReads = DEFAULT_LIMITS.maxPendingReads,
     doesNodeWait = false,
     hasSessionCodec = false,
+    queries = {},
+    queryContext = (user) => ({ state: this.state.value, user }),
   }: ReplicatedStoreParts<S, A>) {
     const read: ReplicatedNode<S, A>["read"] = (query, options) => node.read(query, options);
     this.readState = doesNodeWait ? read : waitingRead(node, read, { clock, requestTimeoutMs, maxPendingReads });
@@ -144,17 +156,34 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
     reduced.current.pipe(filter(({ index }) => index > shown.value.index)).subscribe((current) => shown.next(current));
     const version = machine.versioning?.version ?? 0;
     const hasResult = (reduced.resultCodec ?? null) !== null;
-    this.served = { shown, isMutable: reduced.isFrozen !== true, hasResult, actionCodec, version };
+    this.served = {
+      shown,
+      isMutable: reduced.isFrozen !== true,
+      hasResult,
+      actionCodec,
+      version,
+      queries: new QueryRunner(queries, queryContext, clock),
+    };
     this.surroundings = { clock, random, requestTimeoutMs };
     const states = shown.pipe(
       filter((each: Shown<S>, position) => position === 0 || each.isRepeat !== true),
       map(({ state }) => state),
     );
+    const ended = node.serverMetrics.pipe(ignoreElements());
+    const failures = internalsOf(node.metrics)?.failures;
+    this.queries = new MemberQueries({
+      runner: this.served.queries,
+      changes: shown,
+      isMutable: this.served.isMutable,
+      read: (options) => this.readState(undefined, options),
+      ended,
+      failures,
+    });
     const streams = storeStreams({
       state: { values: states, current: () => shown.value.state },
       connection: { values: node.metrics.pipe(map(connectionOf)), current: () => connectionOf(node.metrics.value) },
-      ended: node.serverMetrics.pipe(ignoreElements()),
-      failures: internalsOf(node.metrics)?.failures,
+      ended,
+      failures,
     });
     this.state = streams.state;
     this.connection = streams.connection;
@@ -192,6 +221,17 @@ export class ReplicatedStore<S, A, R = never> implements Store<S, A, R> {
    */
   read(options: ReadOptions = {}): Promise<S> {
     return this.readState(undefined, options);
+  }
+
+  query<Name extends keyof Q & string>(
+    name: Name,
+    ...[argument, options]: [...ArgumentOf<Q[Name]>, options?: CallOptions]
+  ): Promise<AnswerOf<Q[Name]>> {
+    return this.queries.query(name, argument, options as CallOptions | undefined) as Promise<AnswerOf<Q[Name]>>;
+  }
+
+  follow<Name extends keyof Q & string>(name: Name, ...[argument]: ArgumentOf<Q[Name]>): LiveAnswer<AnswerOf<Q[Name]>> {
+    return this.queries.followed.follow(name, argument);
   }
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {

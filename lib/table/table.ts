@@ -9,7 +9,7 @@ import { type Bound, boundsOf, checkedKey, compareKeys, keptKey, type Range } fr
 const BTree = "default" in sortedBtree ? sortedBtree.default : (sortedBtree as never);
 type Tree<V> = InstanceType<typeof BTree<Bound, V>>;
 
-const ROW: Tolerance = { has: isBuffer, isRow: true };
+const ROW: Tolerance = { has: isBuffer, name: "row" };
 
 /** Hands a table its rows without another check. */
 class Contents<V> {

@@ -3,7 +3,7 @@ import { Interruption } from "../base/call.js";
 import type { CallSignal } from "../base/ports.js";
 import { UnsentError } from "../client/links.js";
 import { msgpackCodec } from "../codec/index.js";
-import type { Answer, Call, Caller, Link } from "../remote/protocol.js";
+import type { Answer, Call, Caller, Following, Link } from "../remote/protocol.js";
 import type { Rights } from "../remote/rights.js";
 import type { OpenStream, StoreService } from "../remote/service.js";
 import { fromWire } from "../remote/wire-errors.js";
@@ -19,31 +19,6 @@ export interface Wire {
 
 /** A link inside one process. It encodes everything as HTTP would, so that client and member share no objects. */
 export class MemoryLink implements Link {
-  readonly frames = new Observable<Uint8Array | null>((subscriber) => {
-    let stream: OpenStream | undefined;
-    // A stream has no gaps, so once it has lost a frame, it stays silent.
-    let isBroken = false;
-    const carry = (deliver: () => void): void => {
-      isBroken ||= !this.wire.isUp();
-      if (!isBroken) queueMicrotask(deliver);
-    };
-    carry(() => {
-      const service = this.wire.service();
-      if (subscriber.closed || service === null) return subscriber.error(refused());
-      try {
-        stream = service.openStream(this.caller, this.rights, {
-          write(frame, onWritten) {
-            carry(() => subscriber.next(frame.slice()));
-            queueMicrotask(onWritten);
-          },
-          end: () => carry(() => subscriber.error(new TransportError("the stream has ended"))),
-        });
-      } catch (error) {
-        subscriber.error(fromWire(service.failure(error)));
-      }
-    });
-    return () => stream?.end();
-  });
   readonly #codec = msgpackCodec<unknown>();
 
   constructor(
@@ -52,6 +27,39 @@ export class MemoryLink implements Link {
     private readonly caller: Caller,
     private readonly rights: Rights,
   ) {}
+
+  frames(following?: Following): Observable<Uint8Array | null> {
+    return new Observable((subscriber) => {
+      let stream: OpenStream | undefined;
+      // A stream has no gaps, so once it has lost a frame, it stays silent.
+      let isBroken = false;
+      const carry = (deliver: () => void): void => {
+        isBroken ||= !this.wire.isUp();
+        if (!isBroken) queueMicrotask(deliver);
+      };
+      carry(() => {
+        const service = this.wire.service();
+        if (subscriber.closed || service === null) return subscriber.error(refused());
+        try {
+          stream = service.openStream(
+            this.caller,
+            this.rights,
+            {
+              write(frame, onWritten) {
+                carry(() => subscriber.next(frame.slice()));
+                queueMicrotask(onWritten);
+              },
+              end: () => carry(() => subscriber.error(new TransportError("the stream has ended"))),
+            },
+            following,
+          );
+        } catch (error) {
+          subscriber.error(fromWire(service.failure(error)));
+        }
+      });
+      return () => stream?.end();
+    });
+  }
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
     return new Promise((resolve, reject) => {

@@ -1,5 +1,5 @@
 import { anything, checked, rule, whole } from "../base/check.js";
-import { ConfigError } from "../base/errors.js";
+import { ConfigError, messageOf } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import { openRemoteStore, UNHANDLED_ERROR_OPTION } from "../client/remote-store.js";
 import { requireDesk } from "../coordination/desk.js";
@@ -106,7 +106,7 @@ export class TestClients {
     };
     const service =
       this.#services.get(member) ??
-      new StoreService({ ...parts, onError: (error) => process.emitWarning(error as Error) });
+      new StoreService({ ...parts, onError: (error) => process.emitWarning(messageOf(error)) });
     this.#services.set(member, service);
     return service;
   }

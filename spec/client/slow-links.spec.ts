@@ -22,7 +22,7 @@ function open(
   const { clock } = cluster;
   const link: Link = {
     name: "slow",
-    frames: NEVER,
+    frames: () => NEVER,
     async call(call, _signal, onLife) {
       calls.push(call.type);
       if (call.type === slow && calls.indexOf(slow) === calls.length - 1) {
@@ -66,7 +66,7 @@ describe.each(["read", "dispatch"] as const)("a %s whose bytes are moving", (typ
 });
 
 test("a view that is polled may take longer than the limit of silence", async () => {
-  const store = await cluster.run(open("read", 7, { frames: NEVER }));
+  const store = await cluster.run(open("read", 7, { frames: () => NEVER }));
   expect([store.state.value, calls]).toEqual([[], ["read"]]);
 });
 
@@ -75,11 +75,11 @@ test("a dispatch fetches no view while a frame is arriving, and connect says tha
   const trickle = async (seconds: number): Promise<void> => {
     for (let s = 0; s < seconds; s += 1) await (frames.next(null), cluster.clock.advance(1_000));
   };
-  const tooSlow = outcomeOf(open(null, 0, { frames }));
+  const tooSlow = outcomeOf(open(null, 0, { frames: () => frames }));
   await trickle(11);
   expect(String(tooSlow.error)).toMatch(/^TimeoutError: connect .* still under way on a slow link/);
 
-  const opening = open(null, 0, { frames });
+  const opening = open(null, 0, { frames: () => frames });
   frames.next(msgpackCodec().encode({ type: "view", index: 0, view: [] }));
   const dispatched = outcomeOf((await opening).dispatch("x"));
   await trickle(8);

@@ -2,6 +2,7 @@ import { actions } from "./actions.js";
 import { helpers } from "./helpers.js";
 import { jobs } from "./jobs.js";
 import { locks } from "./locks.js";
+import { queries } from "./queries.js";
 import type { Clause, OpenStore } from "./stage.js";
 import { stop } from "./stop.js";
 import { streams } from "./streams.js";
@@ -15,7 +16,7 @@ export function describeStore(name: string, open: OpenStore): void {
       await check({ ...stage, unhandled });
     });
   describe(name, () => {
-    for (const [subject, define] of Object.entries({ streams, actions, locks, jobs, helpers, stop }))
+    for (const [subject, define] of Object.entries({ streams, actions, queries, locks, jobs, helpers, stop }))
       describe(subject, () => define(clause));
   });
 }

@@ -33,6 +33,13 @@ export const PROGRAM = {
   },
   initial: [] as List,
   result: (list: List, action: string) => (action === "long" ? ("x".repeat(5_000) as never) : list.length),
+  queries: {
+    startingWith: ({ state }: { state: List }, prefix: string) => state.filter((word) => word.startsWith(prefix)),
+    count: ({ state }: { state: List }) => state.length,
+    at: ({ state }: { state: List }, position: number) => state[position],
+    /** Throws once the list has a word. */
+    fragile: ({ state }: { state: List }) => (state.length === 0 ? "fine" : (JSON.parse("{") as string)),
+  },
 };
 
 export type Cluster = TestStores<List, string, number>;

@@ -97,7 +97,7 @@ test("a state arrives through a proxy that passes on only the first part of a st
   const cluster = await StoreCluster.started();
   await cluster.run(cluster.member("a").store.dispatch("one"));
   const call = (request: unknown) => cluster.member("a").service.answer(request, CALLER, rightsOf("read"));
-  const link = { name: "proxy", call, frames: concat(Promise.resolve(null), NEVER) };
+  const link = { name: "proxy", call, frames: () => concat(Promise.resolve(null), NEVER) };
   const settings = { clock: cluster.clock, random: () => 0, hasState: true, version: 0, requestTimeoutMs: 10_000 };
   expect((await cluster.run(openRemoteStore([link], settings))).state.value).toEqual(["one"]);
 });

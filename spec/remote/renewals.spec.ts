@@ -28,9 +28,7 @@ async function follow(call: Link["call"] = (request, signal) => linkTo("a").call
   const link: Link = {
     name: "a",
     call: (request, signal) => (calls.push(request), call(request, signal)),
-    get frames() {
-      return linkTo("a").frames;
-    },
+    frames: () => linkTo("a").frames(),
   };
   const settings = { clock: cluster.clock, random: () => 0, hasState: true, version: 0, requestTimeoutMs: 10_000 };
   const store = await cluster.run(openRemoteStore<Words, string>([link], settings));

@@ -1,7 +1,7 @@
 /** Situations that have broken the clients of etcd, Consul, ZooKeeper, Hazelcast and Kubernetes. */
 import { msgpackCodec } from "../../lib/codec/index.js";
 import { LockLostError, ofType, whileHolding } from "../../lib/index.js";
-import { patched } from "../../lib/remote/patch.js";
+import { patched } from "../../lib/codec/patch.js";
 import type { Frame } from "../../lib/remote/protocol.js";
 import { rightsOf } from "../../lib/remote/rights.js";
 import { defined } from "../support/defined.js";

@@ -9,7 +9,8 @@ import type { Answer, Call, Link } from "../../lib/remote/protocol.js";
 import { type Grant, rightsOf } from "../../lib/remote/rights.js";
 import { DEFAULT_SERVICE_LIMITS, type ServiceLimits, StoreService } from "../../lib/remote/service.js";
 import { MemoryDisk, MemoryStorage } from "../../lib/storage/memory.js";
-import type { Store } from "../../lib/store/interface.js";
+import type { RemoteStore } from "../../lib/store/interface.js";
+import type { UnknownQueries } from "../../lib/store/queries/interface.js";
 import type { ReplicatedStore } from "../../lib/store/store.js";
 import { MemoryLink } from "../../lib/testing/memory-link.js";
 import { MemoryNetwork } from "../../lib/transport/memory.js";
@@ -21,14 +22,14 @@ export type Words = readonly string[];
 
 export interface Member {
   readonly id: string;
-  readonly store: ReplicatedStore<Words, string, number>;
+  readonly store: ReplicatedStore<Words, string, number, UnknownQueries>;
   readonly service: StoreService;
   readonly clock: ProcessClock;
 }
 
 /** A remote store, and the faults of its process and its network. */
 export interface Client {
-  readonly store: Store<Words, string, number>;
+  readonly store: RemoteStore<Words, string, number>;
   readonly clock: ProcessClock;
   readonly network: ClientNetwork;
 }
@@ -44,6 +45,8 @@ export interface ClientNetwork {
   readonly calls: { readonly call: Call; readonly member: string }[];
   /** Breaks the open streams. */
   breakStreams(): void;
+  /** How many streams the client has opened. */
+  streams: number;
   /** If set, each new stream fails with this error. */
   streamError?: Error | undefined;
 }
@@ -53,7 +56,7 @@ interface ClientOptions extends Partial<Pick<RemoteSettings, "hasState" | "versi
   readonly grant?: "read" | "write" | Grant<Words, string>;
 }
 
-type StoreOptions = Partial<Omit<OpenReplicatedOptions<Words, string, number>, "node">> & {
+type StoreOptions = Partial<Omit<OpenReplicatedOptions<Words, string, number, unknown>, "node">> & {
   readonly node?: object;
   readonly limits?: Partial<ServiceLimits>;
 };
@@ -78,8 +81,8 @@ export class StoreCluster {
     return cluster;
   }
 
-  async start(id: string): Promise<Member> {
-    const { node: settings, limits, ...options } = this.options;
+  async start(id: string, changes: StoreOptions = {}): Promise<Member> {
+    const { node: settings, limits, ...options } = { ...this.options, ...changes };
     const clock = new ProcessClock(this.clock);
     const wiring = { storage: new MemoryStorage(this.disks.get(id)), transport: this.network.transport(), clock };
     const node = { id, peers: { a: "a", b: "b", c: "c" }, seed: 1 + this.ids.indexOf(id), ...wiring, ...settings };
@@ -96,7 +99,7 @@ export class StoreCluster {
       limits: { ...DEFAULT_SERVICE_LIMITS, ...limits },
       onError: (error) => this.errors.push(error),
     });
-    this.members.set(id, { id, store, service, clock });
+    this.members.set(id, { id, store: store as never, service, clock });
     return this.member(id);
   }
 
@@ -144,6 +147,7 @@ export class StoreCluster {
       isUp: true,
       fateOf: () => "deliver",
       calls: [],
+      streams: 0,
       breakStreams: () => [...breaks].forEach((each) => each()),
     };
     const caller = { id: newSecret(secureRandom), owner: String(++this.clients) };
@@ -160,13 +164,15 @@ export class StoreCluster {
           if (fate !== "deliver") await new Promise<void>((resolve) => clock.schedule(1_000, resolve));
           return fate === "repeatLate" ? link.call(call, signal) : defined(answer);
         },
-        frames: new Observable((subscriber) => {
-          if (network.streamError) return subscriber.error(network.streamError);
-          const fail = (): void => subscriber.error(new TransportError("the connection was reset"));
-          breaks.add(fail);
-          subscriber.add(() => breaks.delete(fail));
-          return link.frames.subscribe(subscriber);
-        }),
+        frames: (following) =>
+          new Observable((subscriber) => {
+            network.streams += 1;
+            if (network.streamError) return subscriber.error(network.streamError);
+            const fail = (): void => subscriber.error(new TransportError("the connection was reset"));
+            breaks.add(fail);
+            subscriber.add(() => breaks.delete(fail));
+            return link.frames(following).subscribe(subscriber);
+          }),
       };
     });
     const defaults = {

@@ -4,6 +4,7 @@ import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { requireDesk } from "../../coordination/desk.js";
 import { type Grant, type Rights, rightsOf } from "../../remote/rights.js";
 import type { ServedStore } from "../../remote/service.js";
+import type { RemoteStore, Serving } from "../../store/interface.js";
 import type { ReplicatedStore } from "../../store/store.js";
 import { Access, type AccessRole, isHostPattern, unauthorized } from "../access.js";
 import { Connections } from "../connections.js";
@@ -12,18 +13,24 @@ import { warn } from "../handler.js";
 import { handleOrigin, isOrigin } from "./origins.js";
 import { resolveStoreLimits, type StoreLimits, StoreRoutes } from "./routes.js";
 
-type Verdict<S, A> = AccessRole | Grant<S, A> | null | undefined | false | "" | 0;
+type Verdict<S, A, View> = AccessRole | Grant<S, A, View> | null | undefined | false | "" | 0;
+
+/** What the compiler learns from a store about its results and its queries. */
+interface TypesOf<Outcome, Q> {
+  readonly dispatch?: (action: never) => Promise<Outcome>;
+  readonly "~queries"?: Q;
+}
 
 /** A pipelined request waits for those before it. After this time, what middleware has said of its user is too old. */
 const MAX_QUEUED_MS = 10_000;
 
-export interface StoreHandlerOptions<S, A, Request extends OpsRequest = OpsRequest> {
+export interface StoreHandlerOptions<S, A, Request extends OpsRequest = OpsRequest, View = unknown> {
   /**
    * Says what the sender of a request may see and do: a role or a grant. The role `read` sees the whole state and the
    * locks, and `write` may do everything. Without a result, the request gets status 401. A client that follows the
    * state renews its stream with a new request every 15 s. Without one for 30 s, the stream ends.
    */
-  readonly authorize: (request: Request) => Verdict<S, A> | Promise<Verdict<S, A>>;
+  readonly authorize: (request: Request) => Verdict<S, A, View> | Promise<Verdict<S, A, View>>;
   /** The foreign sites whose pages may use the store, such as `https://app.example.com`. Default: none. */
   readonly allowedOrigins?: readonly string[];
   /**
@@ -38,7 +45,7 @@ export interface StoreHandlerOptions<S, A, Request extends OpsRequest = OpsReque
   readonly onError?: (error: unknown) => void;
 }
 
-export interface StoreHandler<Request extends OpsRequest = OpsRequest> {
+export interface StoreHandler<Request extends OpsRequest = OpsRequest, Remote = unknown> extends Serving<Remote> {
   /** Answers a request. Never throws: the client gets every error as a response. */
   (request: Request, response: OpsResponse): void;
   /**
@@ -57,10 +64,20 @@ export interface StoreHandler<Request extends OpsRequest = OpsRequest> {
  * @example
  * app.use('/store', storeHandler(store, { authorize: bearerTokens({ write: process.env.STORE_TOKEN }) }));
  */
-export function storeHandler<S, A, Request extends OpsRequest = OpsRequest>(
-  store: Pick<ReplicatedStore<S, A>, "node" | "read" | "metrics">,
-  options: StoreHandlerOptions<S, A, Request>,
-): StoreHandler<Request> {
+export function storeHandler<
+  S,
+  A,
+  Request extends OpsRequest = OpsRequest,
+  View = unknown,
+  Outcome = unknown,
+  Q = unknown,
+>(
+  store: Pick<ReplicatedStore<S, A>, "node" | "read" | "metrics"> & TypesOf<Outcome, Q>,
+  options: StoreHandlerOptions<S, A, Request, View>,
+): StoreHandler<
+  Request,
+  RemoteStore<unknown extends View ? S : View, A, Outcome extends { readonly value: infer R } ? R : never, Q>
+> {
   const {
     allowedOrigins,
     allowedHosts,

@@ -8,7 +8,7 @@ import { StoreAdmission } from "./admission.js";
 import { answerCalls } from "./calls-route.js";
 import { LingeringRequests } from "./lingering.js";
 import { deleteClaim, listLocks, putClaim } from "./lock-routes.js";
-import { openStream } from "./stream-route.js";
+import { openStream, openStreamWithQueries } from "./stream-route.js";
 
 /** Limits the memory that clients can take up. The limits of locks, keys and sessions are the same on every member. */
 export interface StoreLimits extends ServiceLimits {
@@ -53,7 +53,7 @@ const HELP = {
   "/locks/<name>":
     "PUT ?claim=&ttlMs=&waitMs=: makes or renews a claim, and answers 200 once it holds the lock; a holder adds token=. DELETE ?claim=: releases the claim",
   "/calls": "POST: for rxraft/client",
-  "/stream": "GET: for rxraft/client",
+  "/stream": "GET, POST: for rxraft/client",
 };
 
 /** The routes of a store for clients. `storeHandler` and the key-value service serve them. */
@@ -108,7 +108,11 @@ export class StoreRoutes {
     path: string,
   ): Readonly<Record<string, (rights: Rights) => Promise<void> | void>> {
     if (path === "/calls") return { POST: (rights) => answerCalls(exchange, this, rights) };
-    if (path === "/stream") return { GET: (rights) => openStream(exchange, this, rights) };
+    if (path === "/stream")
+      return {
+        GET: (rights) => openStream(exchange, this, rights),
+        POST: (rights) => openStreamWithQueries(exchange, this, rights),
+      };
     if (path === "/") return { GET: () => exchange.json({ resources: HELP }) };
     const name = path === "/locks" ? null : /^\/locks\/(.*)$/s.exec(path)?.[1];
     if (name !== undefined)

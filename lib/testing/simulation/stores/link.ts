@@ -5,7 +5,7 @@ import type { CallSignal } from "../../../base/ports.js";
 import { UnsentError } from "../../../client/links.js";
 import { msgpackCodec } from "../../../codec/index.js";
 import { Queue } from "../../../core/queue.js";
-import type { Answer, Call, Caller, Link } from "../../../remote/protocol.js";
+import type { Answer, Call, Caller, Following, Link } from "../../../remote/protocol.js";
 import type { Rights } from "../../../remote/rights.js";
 import type { OpenStream, StoreService } from "../../../remote/service.js";
 import { fromWire } from "../../../remote/wire-errors.js";
@@ -49,13 +49,16 @@ export interface LinkParts {
 
 /** A client's way to a member, in virtual time. It encodes everything, so that the two share no objects. */
 export class SimulatedLink implements Link {
-  readonly frames = new Observable<Uint8Array | null>((subscriber) => this.#stream(subscriber));
   readonly #codec = msgpackCodec<unknown>();
 
   constructor(
     readonly name: string,
     private readonly parts: LinkParts,
   ) {}
+
+  frames(following?: Following): Observable<Uint8Array | null> {
+    return new Observable((subscriber) => this.#stream(subscriber, following));
+  }
 
   call(call: Call, signal: CallSignal): Promise<Answer> {
     const { dice, process, caller, rights, weather, member } = this.parts;
@@ -81,19 +84,24 @@ export class SimulatedLink implements Link {
     });
   }
 
-  #stream(subscriber: Subscriber<Uint8Array | null>): void {
+  #stream(subscriber: Subscriber<Uint8Array | null>, following: Following | undefined): void {
     const { clock, dice, caller, rights, weather, member, isBuffered } = this.parts;
     const send = this.#inOrder(subscriber);
     const open = ({ run, service }: ServingMember): void => {
       let stream: OpenStream;
       try {
-        stream = service.openStream(caller, rights, {
-          write(frame, onWritten) {
-            if (!isBuffered) send(() => subscriber.next(frame.slice()));
-            clock.schedule(dice.between(weather().readMs), () => run.inApplication(onWritten));
+        stream = service.openStream(
+          caller,
+          rights,
+          {
+            write(frame, onWritten) {
+              if (!isBuffered) send(() => subscriber.next(frame.slice()));
+              clock.schedule(dice.between(weather().readMs), () => run.inApplication(onWritten));
+            },
+            end: () => send(() => subscriber.error(new TransportError("the stream has ended"))),
           },
-          end: () => send(() => subscriber.error(new TransportError("the stream has ended"))),
-        });
+          following,
+        );
       } catch (error) {
         const failure = service.failure(error);
         return send(() => subscriber.error(fromWire(failure)));

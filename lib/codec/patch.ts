@@ -3,7 +3,7 @@
  * by reference skips most of them.
  */
 import { EncodingError } from "../base/errors.js";
-import { kindOf, MAX_DEPTH } from "../codec/plain-data.js";
+import { kindOf, MAX_DEPTH } from "./plain-data.js";
 
 type Key = string | number;
 type Path = readonly Key[];
@@ -18,19 +18,42 @@ type Change =
 /** Changes that apply in order. */
 export type Patch = readonly Change[];
 
+/** The changes so far, and those that other patches have found. */
+interface Comparison {
+  readonly changes: Change[];
+  readonly known: KnownChanges | undefined;
+}
+
+/** The changes within frozen parts, by the new part and then by the old one. Views of many clients may share a part. */
+export type KnownChanges = Map<unknown, Map<unknown, { readonly path: Path; readonly changes: Patch }>>;
+
+/** A view holds the parts of the state near its top. */
+const MAX_KNOWN_DEPTH = 3;
+
 /** Returns a patch that turns `before` into `after`, with the same order of keys. */
-export function patchBetween(before: unknown, after: unknown): Patch {
+export function patchBetween(before: unknown, after: unknown, known?: KnownChanges): Patch {
   const changes: Change[] = [];
-  compare(before, after, [], changes);
+  compare(before, after, [], { changes, known });
   return changes;
 }
 
-function compare(before: unknown, after: unknown, path: Path, changes: Change[]): void {
+function compare(before: unknown, after: unknown, path: Path, comparison: Comparison): void {
   if (Object.is(before, after)) return;
+  const { changes, known } = comparison;
   const kind = commonKind(before, after, path.length);
-  if (kind === "array") compareArrays(before as unknown[], after as unknown[], path, changes);
-  else if (kind === "object") compareObjects(before as Container, after as Container, path, changes);
-  else if (!isSameLeaf(kind, before, after)) changes.push(["set", path, after]);
+  if (kind !== "array" && kind !== "object")
+    return void (isSameLeaf(kind, before, after) || changes.push(["set", path, after]));
+  const earlier = known?.get(after)?.get(before);
+  if (earlier !== undefined && isSameList(earlier.path, path)) {
+    for (const change of earlier.changes) changes.push(change);
+    return;
+  }
+  const first = changes.length;
+  if (kind === "array") compareArrays(before as unknown[], after as unknown[], path, comparison);
+  else compareObjects(before as Container, after as Container, path, comparison);
+  if (known === undefined || path.length > MAX_KNOWN_DEPTH || !Object.isFrozen(after)) return;
+  const found = { path, changes: changes.slice(first) };
+  known.set(after, (known.get(after) ?? new Map<unknown, typeof found>()).set(before, found));
 }
 
 /** Null if the kinds differ. A value that contains itself ends here too, and its encoding fails. */
@@ -45,7 +68,8 @@ function isSameLeaf(kind: ReturnType<typeof kindOf>, before: unknown, after: unk
   return a.length === b.length && a.every((byte, i) => byte === b[i]);
 }
 
-function compareObjects(before: Container, after: Container, path: Path, changes: Change[]): void {
+function compareObjects(before: Container, after: Container, path: Path, comparison: Comparison): void {
+  const { changes } = comparison;
   const [oldKeys, newKeys] = [Object.keys(before), Object.keys(after)];
   // No path may have this key, so its object is replaced whole.
   if ([before, after].some((each) => Object.hasOwn(each, "__proto__"))) return void changes.push(["set", path, after]);
@@ -58,11 +82,11 @@ function compareObjects(before: Container, after: Container, path: Path, changes
   }
   for (const key of newKeys) {
     if (!hasSameKeys && !Object.hasOwn(before, key)) changes.push(["set", [...path, key], after[key]]);
-    else if (!Object.is(before[key], after[key])) compare(before[key], after[key], [...path, key], changes);
+    else if (!Object.is(before[key], after[key])) compare(before[key], after[key], [...path, key], comparison);
   }
 }
 
-function isSameList(a: readonly string[], b: readonly string[]): boolean {
+function isSameList(a: Path, b: Path): boolean {
   return a.length === b.length && a.every((key, i) => key === b[i]);
 }
 
@@ -81,7 +105,12 @@ function isEqual(before: unknown, after: unknown, depth: number): boolean {
 }
 
 /** Walks both arrays. An item that only one of them has is removed or inserted, or changed if both sides have one. */
-function compareArrays(before: readonly unknown[], after: readonly unknown[], path: Path, changes: Change[]): void {
+function compareArrays(
+  before: readonly unknown[],
+  after: readonly unknown[],
+  path: Path,
+  comparison: Comparison,
+): void {
   let [from, to, oldEnd, newEnd] = [0, 0, before.length, after.length];
   // A view may copy its items. Then only their contents show where one was inserted or removed.
   const isSame = oldEnd === newEnd ? Object.is : (a: unknown, b: unknown) => isEqual(a, b, path.length + 1);
@@ -94,11 +123,11 @@ function compareArrays(before: readonly unknown[], after: readonly unknown[], pa
     const [old, next] = [before[from], after[to]];
     const hasBoth = from < oldEnd && to < newEnd;
     if (hasBoth && (Object.is(old, next) || (!newItems.has(old) && !oldItems.has(next)))) {
-      if (!Object.is(old, next)) compare(old, next, [...path, to], changes);
+      if (!Object.is(old, next)) compare(old, next, [...path, to], comparison);
       [from, to, splice] = [from + 1, to + 1, null];
       continue;
     }
-    if (splice === null) changes.push((splice = ["splice", path, to, 0, []]));
+    if (splice === null) comparison.changes.push((splice = ["splice", path, to, 0, []]));
     if (hasBoth ? !oldItems.has(next) || Object.is(old, after[to + 1]) : from === oldEnd) {
       splice[4].push(next);
       newItems.delete(next);

@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { msgpackCodec } from "../../lib/codec/index.js";
 import { freezeState } from "../../lib/codec/plain-data.js";
-import { type Patch, patchBetween, patched } from "../../lib/remote/patch.js";
+import { type Patch, patchBetween, patched } from "../../lib/codec/patch.js";
 
 const codec = msgpackCodec<unknown>();
 const bytesOf = (value: unknown): string => Buffer.from(codec.encode(value)).toString("hex");

@@ -1,0 +1,73 @@
+import type { LogIndex } from "../core/entry.js";
+import { Answers, type AnswersParts } from "./answers.js";
+import type { Following, Frame, QueryList } from "./protocol.js";
+import { requireSight, type Rights, viewOf } from "./rights.js";
+import type { SentView } from "./views.js";
+
+/** What one client has been sent: its view and its answers, all of one index. */
+export class Picture {
+  /** Null before the first frame; -1 if the next frame is due at any index. */
+  index: LogIndex | null = null;
+  readonly hasView: boolean;
+  private view: SentView | undefined;
+  /** Null while the client has followed no query. */
+  private answers: Answers | null = null;
+
+  /** @throws {AccessError} if the client wants a view, and has no right to one. */
+  constructor(
+    private readonly parts: AnswersParts,
+    private rights: Rights,
+    following?: Following,
+  ) {
+    this.hasView = following?.hasView ?? true;
+    if (this.hasView) viewOf(rights);
+    else requireSight(rights);
+    if (following !== undefined) this.follow(following, rights);
+  }
+
+  /** @param rights of the request that has brought the list. */
+  follow(list: QueryList, rights: Rights): void {
+    this.answers ??= new Answers(this.parts, rights.user);
+    this.answers.replace(list, rights);
+    if (this.answers.isOwed) this.makeDue();
+  }
+
+  /** @throws {AccessError} like the constructor. */
+  renew(rights: Rights): void {
+    if (this.hasView && viewOf(rights) !== this.rights.view) this.makeDue();
+    this.rights = rights;
+    this.answers?.checkRights(rights);
+    if (this.answers?.isOwed === true) this.makeDue();
+  }
+
+  /**
+   * Returns the frame that brings the client up to date. It is empty if only the index is new.
+   * @throws what `Views.update` throws for the view, or an error that passes.
+   */
+  update(): { readonly index: LogIndex; readonly frame: Uint8Array; readonly isEmpty: boolean } {
+    const { views } = this.parts;
+    const isFirst = this.index === null;
+    const view = this.hasView ? views.update(viewOf(this.rights), this.view) : null;
+    const index = (this.index = views.currentIndex);
+    if (view !== null) this.view = { value: view.value, maxBytes: view.maxBytes };
+    if (view !== null && this.answers === null) return view;
+    const exactly = (): number => (view === null ? 0 : views.update(viewOf(this.rights)).maxBytes);
+    const answers = this.answers?.update({ atMost: view?.maxBytes ?? 0, exactly }) ?? [];
+    const content = {
+      type: "answers",
+      index,
+      view: view === null || view.isEmpty ? null : view.frame,
+      answers,
+    } as const;
+    const isEmpty = !isFirst && content.view === null && answers.length === 0;
+    return { index, frame: views.encodeFrame(content satisfies Frame), isEmpty };
+  }
+
+  close(): void {
+    this.answers?.close();
+  }
+
+  private makeDue(): void {
+    if (this.index !== null) this.index = -1;
+  }
+}

@@ -1,0 +1,113 @@
+import { Observable, Subject } from "rxjs";
+import { patchBetween, patched } from "../../codec/patch.js";
+import type { ListenerFailures } from "../../events/failures.js";
+import { CurrentValue } from "../../events/guard.js";
+import type { LiveAnswer } from "./interface.js";
+import { keyOfQuestion, type Question, questionOf } from "./question.js";
+
+/** A question that has subscribers. */
+export interface FollowedQuery extends Question {
+  /** Is never used again. */
+  readonly id: number;
+  /** Undefined until the first answer. */
+  readonly answer: unknown;
+}
+
+export type Outcome = { readonly answer: unknown } | { readonly error: unknown };
+
+interface Entry extends FollowedQuery {
+  answer: unknown;
+  readonly answers: Subject<unknown>;
+  subscribers: number;
+}
+
+interface FollowedParts {
+  /** Completes when the store stops, and errors when it fails. */
+  readonly ended: Observable<never>;
+  readonly failures: ListenerFailures | undefined;
+  /** Called before a query is added. @throws to refuse it. */
+  readonly admit: (question: Question) => void;
+}
+
+/** The queries that a store follows, with their subscribers. The store finds the answers, and passes them to `show`. */
+export class FollowedQueries {
+  /** Emits after a query was added or removed. */
+  readonly changed = new Subject<void>();
+  private readonly entries = new Map<string, Entry>();
+  private lastId = 0;
+
+  constructor(private readonly parts: FollowedParts) {}
+
+  get size(): number {
+    return this.entries.size;
+  }
+
+  get all(): FollowedQuery[] {
+    return [...this.entries.values()];
+  }
+
+  /** Equal calls share one entry. The stream errors if the name or the argument is wrong. */
+  follow(name: unknown, argument: unknown): LiveAnswer<never> {
+    let question: Question;
+    let key: string | null = null;
+    let refusal: unknown;
+    try {
+      question = questionOf(name, argument); // copies the argument as it is now
+      key = keyOfQuestion(question);
+    } catch (error) {
+      refusal = error;
+    }
+    let latest: Entry | undefined;
+    const answers = new Observable<unknown>((subscriber) => {
+      if (key === null) throw refusal;
+      subscriber.add(this.parts.ended.subscribe({ error: (error: unknown) => subscriber.error(error) }));
+      const entry = (latest = this.entries.get(key) ?? this.add(key, question));
+      let last: unknown;
+      const emit = (answer: unknown): void => void (answer !== last && subscriber.next((last = answer)));
+      entry.subscribers += 1;
+      subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
+      subscriber.add(entry.answers.subscribe({ next: emit, error: (error: unknown) => subscriber.error(error) }));
+      if (entry.subscribers === 1) this.changed.next();
+      emit(entry.answer);
+      subscriber.add(this.parts.ended.subscribe({ complete: () => subscriber.complete(), error: () => undefined }));
+    });
+    const current = (): unknown => (key === null ? undefined : (this.entries.get(key)?.answer ?? latest?.answer));
+    return new CurrentValue(answers as Observable<never>, current as () => never, this.parts.failures);
+  }
+
+  /**
+   * Sets all values before any stream emits. An answer that equals the previous one emits nothing, and unchanged parts
+   * keep their references.
+   * @param outcomeOf returns undefined for a query without news.
+   * @param between called when the values are set.
+   */
+  show(outcomeOf: (query: FollowedQuery) => Outcome | undefined, between?: () => void): void {
+    const news = [...this.entries.values()].map((entry) => ({ entry, outcome: outcomeOf(entry) }));
+    for (const { entry, outcome } of news)
+      if (outcome !== undefined && "answer" in outcome)
+        entry.answer = patched(entry.answer, patchBetween(entry.answer, outcome.answer));
+    between?.();
+    for (const { entry, outcome } of news) {
+      if (outcome === undefined) continue;
+      if ("answer" in outcome) entry.answers.next(entry.answer);
+      else {
+        this.remove(entry); // a handler may follow it anew
+        entry.answers.error(outcome.error);
+      }
+    }
+  }
+
+  private add(key: string, question: Question): Entry {
+    this.parts.admit(question);
+    const entry = { ...question, id: (this.lastId += 1), answer: undefined, answers: new Subject(), subscribers: 0 };
+    this.entries.set(key, entry);
+    return entry;
+  }
+
+  private remove(entry: Entry): void {
+    const key = keyOfQuestion(entry);
+    if (this.entries.get(key) !== entry) return;
+    this.entries.delete(key);
+    this.changed.next();
+  }
+}

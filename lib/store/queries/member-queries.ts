@@ -1,0 +1,86 @@
+import type { Observable } from "rxjs";
+import type { CallOptions } from "../../base/call.js";
+import { TimeoutError } from "../../base/errors.js";
+import { judge } from "../../base/judgement.js";
+import { frozenDecoder, viewCodec } from "../../codec/index.js";
+import { isBuffer } from "../../codec/plain-data.js";
+import { freezeWithPrototypes } from "../../codec/prototypes.js";
+import type { ListenerFailures } from "../../events/failures.js";
+import { FollowedQueries, type FollowedQuery, type Outcome } from "./followed.js";
+import { type Question, questionOf } from "./question.js";
+import type { QueryRunner } from "./runner.js";
+
+interface MemberQueriesParts {
+  readonly runner: QueryRunner;
+  /** True if an answer must be copied, because the state may change in place. */
+  readonly isMutable: boolean;
+  /** Emits whenever the state has changed. */
+  readonly changes: Observable<unknown>;
+  /** A linearizable read. */
+  readonly read: (options?: CallOptions) => Promise<unknown>;
+  readonly ended: Observable<never>;
+  readonly failures: ListenerFailures | undefined;
+}
+
+/** The queries of a member's own code. They run with each change, as the subscribers of `state` do. */
+export class MemberQueries {
+  readonly followed: FollowedQueries;
+  /** The ids up to this one were followed before a read that has ended. */
+  private begunId = 0;
+  private isReading = false;
+  private readonly codec = viewCodec();
+  private readonly decode = frozenDecoder();
+
+  constructor(private readonly parts: MemberQueriesParts) {
+    const { runner, changes, ended, failures } = parts;
+    this.followed = new FollowedQueries({ ended, failures, admit: ({ name }) => runner.require(name) });
+    this.followed.changed.subscribe(() => void this.beginNew());
+    changes.subscribe(() => this.followed.size > 0 && this.refresh(0));
+  }
+
+  async query(name: unknown, argument: unknown, options?: CallOptions): Promise<unknown> {
+    const question = questionOf(name, argument);
+    this.parts.runner.require(question.name);
+    await this.parts.read(options);
+    return this.answerTo(question);
+  }
+
+  /** Returns frozen plain data. @param previous an earlier answer, whose parts need no check. */
+  private answerTo(question: Question, previous?: unknown): unknown {
+    const answer = this.parts.runner.run(question, "");
+    if (this.parts.isMutable) return this.decode(this.codec.encode(answer));
+    return freezeWithPrototypes(answer, previous, { has: isBuffer, name: "answer" });
+  }
+
+  /** Gives the queries that have been added their first answers, after a read. Never rejects. */
+  private async beginNew(): Promise<void> {
+    const newestId = (): number => this.followed.all.at(-1)?.id ?? 0;
+    if (this.isReading) return;
+    this.isReading = true;
+    await Promise.resolve(); // queries that are followed together share a read
+    for (let id = newestId(); id > this.begunId; id = newestId()) {
+      const failure = await this.parts.read().then(
+        () => null,
+        (error: unknown) => ({ error }),
+      );
+      if (failure?.error instanceof TimeoutError) continue;
+      const after = this.begunId;
+      this.begunId = id;
+      if (failure === null) this.refresh(after);
+      else this.followed.show((query) => (query.id > after && query.id <= id ? failure : undefined));
+    }
+    this.isReading = false;
+  }
+
+  private refresh(afterId: number): void {
+    this.followed.show((query) => (query.id > afterId && query.id <= this.begunId ? this.outcomeOf(query) : undefined));
+  }
+
+  private outcomeOf(query: FollowedQuery): Outcome | undefined {
+    try {
+      return { answer: this.answerTo(query, query.answer) };
+    } catch (error) {
+      return judge(error) === "again" ? undefined : { error }; // the state can be read again after its next change
+    }
+  }
+}

@@ -1,0 +1,48 @@
+import { ConfigError, EncodingError, OutdatedError } from "../../base/errors.js";
+import { toBase64 } from "../../base/base64.js";
+import { defaultCommandCodec } from "../../codec/index.js";
+import { isName, MAX_NAME } from "../../coordination/fields.js";
+
+/** The name of a query, and its argument as MessagePack. */
+export interface Question {
+  readonly name: string;
+  readonly argument: Uint8Array;
+}
+
+/** What one remote store may follow at once. Any argument must fit `bytes` alone. */
+export const MAX_FOLLOWED = { queries: 100, bytes: 16 << 10 } as const;
+
+/** @throws {ConfigError | EncodingError} */
+export function questionOf(name: unknown, value: unknown): Question {
+  if (!isName(name))
+    throw new ConfigError([{ option: "name", value: name, allowed: `that of a query: 1 to ${MAX_NAME} characters` }]);
+  const question = { name, argument: defaultCommandCodec().encode(value).slice() };
+  if (bytesOf([question]) <= MAX_FOLLOWED.bytes) return question;
+  throw new EncodingError(
+    `the argument of the query ${JSON.stringify(name)} has more than ${MAX_FOLLOWED.bytes} bytes`,
+  );
+}
+
+export function bytesOf(questions: readonly Question[]): number {
+  return questions.reduce((bytes, { name, argument }) => bytes + name.length + argument.length, 0);
+}
+
+/** Is the same for equal questions. Base64 has no space. */
+export function keyOfQuestion({ name, argument }: Question): string {
+  return `${toBase64(argument)} ${name}`;
+}
+
+/** Another member may be newer, and have the query. */
+export function unknownQuery(name: string): OutdatedError {
+  return outdated(
+    `the member has no query ${JSON.stringify(name)}; correct the name, or add it to the option \`queries\``,
+  );
+}
+
+export function withoutQueries(): OutdatedError {
+  return outdated("the member knows no queries; upgrade its rxraft");
+}
+
+function outdated(message: string): OutdatedError {
+  return Object.assign(new OutdatedError(0, 0, null), { message });
+}

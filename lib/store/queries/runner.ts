@@ -1,0 +1,60 @@
+import type { ConfigProblem } from "../../base/errors.js";
+import type { Clock } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
+import { msgpackCodec } from "../../codec/index.js";
+import { isName } from "../../coordination/fields.js";
+import { isRecord } from "../../core/membership.js";
+import { synchronous } from "../checked-state.js";
+import type { Queries } from "./interface.js";
+import { type Question, unknownQuery } from "./question.js";
+
+const SLOW_MS = 50;
+
+/** Runs the queries of a member on its current state. */
+export class QueryRunner {
+  private readonly codec = msgpackCodec();
+  private readonly slow = new Set<string>();
+
+  /** @param contextOf makes a query's first argument. While the state can't be read, it throws an error that passes. */
+  constructor(
+    private readonly queries: Queries,
+    private readonly contextOf: (user: string) => unknown,
+    private readonly clock: Pick<Clock, "now">,
+  ) {}
+
+  /** @throws {OutdatedError} if there is no such query. */
+  require(name: string): void {
+    if (!Object.hasOwn(this.queries, name)) throw unknownQuery(name);
+  }
+
+  /** Each call returns a new copy. @throws {EncodingError} */
+  argumentOf({ argument }: Question): unknown {
+    return this.codec.decode(argument);
+  }
+
+  /** The caller checks that the answer is plain data. @throws like `require`, or what the query throws. */
+  run(question: Question, user: string): unknown {
+    const { name } = question;
+    this.require(name);
+    const startedAt = this.clock.now();
+    const answer = this.queries[name]?.(this.contextOf(user) as never, this.argumentOf(question) as never);
+    const ms = Math.round(this.clock.now() - startedAt);
+    if (ms >= SLOW_MS && !this.slow.has(name)) {
+      this.slow.add(name);
+      warn("RXRAFT_SLOW_QUERY", `the query ${name} has blocked its member for ${ms} ms; let it read fewer rows`);
+    }
+    return synchronous(answer, "a query") ?? null;
+  }
+}
+
+/** Checks the option `queries`. */
+export function queryProblems(queries: unknown = {}): ConfigProblem[] {
+  if (!isRecord(queries)) return [{ option: "queries", value: queries, allowed: "an object of functions" }];
+  return Object.entries(queries)
+    .filter(([name, query]) => !isName(name) || typeof query !== "function")
+    .map(([name, value]) => ({
+      option: `queries.${name}`,
+      value,
+      allowed: "a function (context, argument) => answer",
+    }));
+}

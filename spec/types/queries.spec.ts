@@ -1,0 +1,46 @@
+import type { Observable } from "rxjs";
+import { openReplicated, type ReplicatedStore, type Store, Table } from "../../lib/index.js";
+import { connect, type StoreOf } from "../../lib/client/index.js";
+import { storeHandler } from "../../lib/ops/index.js";
+import { MemoryStorage } from "../../lib/storage/memory.js";
+import { MemoryNetwork } from "../../lib/transport/memory.js";
+
+interface Todo {
+  readonly user: string;
+  readonly id: number;
+}
+
+/** `npm run typecheck` checks this file. */
+it("types reach from a member's queries to its page", async () => {
+  await using member = await openReplicated({
+    node: { id: "a", peers: { a: "" }, storage: new MemoryStorage(), transport: new MemoryNetwork().transport() },
+    initial: { todos: new Table<Todo>() },
+    reducer: ({ todos }, todo: Todo) => ({ todos: todos.with([todo.user, todo.id], todo) }),
+    result: ({ todos }) => todos.size,
+    queries: {
+      mine: ({ state, user }, from: number) => state.todos.range({ prefix: [user], from: [user, from], limit: 20 }),
+      first: ({ state }) => state.todos.range({ limit: 1 })[0],
+    },
+  });
+  const handler = storeHandler(member, {
+    authorize: () => ({ user: "ann", view: ({ todos }) => ({ count: todos.size }), queries: ["mine"] }),
+  });
+  async function page(fake: Store<unknown, unknown, unknown>) {
+    const todos: StoreOf<typeof handler> = await connect("/todos");
+    const mine: Observable<Todo[]> = todos.follow("mine", 0);
+    const first: Todo | null = await todos.query("first", undefined, { timeoutMs: 1 });
+    const { value }: { value: number } = await todos.dispatch({ user: "ann", id: todos.state.value.count });
+    // @ts-expect-error -- there is no such query
+    todos.follow("yours", 0);
+    // @ts-expect-error -- the argument is a number
+    await todos.query("mine", "0");
+    // @ts-expect-error -- the argument is required
+    await todos.query("mine");
+    const connected: Awaited<ReturnType<typeof connect>> = fake;
+    return [mine, first, value, connected, await (await connect("/untyped")).query("any", 1)];
+  }
+  const plain: ReplicatedStore<{ todos: Table<Todo> }, Todo, number> = member;
+  await plain.dispatch({ user: "", id: 1 });
+  expect([await member.query("mine", 0), typeof page]).toEqual([[{ user: "", id: 1 }], "function"]);
+  handler.close();
+});
