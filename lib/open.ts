@@ -288,6 +288,7 @@ export async function startStoreNode<S, A>(
 
 type StoreNode<S, A> = Omit<ReplicatedStoreParts<S, A>, "reduced" | "machine" | "actionCodec"> & {
   readonly clock: Clock;
+  readonly requestTimeoutMs: number;
 };
 
 function clockOf({ metrics }: Pick<ObservedNode, "metrics">): Clock {

@@ -11,7 +11,7 @@
 import Fastify from "fastify";
 import { ProposalIndeterminateError, RaftError } from "rxraft";
 import { bearerTokens, opsHandler } from "rxraft/ops";
-import { openSqlite, type Sql, TransactionRefusedError } from "rxraft/sqlite";
+import { openSqlite, TransactionRefusedError } from "rxraft/sqlite";
 
 const peers = {
   a: { address: "127.0.0.1:7501", metadata: { http: "http://127.0.0.1:8501/raft" } },
@@ -35,11 +35,11 @@ const db = await openSqlite({
     },
   },
   since: { finish: 2 },
+  queries: {
+    // It works with both versions, so the nodes can be upgraded one by one.
+    newest: ({ sql }) => sql<{ title: string; done_at?: number | null }>`SELECT * FROM todos ORDER BY id DESC LIMIT 20`,
+  },
 });
-
-// The query works with both versions, so the nodes can be upgraded one by one.
-const newest = (sql: Sql) =>
-  sql<{ title: string; done_at?: number | null }>`SELECT * FROM todos ORDER BY id DESC LIMIT 20`;
 
 const app = Fastify({ forceCloseConnections: true }); // event streams never end by themselves
 const token = process.env["RXRAFT_TOKEN"];
@@ -47,7 +47,7 @@ const ops = opsHandler(db, { basePath: "/raft", ...(token && { authorize: bearer
 app.all("/raft", ops).all("/raft/*", ops);
 
 const body = { type: "object", required: ["title"], properties: { title: { type: "string" } } };
-app.get("/todos", () => db.read(newest));
+app.get("/todos", () => db.query("newest"));
 app.post<{ Body: { title: string } }>("/todos", { schema: { body } }, ({ body }) => db.run("add", body.title));
 app.post<{ Params: { id: string } }>("/todos/:id/done", ({ params }) =>
   db.run("finish", Number(params.id)).then(() => ""),
@@ -61,9 +61,8 @@ app.setErrorHandler((error, _request, reply) => {
 const { hostname, port } = new URL(peers[id].metadata.http);
 console.log(`the list is at ${await app.listen({ host: hostname, port: Number(port) })}/todos`);
 
-await db.migrate(1);
 for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => void app.close().then(() => db.stop()));
-db.live(newest).subscribe({
+db.follow("newest").subscribe({
   next: (todos) =>
     console.log(todos.map(({ title, done_at }) => `[${done_at ? "x" : " "}] ${title}`).join("  ") || "nothing to do"),
   error: (error) => {

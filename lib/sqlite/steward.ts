@@ -122,11 +122,16 @@ export class SqliteSteward implements Steward, CommandGate {
     await this.whenMigrated(version, limits);
   }
 
-  /** @throws {ActionRefusedError} if the cluster has refused a migration on the way. Also the errors of `Gate.pass`. */
+  /** Resolves once the database has this version, or a migration on the way is refused. Throws like `Gate.pass`. */
+  async whenSettled(version: number, limits: Limits): Promise<void> {
+    const { machine } = this.parts;
+    const isHeld = (): boolean => machine.version < version && machine.pending !== null;
+    while (isHeld()) await this.gate.pass(isHeld, limits, () => this.diagnose());
+  }
+
   private async whenMigrated(version: number, limits: Limits): Promise<void> {
     const { machine } = this.parts;
-    const isHeld = (): boolean => machine.version < version && machine.refusal === null;
-    while (isHeld()) await this.gate.pass(isHeld, limits, () => this.diagnose());
+    await this.whenSettled(version, limits);
     if (machine.version < version) throw new ActionRefusedError(refusalOf(machine.version + 1, machine.refusal ?? ""));
   }
 

@@ -26,16 +26,19 @@ interface SqliteParts {
   readonly program: Program;
   readonly machine: { readonly sql: Sql; readonly isOpen: boolean; readonly current: Observable<unknown> };
   readonly migrate: (version: number, options: CallOptions) => Promise<void>;
+  /** Waits for the first migration. Resolves with the options for the time that is left. */
+  readonly whenCreated: (options: ReadOptions) => Promise<ReadOptions>;
 }
 
 /**
  * A SQLite database as a store. An action is the name of a transaction and its arguments, and `state` has only the
  * version of the schema. Everything in rxraft that takes a store or a node takes it too.
  */
-export class SqliteStore<T extends Transactions = Transactions> extends ReplicatedStore<
+export class SqliteStore<T extends Transactions = Transactions, Q = NoQueries> extends ReplicatedStore<
   SqliteState,
   ActionOf<T>,
-  ResultOf<T>
+  ResultOf<T>,
+  Q
 > {
   /** @internal */
   constructor(
@@ -64,12 +67,15 @@ export class SqliteStore<T extends Transactions = Transactions> extends Replicat
     return super.dispatch(action, options);
   }
 
-  /** Calls `query` on this member. By default, it sees every transaction that any member has acknowledged before. */
+  /** Calls `query` on this member. By default, it sees the first migration, and every transaction that was acknowledged before. */
   override read<A>(query: (sql: Sql) => A, options?: ReadOptions): Promise<Awaited<A>>;
   /** Returns `{ version }`, like the `read` of every store. */
   override read(options?: ReadOptions): Promise<SqliteState>;
-  override read(first?: ((sql: Sql) => unknown) | ReadOptions, options?: ReadOptions): Promise<unknown> {
-    return typeof first === "function" ? this.node.read(first as never, options) : super.read(first);
+  override async read(first?: ((sql: Sql) => unknown) | ReadOptions, second?: ReadOptions): Promise<unknown> {
+    const [query, given = {}] = typeof first === "function" ? [first, second] : [undefined, first];
+    // Every query begins with a read, and would find no tables in a new cluster.
+    const mustWait = this.state.value.version === 0 && given?.consistency !== "stale" && this.sqlite.machine.isOpen;
+    return this.node.read(query as never, mustWait ? await this.sqlite.whenCreated(given) : given);
   }
 
   /** Emits the answer of this member's database, and again whenever it changes. Is guarded and ends like `state`. */

@@ -181,7 +181,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       runner: this.served.queries,
       changes: shown,
       isMutable: this.served.isMutable,
-      read: (options) => this.readState(undefined, options),
+      read: (options) => this.read(options),
       ended,
       failures,
     });

@@ -1,4 +1,4 @@
-import { map } from "rxjs";
+import { firstValueFrom, map } from "rxjs";
 import { connect } from "../../lib/client/index.js";
 import { storeHandler } from "../../lib/ops/index.js";
 import type { Sql } from "../../lib/sqlite/index.js";
@@ -20,17 +20,26 @@ const IN_SQL = {
       return PROGRAM.result(list(sql), action);
     },
   },
+  queries: {
+    ...Object.fromEntries(
+      Object.entries(PROGRAM.queries).map(([name, query]) => [
+        name,
+        ({ sql }: { sql: Sql }, argument: never) => query({ state: list(sql) }, argument),
+      ]),
+    ),
+    all: ({ sql }: { sql: Sql }) => list(sql),
+  },
 };
 
 /** The contract dispatches words, and finds the list in `state`. A live query takes its place until the database closes. */
 async function asList(opening: ReturnType<typeof open>) {
   const db = await opening;
-  await db.migrate(1);
-  let latest: List = [];
-  db.live(list).subscribe((rows) => (latest = rows));
-  const value = { value: { get: () => latest }, getValue: { value: () => latest } };
-  const lists = () =>
-    db.metrics.value.runningState === "running" ? db.live(() => latest) : db.state.pipe(map(() => latest));
+  const all = db.follow("all");
+  const latest = () => all.value;
+  all.subscribe();
+  await firstValueFrom(all);
+  const value = { value: { get: latest }, getValue: { value: latest } };
+  const lists = () => (db.metrics.value.runningState === "running" ? db.live(latest) : db.state.pipe(map(latest)));
   const store = Object.create(db, {
     state: { get: () => Object.defineProperties(lists(), value) },
     dispatch: { value: (word: string, options: never) => db.dispatch(["add", word], options) },
@@ -64,9 +73,11 @@ describeWithSqlite("SQLite", () => {
   // Only a grant has a view, and each user has keys of its own. So the other store is a second client of the user.
   describeStore("a client over HTTP", async (settings) => {
     const { db, store: member } = await asList(open(await cluster("a"), "a"));
-    const grant = { user: "ann", allow: true, locks: true, view: () => member.state.value };
+    const grant = { user: "ann", allow: true, locks: true, queries: () => true, view: () => member.state.value };
     const cleanUps: (() => unknown)[] = [];
-    const { url } = await listen(storeHandler(db, { authorize: () => grant }), (cleanUp) => cleanUps.push(cleanUp));
+    const { url } = await listen(storeHandler(db, { authorize: () => grant, onError: () => undefined }), (cleanUp) =>
+      cleanUps.push(cleanUp),
+    );
     const connected = async (options: Partial<StoreSettings>): Promise<ListStore> => {
       const client = await connect<List, unknown, number>(url, options);
       const dispatch = client.dispatch.bind(client);

@@ -8,7 +8,7 @@ import { scratchDirectories } from "./support.js";
 
 export type Options = Parameters<typeof openSqlite>[0];
 type Transactions = Options["transactions"];
-type Program<T extends Transactions> = Omit<Parameters<typeof openSqlite<T>>[0], "node">;
+type Program<T extends Transactions, Q> = Omit<Parameters<typeof openSqlite<T, Q>>[0], "node">;
 export type Context = Parameters<Transactions[string]>[0];
 
 /** Only a lone member can't lose an election to a busy machine. */
@@ -36,15 +36,15 @@ export class Members {
   }
 
   /** Stops the member first, if it runs. */
-  open<T extends Transactions>(id: string, program: Program<T>, node: Partial<Options["node"]> = {}) {
+  open<T extends Transactions, Q>(id: string, program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
     return this.start(id, () => openSqlite({ ...program, node: { ...this.nodeOf(id), ...node } }));
   }
 
-  async openAll<T extends Transactions>(program: Program<T>, node: Partial<Options["node"]> = {}) {
+  async openAll<T extends Transactions, Q>(program: Program<T, Q>, node: Partial<Options["node"]> = {}) {
     const ids = Object.keys(this.peers);
     await this.stop(...ids);
     const stores = await Promise.all(ids.map((id) => this.open(id, program, node)));
-    return stores as [SqliteStore<T>, SqliteStore<T>, SqliteStore<T>];
+    return stores as [SqliteStore<T, Q>, SqliteStore<T, Q>, SqliteStore<T, Q>];
   }
 
   async start<S extends { stop(): Promise<void> }>(id: string, open: () => Promise<S>): Promise<S> {

@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { createServer } from "node:http";
 import { expectTypeOf } from "expect-type";
 import { firstValueFrom, lastValueFrom, map, take, toArray } from "rxjs";
-import { connect } from "../../lib/client/index.js";
+import { connect, type StoreOf } from "../../lib/client/index.js";
 import { ActionRefusedError, ConfigError, EncodingError, StoppedError, type Store } from "../../lib/index.js";
 import { storeHandler } from "../../lib/ops/index.js";
 import { openSqlite, type Sql } from "../../lib/sqlite/index.js";
@@ -159,6 +159,51 @@ describeWithSqlite("a SQLite store", () => {
       await using stage = await served();
       expect(await stage.client.dispatch(["add", "one"])).toMatchObject({ value: 1 });
       expect([await stage.db.read(notes), stage.client.state.value]).toMatchObject([[{ user: "ann" }], { version: 1 }]);
+    });
+
+    it("answers its queries for its user, with their types, even before the tables exist", async () => {
+      const members = await cluster("a", "b");
+      const program = {
+        migrations: PROGRAM.migrations,
+        transactions: { add: PROGRAM.transactions.add },
+      };
+      const db = await members.start("a", () =>
+        openSqlite({
+          ...program,
+          node: members.nodeOf("a"),
+          queries: {
+            mine: ({ sql, user }, limit: number) =>
+              sql<{
+                text: string;
+                bytes: Uint8Array;
+              }>`SELECT text, CAST(text AS BLOB) AS bytes FROM notes WHERE user = ${user} LIMIT ${limit}`,
+            erase: ({ sql }) => sql`DELETE FROM notes`,
+          },
+        }),
+      );
+      const early = Promise.all([db.query("mine", 5), firstValueFrom(db.follow("mine", 5))]);
+      await members.open("b", program);
+      expect(await early).toEqual([[], []]);
+
+      const handler = storeHandler(db, {
+        authorize: () => ({ user: "ann", queries: ["mine"], allow: ([name]) => name.length > 0 }),
+      });
+      const server = createServer(handler);
+      await once(server.listen(0, "127.0.0.1"), "listening");
+      const page: StoreOf<typeof handler> = await connect(urlOf(server), { state: false });
+      const mine = page.follow("mine", 5);
+      mine.subscribe();
+      await firstValueFrom(mine);
+      await db.run("add", "foreign");
+      const { value } = await page.dispatch(["add", "a"]);
+      expectTypeOf(value).toEqualTypeOf<number | undefined>();
+      expect(mine.value?.map(({ text, bytes }) => [text, [...bytes]])).toEqual([["a", [97]]]);
+      expect(await db.query("mine", 5)).toMatchObject([{ text: "foreign" }]);
+      await expect(db.query("erase")).rejects.toThrow("can't begin with DELETE");
+      // @ts-expect-error -- the argument is a number
+      await expect(page.query("mine", "five")).rejects.toThrow(EncodingError);
+      await page.stop();
+      server.close().closeAllConnections();
     });
 
     it("takes only a declared name and arguments, from a client as from the member", async () => {
