@@ -38,14 +38,16 @@ export function createRaftNode<C, R, Q = never, A = never>(options: RaftNodeOpti
   return nodeOnAdapters(options);
 }
 
-function nodeOnAdapters<C, R, Q, A>(
+/** Like `createRaftNode`. A test cluster passes an `engineMachine`. */
+export function nodeOnAdapters<C, R, Q, A>(
   options: RaftNodeOptions<C, R, Q, A>,
   wrapRead?: ReadWrapper<C, R, Q, A>,
+  engineMachine?: RaftNodeOptions<C, R, Q, A>["stateMachine"],
 ): RaftNode<C, R, Q, A> {
   checkCreateOptions(options);
   const complete = { ...options, commandCodec: options.commandCodec ?? defaultCommandCodec<C>() };
   const starter = mayReplayLater(options) ? localStarter(systemClock) : undefined;
-  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter });
+  return createNode({ ...complete, ...migrationFor(complete), wrapRead, starter }, engineMachine);
 }
 
 /** See `Replay`. A store must have its whole state when it opens. */

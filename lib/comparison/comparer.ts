@@ -1,7 +1,7 @@
 import { PendingCall } from "../base/call.js";
 import { DivergedError, OverloadedError, StoppedError } from "../base/errors.js";
 import { type Limits, within } from "../base/limits.js";
-import { warn } from "../base/warning.js";
+import type { warn as warnProcess } from "../base/warning.js";
 import { digestOf } from "../codec/digest.js";
 import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
@@ -57,6 +57,7 @@ export class Comparer implements Inspector {
   constructor(
     parts: Pick<Context, "resolved" | "clock" | "comparable" | "order">,
     private readonly stream: Pick<EventStream, "fold" | "folds" | "failures">,
+    readonly warn: typeof warnProcess,
   ) {
     const { fold, folds, failures } = stream;
     this.context = { ...parts, fold, codec: new MessageCodec(), onError: failures.ofListener(), steward: null };
@@ -277,7 +278,7 @@ export class Comparer implements Inspector {
     const { core, compare } = this.context.resolved;
     if (compare === null) return;
     this.report({ type: "StatesDiffer", ...difference });
-    warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
+    this.warn("RXRAFT_STATES_DIFFER", `${core.id}: ${describeDifference(difference, core.id)}`);
   }
 
   private diagnose(): string {

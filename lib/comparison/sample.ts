@@ -30,7 +30,7 @@ export class Sample {
 
   /** @throws the error of `comparable`, or an error that says what is wrong with its page. */
   constructor(comparable: Comparable, from: unknown, ignored: readonly Pattern[], cache: DigestCache) {
-    const page = stable(comparable(from));
+    const page = stablePage(comparable(from));
     this.next = page.next ?? undefined;
     this.isOfAnyVersion = page.isOfAnyVersion;
     this.hash = new Digest(cache);
@@ -129,7 +129,7 @@ function added(part: Part | null, position: number, key: string | number, { high
 }
 
 /** The state machine may change its data in place, so its page is copied. */
-function stable(page: Page | null | undefined): StablePage {
+export function stablePage(page: Page | null | undefined): StablePage {
   if (page instanceof StablePage) return page;
   if (isPromise(page)) page.catch(() => undefined); // an unhandled rejection would end the process
   if (typeof page !== "object" || page === null || !("data" in page))

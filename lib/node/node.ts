@@ -15,6 +15,7 @@ import { comparableOf } from "../base/comparable.js";
 import { ConfigError, StoppedError } from "../base/errors.js";
 import { type Limits, limitsOf, within } from "../base/limits.js";
 import { type Clock, type Committed, type ExportedSnapshot, prepareCommand, systemClock } from "../base/ports.js";
+import { warn } from "../base/warning.js";
 import { encodeCommand } from "../codec/index.js";
 import { Comparer } from "../comparison/comparer.js";
 import type { Versions } from "../core/configuration.js";
@@ -54,6 +55,8 @@ export type FrontOptions<C, R, Q, A> = Pick<
   "stateMachine" | "commandCodec" | "reporter" | "onUnhandledError"
 > & {
   readonly wrapRead?: ReadWrapper<C, R, Q, A> | undefined;
+  /** Takes the warnings of the comparison in place of the process. The simulator passes it. */
+  readonly warn?: typeof warn;
   /** Reports the migration of the node's directory, which comes before all events of the engine. */
   readonly migrated?: Observable<RaftEventBody>;
 };
@@ -69,15 +72,17 @@ export interface Placement {
 /**
  * Creates a node whose engine runs in this thread. The node does nothing until `start()` is called, so earlier
  * subscribers miss no event.
+ * @param stateMachine what the engine calls: the option, or a test's wrapper of it.
  * @throws {ConfigError} if an option is invalid. The error lists every invalid option.
  */
 export function createNode<C, R, Q = never, A = never>(
   options: NodeOptions<C, R, Q, A> & FrontOptions<C, R, Q, A> & Pick<LocalBackendParts, "migrate" | "starter">,
+  stateMachine = options.stateMachine,
 ): RaftNode<C, R, Q, A> {
   const resolved = resolveOptions(options);
   const { clock = defaultClock() } = options;
   const backendFor = (stream: EventStream, inspector: Inspector | null): Backend =>
-    new LocalBackend({ ...options, resolved, clock, inspector }, stream);
+    new LocalBackend({ ...options, stateMachine, resolved, clock, inspector }, stream);
   return new Node(options, { resolved, clock, pace: UNPACED, backendFor });
 }
 
@@ -123,7 +128,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
     const comparable = comparableOf(options.stateMachine);
     const order = (given: ComparisonOrder): void => this.backend.compare(given);
-    const comparer = comparable && new Comparer({ resolved, clock, comparable, order }, stream);
+    const comparer = comparable && new Comparer({ resolved, clock, comparable, order }, stream, options.warn ?? warn);
     const backend = placement.backendFor(stream, comparer);
     const lease = new LeaseWatch(stream, clock, (term) => backend.leaseDeadline(term));
     const hasSessions = options.stateMachine.notices !== undefined;

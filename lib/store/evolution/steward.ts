@@ -2,7 +2,6 @@ import type { Comparable } from "../../base/comparable.js";
 import { RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Codec } from "../../base/ports.js";
-import { warn } from "../../base/warning.js";
 import { encodeCommand } from "../../codec/index.js";
 import type { Comparer } from "../../comparison/comparer.js";
 import type { Lead, Steward } from "../../comparison/context.js";
@@ -154,7 +153,7 @@ export class StoreSteward implements Steward {
     const { comparer, node } = this.parts;
     const message = `${node.metrics.value.nodeId} ignores its option \`initial\`, because the cluster began with another. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration`;
     comparer.report({ type: "InitialIgnored", message });
-    warn("RXRAFT_INITIAL_IGNORED", message);
+    comparer.warn("RXRAFT_INITIAL_IGNORED", message);
   }
 
   /** Only a member of the lowest version gets past the wait for its version, so every member can use its `initial`. */
@@ -192,7 +191,7 @@ export class StoreSteward implements Steward {
     const next = reason === "timedOut" ? "It will be tried again" : "Correct it and restart the members, or go back";
     const message = `migration ${version} has changed nothing: ${detail}. ${next}`;
     comparer.report({ type: "MigrationFailed", version, reason, message });
-    warn("RXRAFT_MIGRATION_FAILED", message);
+    comparer.warn("RXRAFT_MIGRATION_FAILED", message);
     return { reason: message, runs: reason === "timedOut" ? null : lead.runs };
   }
 
