@@ -48,6 +48,7 @@ export class Examiner {
 
   /** Called after each turn. */
   noteTurn(): void {
+    this.inquiry.dropUnreachable();
     if (this.phase === "idle" && this.isDue) this.wake();
   }
 

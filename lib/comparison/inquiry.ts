@@ -95,6 +95,15 @@ export class Inquiry {
     if (open.awaited.size === 0) open.end();
   }
 
+  /** Called after each turn. A member that has lost its connection won't answer, and commands may be waiting. */
+  dropUnreachable(): void {
+    const { open } = this;
+    if (open === null) return;
+    for (const id of open.awaited)
+      if (Object.hasOwn(this.context.fold.current.unreachable, id)) open.awaited.delete(id);
+    if (open.awaited.size === 0) open.end();
+  }
+
   takeWorkMs(): number {
     const { workMs } = this;
     this.workMs = 0;

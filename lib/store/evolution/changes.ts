@@ -30,7 +30,7 @@ interface Common {
   readonly version: number;
   /** The entry has no effect unless the state was last changed at this index. Null for any index. */
   readonly after: LogIndex | null;
-  /** The digest of the proposer's `initial`, by which a member notices that its own has changed. */
+  /** The digest of the proposer's `initial`, by which a member notices that its own has changed. Empty if it says nothing. */
   readonly initial: string;
 }
 

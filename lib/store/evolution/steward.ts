@@ -143,7 +143,7 @@ export class StoreSteward implements Steward {
     this.judged = evolution.origin;
     this.beginning.end();
     this.gate.review();
-    if (evolution.pending === null && (evolution.origin?.initial ?? evolution.initial) !== evolution.initial)
+    if (evolution.pending === null && ![undefined, "", evolution.initial].includes(evolution.origin?.initial))
       this.warnOfInitial();
   }
 
@@ -173,8 +173,9 @@ export class StoreSteward implements Steward {
   private async logState(lead: Lead, limits: Limits): Promise<void> {
     const { codec, machine } = this.parts;
     const changeOf = (state: Uint8Array | null): StateChange => {
-      const fields = this.fieldsOf(0, state === null ? null : machine.stored().index);
-      return { ...fields, type: "initial", stateVersion: machine.evolution.version, state };
+      const stateVersion = machine.evolution.version;
+      const fields = this.fieldsOf(0, state === null ? null : machine.stored().index, stateVersion);
+      return { ...fields, type: "initial", stateVersion, state };
     };
     const encodedState = (): Uint8Array | null => this.encoded(machine.stored().state);
     if (lead.isIncomparable || encodedState() === null) return this.propose(changeOf(null), limits);
@@ -195,8 +196,10 @@ export class StoreSteward implements Steward {
     return { reason: message, runs: reason === "timedOut" ? null : lead.runs };
   }
 
-  private fieldsOf(version: number, after: number | null): Omit<StateChange, "type"> {
-    return { format: EVOLUTION_FORMAT, version, after, initial: this.parts.machine.evolution.initial };
+  /** A program with a later migration has the `initial` of a later shape, by which no member should judge its own. */
+  private fieldsOf(version: number, after: number | null, stateVersion = version): Omit<StateChange, "type"> {
+    const { initial, newest } = this.parts.machine.evolution;
+    return { format: EVOLUTION_FORMAT, version, after, initial: stateVersion < newest ? "" : initial };
   }
 
   /** Null if the state doesn't fit into an entry, or can't be encoded. A snapshot then fails too, and says why. */

@@ -186,6 +186,34 @@ describe("a migration", () => {
     expect(cluster.states).toEqual(cluster.ids.map(() => migrated(["milk", "tea"])));
   });
 
+  it("lets commands go on at once if a member stops during the trial", async () => {
+    const cluster = await withMilk();
+    await cluster.rollOut(NEW, ["a", "b"]);
+    await cluster.lead("a");
+    let hasBegun = false;
+    cluster.network.intercept((_from, to, message) =>
+      to === "c" && message.type === "forwardRequest" && Buffer.from(message.payload).includes("trial\x01")
+        ? ((hasBegun = true), "drop")
+        : "deliver",
+    );
+    await cluster.start("c", NEW);
+    await cluster.until(() => hasBegun);
+    cluster.crash("c");
+    await cluster.run(cluster.store("b").dispatch(add("tea"), { timeoutMs: 500 }));
+    expect(cluster.eventsOf("MigrationFailed")).toMatchObject([{ reason: "timedOut" }]);
+  });
+
+  it("makes no member doubt its `initial` if the leader that logs it has a later migration, too", async () => {
+    const cluster = await withMilk();
+    const next = { before: reducer, up: (old: New) => ({ ...old, done: [] }) };
+    const initial = { items: [], tags: [], done: [] };
+    await cluster.rollOut({ ...NEW, initial, version: 2, migrations: { ...NEW.migrations, 2: next } }, ["a"]);
+    await cluster.lead("a");
+    await cluster.rollOut(NEW, ["b", "c"]);
+    await cluster.until(() => cluster.eventsOf("StateMigrated").length === 3);
+    expect(cluster.warnings).toEqual([]);
+  });
+
   it("does not begin while the states differ", async () => {
     const cluster = await withMilk();
     const shouting = (state: Old, { text }: Action) => before(state, add(text === "tea" ? "TEA" : text));
