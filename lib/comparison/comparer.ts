@@ -132,16 +132,19 @@ export class Comparer implements Inspector {
   async resume({ digest, isOutvoted }: Note): Promise<void> {
     const { core, compare } = this.context.resolved;
     this.isOutvoted = isOutvoted && compare !== null;
-    if (digest === null || ((await this.witness.recompute(digest)) ?? digest.digest) === digest.digest) return;
-    this.changedAt = digest.index;
-    if (compare?.strict !== true) return;
-    const problem = describeDifference(this.changedReplay(digest.index), core.id);
+    if (digest !== null) {
+      if (((await this.witness.recompute(digest)) ?? digest.digest) !== digest.digest) this.changedAt = digest.index;
+      return;
+    }
+    if (this.isReplayCovered) this.changedAt = null;
+    if (this.changedAt === null || compare?.strict !== true) return;
+    const problem = describeDifference(this.changedReplay(this.changedAt), core.id);
     throw new DivergedError(`${problem}. With \`compare: { strict: true }\`, the node does not start before that`);
   }
 
   /** Runs after every turn, so it only compares a few numbers unless something has changed. */
   private noteTurn(): void {
-    const { runningState, leadership, leaderId, snapshot } = this.context.fold.current;
+    const { runningState, leadership, leaderId } = this.context.fold.current;
     if (runningState !== "running") return;
     if (this.standing === null) this.begin();
     const term = leadership?.established === true ? leadership.term : undefined;
@@ -151,7 +154,7 @@ export class Comparer implements Inspector {
       if (this.callers.size > 0) this.ask();
     }
     this.examiner?.noteTurn();
-    if (this.changedAt !== null && snapshot.index >= this.changedAt) this.acceptReplay();
+    if (this.isReplayCovered) this.acceptReplay();
     if (this.needsSnapshot !== this.standing?.needsSnapshot) this.tellStanding();
     if (leaderId !== this.leaderId) this.followLeader(leaderId);
     if (this.cancelAsk === null && this.examiner === null && leaderId !== null && this.wantsCheck) this.askLater();
@@ -173,6 +176,12 @@ export class Comparer implements Inspector {
 
   private get wantsCheck(): boolean {
     return this.isBehind || this.callers.size > 0 || (this.checkedAt < 0 && this.context.steward?.hasWork === true);
+  }
+
+  /** True if a changed replay no longer counts, because a snapshot or an entry has taken its place. */
+  private get isReplayCovered(): boolean {
+    const { fold, steward } = this.context;
+    return this.changedAt !== null && Math.max(fold.current.snapshot.index, steward?.replacedAt ?? 0) >= this.changedAt;
   }
 
   /** A snapshot would keep the state of a changed replay for good. */

@@ -1,6 +1,6 @@
 import type { Comparable } from "../base/comparable.js";
 import type { Clock } from "../base/ports.js";
-import type { NodeId } from "../core/entry.js";
+import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Comparison } from "../core/events.js";
 import type { ComparisonOrder } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
@@ -29,6 +29,8 @@ export interface Steward {
   readonly hasWork: boolean;
   /** See `Standing.needsSnapshot`. */
   readonly needsSnapshot: boolean;
+  /** The entry that has replaced the whole state in this run; 0 for none. The replay before it no longer matters. */
+  readonly replacedAt: LogIndex;
   /** Shows the state after a migration; 0 leaves it as it is. @throws if the migration does. */
   tryOut(migration: number): Comparable;
   /** Called on the leader after all pages are checked. Resolves with the reason why a migration waits, if one does. */

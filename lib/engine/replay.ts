@@ -86,8 +86,8 @@ export class Replay {
       if (this.isInterrupted) return "interrupted";
     }
     if (this.damage !== null && this.outdated !== null) throw this.damage;
-    if (this.note.isOutvoted) this.resuming ??= this.resumeComparison({ ...this.note, digest: null });
     if (this.resuming !== null) await this.resuming;
+    if (this.resuming !== null || this.note.isOutvoted) await this.resumeComparison({ ...this.note, digest: null });
     if (isRebuilt && state.snapshot !== null) {
       if (this.outdated !== null) throw this.outdated;
       await database.sync(state.snapshot.last, 0); // makes the stored checkpoint true again

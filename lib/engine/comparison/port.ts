@@ -10,8 +10,8 @@ import type { Note, SharedDigest } from "./note.js";
 export interface Inspector {
   deliver(delivery: Delivery): void;
   /**
-   * Called during the start, if an earlier run has left a note. If the note has a digest, the state machine stands at its
-   * index during the call. A rejection refuses the start.
+   * Called during the start, if an earlier run has left a note: with its digest while the state machine stands at that
+   * index, and without a digest after the replay. A rejection refuses the start.
    */
   resume(note: Note): Promise<void>;
 }

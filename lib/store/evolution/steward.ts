@@ -39,6 +39,7 @@ interface StewardParts {
  * So the log never has one that throws or differs, and a corrected `up` has no past to contradict.
  */
 export class StoreSteward implements Steward {
+  replacedAt = 0;
   private readonly parts: StewardParts;
   private readonly beginning: Beginning;
   private readonly gate: Gate;
@@ -63,7 +64,9 @@ export class StoreSteward implements Steward {
     });
     const lifetime = machine.current.subscribe(({ index }) => index > 0 && this.noteState());
     lifetime.add(
-      machine.evolution.changes.subscribe(({ change: { type, version }, index }) => {
+      machine.evolution.changes.subscribe(({ change, index }) => {
+        const { type, version } = change;
+        if (change.type === "initial" && change.state !== null) this.replacedAt = index;
         if (type === "migrate" && comparer.isRunning) comparer.report({ type: "StateMigrated", version, index });
       }),
     );

@@ -118,6 +118,20 @@ describe("`initial` in a cluster that exists", () => {
     expect(cluster.warnings).toEqual([expect.stringContaining("ignores its option `initial`")]);
   });
 
+  it.each([false, true])("is no changed replay if a member stops right after the entry; strict: %s", async (strict) => {
+    const cluster = await RolloutCluster.withEarlierLog(FIRST, ["milk"]);
+    for (const id of cluster.ids) await cluster.start(id, FIRST);
+    await cluster.lead("a");
+    const { metrics } = cluster.store("c");
+    await cluster.until(() => metrics.value.comparison?.verdict === "equal");
+    const equalIndex = metrics.value.comparison?.equalIndex ?? 0;
+    await cluster.until(() => metrics.value.applied.index > equalIndex);
+    await cluster.start("c", { ...WITH_TAGS, node: { compare: { strict } } });
+    await cluster.settle();
+    expect(cluster.states).toEqual([MILK, MILK, MILK]);
+    expect(cluster.eventsOf("StatesDiffer")).toEqual([]);
+  });
+
   it("is logged under load, and loses no action", async () => {
     const cluster = await RolloutCluster.withEarlierLog(FIRST, ["milk"]);
     for (const id of cluster.ids) await cluster.start(id, FIRST);
