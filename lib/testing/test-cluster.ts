@@ -7,11 +7,12 @@ import { isRecord } from "../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
-import { createRaftNode, openReplicated, type OpenReplicatedOptions, type RaftNodeOptions } from "../open.js";
+import type { OpenReplicatedOptions, RaftNodeOptions } from "../open.js";
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
 import type { Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
+import { CheckedMembers } from "./purity/checked-members.js";
 import { SnapshotWork } from "./snapshot-work.js";
 import { type TestClientOptions, TestClients } from "./test-clients.js";
 import { TestClock } from "./test-clock.js";
@@ -38,6 +39,10 @@ export interface TestStoresOptions<S, A, R = never>
  * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. While a method such as
  * `leader()` is waiting, `clock` skips over idle time, so an election takes only a few real milliseconds. Passing an
  * unknown id to any method causes a `ConfigError`.
+ *
+ * The cluster compares its members after each action, and warns if they differ. With `node: { compare: { strict: true } }`,
+ * each member's reducer sees another `Date`, and after a difference every method that returns a promise rejects with a
+ * `DivergedError`. `close()` closes the cluster first.
  */
 export interface TestCluster<M> extends AsyncDisposable {
   /** The members in the order of `ids`, except those stopped with `stop()` or `close()`. */
@@ -77,8 +82,16 @@ export interface TestCluster<M> extends AsyncDisposable {
   close(): Promise<void>;
 }
 
+/** Undefined takes an option back. */
+type Changes<S, A, R> = {
+  readonly [K in Exclude<keyof OpenReplicatedOptions<S, A, R>, "node">]?: OpenReplicatedOptions<S, A, R>[K] | undefined;
+};
+
 /** A test cluster of replicated stores, to which remote stores can connect. */
 export interface TestStores<S, A, R = never> extends TestCluster<ReplicatedStore<S, A, R>> {
+  restart(id: NodeId): Promise<ReplicatedStore<S, A, R>>;
+  /** Restarts a member with other options, such as a new `reducer` and its `migrations`. Its later restarts keep them. */
+  restart<S2 = S, A2 = A, R2 = R>(id: NodeId, changes: Changes<S2, A2, R2>): Promise<ReplicatedStore<S2, A2, R2>>;
   /**
    * Opens a remote store, as `connect` of `rxraft/client` does, but without HTTP and on the cluster's clock. `close()`
    * stops it. `V` is the type of its view.
@@ -104,8 +117,9 @@ export async function openTestNodes<C, R, Q = never, A = never>(
   if (typeof stateMachine !== "function")
     problems.push({ option: "stateMachine", value: stateMachine, allowed: "a function that creates a state machine" });
   if (problems.length > 0) throw new ConfigError(problems);
-  return MemoryCluster.open(options, async (wiring) => {
-    const node = createRaftNode({ ...options.node, ...wiring, stateMachine: stateMachine(wiring.id) });
+  return MemoryCluster.open(options, async (members, wiring, changes) => {
+    if (isRecord(changes)) refuseChanges(changes, "none for nodes; let `stateMachine` return another machine");
+    const node = members.createNode({ ...options.node, ...wiring, stateMachine: stateMachine(wiring.id) });
     await node.start();
     return node;
   });
@@ -123,13 +137,29 @@ export async function openTestStores<S, A, R = never>(
 ): Promise<TestStores<S, A, R>> {
   if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node"]);
   const { ids: _ids, node, ...store } = options;
-  return MemoryCluster.open(options, (wiring) => openReplicated<S, A, R>({ ...store, node: { ...node, ...wiring } }));
+  const programs = new Map<NodeId, typeof store>();
+  return MemoryCluster.open(options, async (members, wiring, changes = {}) => {
+    if (!isRecord(changes) || "node" in changes)
+      refuseChanges(changes, "options of the store other than `node`, such as { reducer, version, migrations }");
+    const program = { ...(programs.get(wiring.id) ?? store), ...changes };
+    const member = await members.openStore<S, A, R>({ ...program, node: { ...node, ...wiring } });
+    programs.set(wiring.id, program);
+    return member;
+  });
+}
+
+function refuseChanges(changes: unknown, allowed: string): never {
+  throw new ConfigError([{ option: "changes", value: changes, allowed }]);
 }
 
 type Member = Pick<RaftNode<never, never>, "events" | "metrics" | "stop">;
 
+type OpenMember<M> = (members: CheckedMembers, wiring: Wiring, changes: unknown) => Promise<M>;
+
 /** A wait fails after this many election timeouts. */
 const MAX_TIMEOUTS = 30;
+/** A strict cluster that closes gives its members this many election timeouts to apply the last action. */
+const CLOSING_TIMEOUTS = 3;
 
 class MemoryCluster<M extends Member> implements TestCluster<M> {
   readonly clock = new TestClock();
@@ -144,12 +174,12 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
 
   static async open<C, M extends Member>(
     { ids = ["a", "b", "c"], node }: CommonOptions<C>,
-    openMember: (wiring: Wiring) => Promise<M>,
+    openMember: OpenMember<M>,
   ): Promise<MemoryCluster<M>> {
     if (!isListOfIds(ids))
       throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
     const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
-    const cluster = new MemoryCluster(ids, maxWaitMs, openMember);
+    const cluster = new MemoryCluster(ids, maxWaitMs, new CheckedMembers(node?.compare), openMember);
     try {
       for (const id of ids) await cluster.restart(id);
       await cluster.leader();
@@ -163,7 +193,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   private constructor(
     private readonly ids: readonly NodeId[],
     private readonly maxWaitMs: number,
-    private readonly openMember: (wiring: Wiring) => Promise<M>,
+    private readonly checked: CheckedMembers,
+    private readonly openMember: OpenMember<M>,
   ) {
     this.#disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
     this.#clients = new TestClients(ids, (id) => this.#runs.get(id)?.member, this.clock);
@@ -181,7 +212,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   async leader(): Promise<M> {
-    await this.#skipUntil(() => this.#findLeader() !== undefined);
+    await this.#unlessDiverged(() => this.#skipUntil(() => this.#findLeader() !== undefined));
     const leader = this.#findLeader();
     if (leader !== undefined) return this.member(leader.nodeId);
     const roles = this.ids.map(
@@ -196,7 +227,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     const { index } = leader.committed;
     const behind = (): NodeId[] =>
       this.#connectedTo(leader).flatMap(({ nodeId, applied }) => (applied.index < index ? [nodeId] : []));
-    await this.#skipUntil(() => behind().length === 0);
+    await this.#unlessDiverged(() => this.#skipUntil(() => behind().length === 0));
     if (behind().length > 0)
       throw new TimeoutError(`applying entry ${index} on ${behind().join(", ")}`, this.maxWaitMs);
   }
@@ -204,7 +235,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   async advance(ms: number): Promise<void> {
     if (!(Number.isFinite(ms) && ms >= 0))
       throw new ConfigError([{ option: "ms", value: ms, allowed: "a finite number from 0" }]);
-    await this.#skipUntil(() => false, ms);
+    await this.#unlessDiverged(() => this.#skipUntil(() => false, ms));
   }
 
   partition(...ids: readonly NodeId[]): void {
@@ -219,14 +250,44 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   connect<V, A, R>(options: TestClientOptions<never, never> = {}): Promise<Store<V, A, R>> {
-    return this.#skipWhile(this.#clients.connect(options));
+    return this.#unlessDiverged(() => this.#skipWhile(this.#clients.connect(options)));
   }
 
   cutOff(client: Pick<Store<unknown, never>, "stop">): void {
     this.#clients.cutOff(client);
   }
 
-  async stop(id: NodeId): Promise<void> {
+  stop(id: NodeId): Promise<void> {
+    return this.#unlessDiverged(() => this.#stop(id));
+  }
+
+  restart<Changed = M>(id: NodeId, changes?: unknown): Promise<Changed> {
+    return this.#unlessDiverged(() => this.#restart(id, changes)) as Promise<unknown> as Promise<Changed>;
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#stopAll().finally(() => {
+      this.clock.close();
+      this.#throwIfDiverged();
+    });
+    return this.#closing;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /** The difference also replaces an error of `work`, because it knows the action. */
+  async #unlessDiverged<T>(work: () => Promise<T>): Promise<T> {
+    this.#throwIfDiverged();
+    return work().finally(() => this.#throwIfDiverged());
+  }
+
+  #throwIfDiverged(): void {
+    if (this.checked.failure !== null) throw this.checked.failure;
+  }
+
+  async #stop(id: NodeId): Promise<void> {
     this.#checkId(id);
     const run = this.#runs.get(id);
     if (run === undefined) return;
@@ -237,27 +298,22 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     await Promise.all([run.member.stop(), this.#skipUntil(hasEnded)]);
   }
 
-  async restart(id: NodeId): Promise<M> {
-    await this.stop(id);
+  async #restart(id: NodeId, changes: unknown): Promise<M> {
+    await this.#stop(id);
     if (this.#closing !== null) throw new StoppedError("stopped", "the cluster is closed; open a new cluster");
     const peers = Object.fromEntries(this.ids.map((peer) => [peer, peer]));
     const storage = new MemoryStorage(this.#disks.get(id));
     const transport = this.network.transport();
-    const member = await this.openMember({ id, peers, storage, transport, clock: this.clock });
+    const member = await this.openMember(this.checked, { id, peers, storage, transport, clock: this.clock }, changes);
     this.#runs.set(id, { member, transport, work: new SnapshotWork(member) });
     return member;
   }
 
-  close(): Promise<void> {
-    const stopMembers = (): Promise<unknown> => Promise.all(this.ids.map((id) => this.stop(id)));
-    this.#closing ??= (this.#clients.isEmpty ? stopMembers() : this.#skipWhile(this.#clients.stop()).then(stopMembers))
-      .then(() => undefined)
-      .finally(() => this.clock.close());
-    return this.#closing;
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
+  async #stopAll(): Promise<void> {
+    const isCompared = (): boolean => this.#applying().every(({ applied }) => applied.index >= this.checked.dueIndex);
+    if (!isCompared()) await this.#skipUntil(isCompared, (this.maxWaitMs * CLOSING_TIMEOUTS) / MAX_TIMEOUTS);
+    if (!this.#clients.isEmpty) await this.#skipWhile(this.#clients.stop());
+    await Promise.all(this.ids.map((id) => this.#stop(id)));
   }
 
   async #skipWhile<T>(work: Promise<T>): Promise<T> {
@@ -273,7 +329,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
       if (isDone() || this.clock.now() >= deadline) return;
       // Don't skip ahead while entries are being applied, or a snapshot is saved or restored. An asynchronous state
       // machine needs real time to finish. If the clock jumped ahead meanwhile, the calls that wait would time out.
-      const isApplying = this.#running().some(({ applied, committed }) => applied.index < committed.index);
+      const isApplying = this.#applying().some(({ applied, committed }) => applied.index < committed.index);
       if (!isApplying && ![...this.#runs.values()].some(({ work }) => work.isUnderWay)) this.clock.skip(deadline);
     }
   }
@@ -306,6 +362,11 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
 
   #running(): RaftMetrics[] {
     return this.members.map(({ metrics }) => metrics.value).filter(({ runningState }) => runningState === "running");
+  }
+
+  /** A member whose version is too old for the log has stopped applying. */
+  #applying(): RaftMetrics[] {
+    return this.#running().filter(({ isOutdated }) => !isOutdated);
   }
 
   #checkId(id: NodeId): void {

@@ -1,0 +1,81 @@
+import { versioningOf } from "../../base/abilities.js";
+import { comparableOf } from "../../base/comparable.js";
+import { DATABASE, databaseOf } from "../../base/database.js";
+import type { DivergedError } from "../../base/errors.js";
+import type { StateMachine } from "../../base/ports.js";
+import type { LogIndex, NodeId } from "../../core/entry.js";
+import { compareOptionsOf } from "../../engine/comparison/options.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import { nodeOnAdapters, type OpenReplicatedOptions, openStore, type RaftNodeOptions } from "../../open.js";
+import { type Migrations, migrationProblems } from "../../store/evolution/migrations.js";
+import type { ReplicatedStore } from "../../store/store.js";
+import { CheckedApply } from "./checked-apply.js";
+import { PurityCheck } from "./purity-check.js";
+
+/** Creates the members of a test cluster, so that one `PurityCheck` sees all their actions. */
+export class CheckedMembers {
+  /** The first difference, with `strict`. */
+  failure: DivergedError | null = null;
+  readonly #check: PurityCheck | null;
+  /** The last command that each member's database has got. */
+  readonly #stored = new Map<NodeId, LogIndex>();
+
+  /** @param compare the option of the nodes, which refuse a wrong one. */
+  constructor(compare: unknown) {
+    const options = compareOptionsOf({ compare, stateMachine: { comparable: () => undefined } }, []);
+    this.#check = options && new PurityCheck(options, (error) => (this.failure ??= error));
+  }
+
+  /** The action that all members should apply before the cluster closes; 0 unless a difference would fail the test. */
+  get dueIndex(): LogIndex {
+    return this.#check?.isStrict === true && this.failure === null ? this.#check.lastIndex : 0;
+  }
+
+  openStore<S, A, R>(options: OpenReplicatedOptions<S, A, R>): Promise<ReplicatedStore<S, A, R>> {
+    const check = this.#check;
+    if (check === null) return openStore(options);
+    const { node, version = 0, migrations } = options;
+    const run = check.begin(node.id, version);
+    const shifted = <T>(work: () => T): T => check.shifted(run, work);
+    const isValid = migrations !== undefined && migrationProblems(migrations, version).length === 0;
+    const program = isValid ? { ...options, migrations: withEachUp(migrations, shifted) } : options;
+    return openStore(program, undefined, (action, apply, machine) => {
+      const outcome = shifted(apply);
+      check.compare(run, action, machine.comparable);
+      return outcome;
+    });
+  }
+
+  /** Only the engine gets the wrapper. `withSessions` would take it for one of the application, and change its ways. */
+  createNode<C, R, Q, A>(options: RaftNodeOptions<C, R, Q, A>): RaftNode<C, R, Q, A> {
+    const { id, stateMachine: machine } = options;
+    const comparable = comparableOf(machine);
+    if (this.#check === null || comparable === null) return nodeOnAdapters(options);
+    const database = databaseOf(machine);
+    const run = this.#check.begin(id, versioningOf(machine)?.version ?? 0);
+    const aheadThrough = this.#stored.get(id) ?? 0;
+    const checked = new CheckedApply(machine, comparable, this.#check, run, { aheadThrough, areStatesWatched: true });
+    const wrapper: StateMachine<C, R, Q, A> = {
+      apply: (batch) => {
+        if (database !== null) this.#stored.set(id, Math.max(aheadThrough, batch.at(-1)?.index ?? 0));
+        return checked.apply(batch);
+      },
+      snapshot: () => machine.snapshot(),
+      restore: (chunks) => machine.restore(chunks),
+      reset: () => machine.reset(),
+      ...(machine.query && { query: (query) => machine.query?.(query) as A }),
+      ...(machine.notices && { notices: machine.notices }),
+      ...(database && { [DATABASE]: database }),
+    };
+    return nodeOnAdapters(options, undefined, wrapper);
+  }
+}
+
+function withEachUp(migrations: Migrations, around: (up: () => unknown) => unknown): Migrations {
+  return Object.fromEntries(
+    Object.entries(migrations).map(([version, { before, up }]) => [
+      version,
+      { before, up: (old: never) => around(() => up(old)) },
+    ]),
+  );
+}

@@ -1,0 +1,125 @@
+import type { Comparable } from "../../base/comparable.js";
+import { DivergedError, messageOf } from "../../base/errors.js";
+import type { Committed } from "../../base/ports.js";
+import { warn } from "../../base/warning.js";
+import { parsePattern } from "../../codec/path.js";
+import { shortened } from "../../comparison/messages.js";
+import { preview } from "../../comparison/preview.js";
+import type { LogIndex, NodeId } from "../../core/entry.js";
+import type { CompareOptions } from "../../engine/comparison/options.js";
+import { shiftOf, withShiftedDate } from "./shifted-date.js";
+import { type Sighting, Sightings } from "./sightings.js";
+
+/** Without `strict`, each action earns this much work, in the units of `Digest`. That is about 10 µs for each member. */
+const WORK_PER_ACTION = 2_000;
+/** Work can be saved up to this amount, so that a short test is compared in full. */
+const MAX_CREDIT = 4_000_000;
+const MAX_REPORTED_PATHS = 100;
+
+/** One run of a member, from its start to its stop. */
+export interface Run {
+  readonly id: NodeId;
+  readonly version: number;
+  readonly shiftMs: number;
+  /** True if its latest comparison has found a difference. Later actions are then not to blame. */
+  isOff: boolean;
+  /** True if it has applied actions since the latest one that was compared. */
+  hasGap: boolean;
+}
+
+/**
+ * Finds the action at which an impure reducer or state machine makes members differ. The nodes' own checks would find
+ * the difference, too, but later, and without the action. Test clusters and simulations have all members in one thread,
+ * so this class compares each state with the first that any run has had at the same index.
+ *
+ * Without `strict` it only warns, and leaves out actions if the state is large, so that it changes no test.
+ */
+export class PurityCheck {
+  readonly isStrict: boolean;
+  /** The latest action that any member has applied. */
+  lastIndex: LogIndex = 0;
+  readonly #sightings: Sightings<Run>;
+  readonly #reportedPaths = new Set<string>();
+  #credit = MAX_CREDIT;
+  #starts = 0;
+  #hasWarnedOfExcuse = false;
+
+  /** @param fail is called only with `strict`. */
+  constructor(
+    { strict, ignore }: CompareOptions,
+    private readonly fail: (error: DivergedError) => void,
+  ) {
+    this.isStrict = strict;
+    this.#sightings = new Sightings(ignore.map((path) => parsePattern(path) ?? []));
+  }
+
+  get hasReported(): boolean {
+    return this.#reportedPaths.size > 0;
+  }
+
+  /** Call it at each start of a member. */
+  begin(id: NodeId, version: number): Run {
+    return { id, version, shiftMs: shiftOf(this.#starts++), isOff: false, hasGap: false };
+  }
+
+  /** Runs code that must be deterministic. */
+  shifted<T>({ shiftMs }: Run, work: () => T): T {
+    return this.isStrict ? withShiftedDate(shiftMs, work) : work();
+  }
+
+  /** Call it when the state machine stands right after `action`. */
+  compare(run: Run, action: Committed<unknown>, comparable: Comparable): void {
+    const own = this.#isDue(action.index) ? this.#look(run, comparable) : null;
+    const { hasGap } = run;
+    run.hasGap = own === null;
+    const first = own && this.#sightings.firstAt(action.index, own);
+    if (own === null || first === null) return;
+    if (first === own) this.#credit -= own.work;
+    else if (first.digest === own.digest) run.isOff = first.witness.isOff = false;
+    else {
+      if (!run.isOff && !first.witness.isOff) this.#blame(action, first, own, hasGap);
+      run.isOff = true;
+    }
+  }
+
+  /** Fails or warns, once for each path. */
+  report(path: string, message: string): void {
+    if (this.#reportedPaths.has(path) || this.#reportedPaths.size >= MAX_REPORTED_PATHS) return;
+    this.#reportedPaths.add(path);
+    if (this.isStrict) this.fail(new DivergedError(message));
+    else warn("RXRAFT_STATES_DIFFER", message);
+  }
+
+  /** The first member that applies an action decides for all. */
+  #isDue(index: LogIndex): boolean {
+    if (index <= this.lastIndex) return this.#sightings.has(index);
+    this.lastIndex = index;
+    this.#credit = Math.min(MAX_CREDIT, this.#credit + WORK_PER_ACTION);
+    return this.isStrict || this.#credit > 0;
+  }
+
+  #look(run: Run, comparable: Comparable): Sighting<Run> | null {
+    try {
+      return this.#sightings.look(run, comparable);
+    } catch (error) {
+      this.#credit = -MAX_CREDIT; // a `stateCodec` may have encoded megabytes in vain
+      if (this.isStrict && !this.#hasWarnedOfExcuse)
+        warn("RXRAFT_STATES_UNCHECKED", `the state of ${run.id} can't be compared: ${messageOf(error)}`);
+      this.#hasWarnedOfExcuse = true;
+      return null; // `metrics.comparison` has the reason, too
+    }
+  }
+
+  #blame({ index, command }: Committed<unknown>, first: Sighting<Run>, own: Sighting<Run>, hasGap: boolean): void {
+    const path = this.#sightings.pathBetween(first, own);
+    this.#credit -= own.work;
+    const [earlier, { id }] = [first.witness.id, own.witness];
+    const who = earlier === id ? `${id} before and after its restart` : `${earlier} and ${id}`;
+    const gap = hasGap ? ", or an earlier one that was not compared" : "";
+    this.report(
+      path,
+      `the states of ${who} differ at ${path} after the action ${shortened(preview(command))} (entry ${index})${gap}. ` +
+        "Applying an action must give the same state on every member and after every restart; put times and random values into the action, or list the path in `compare.ignore`",
+    );
+  }
+}
