@@ -38,9 +38,10 @@ export class ServerDatabase {
     const files = this.#filesFor(mistake);
     cluster.note(`the database of ${id} is ${mistake}`);
     const isBehind = (mistake === "older" || mistake === "empty") && files.reached >= this.#checkpointIndex;
-    if (isBehind)
-      this.files = files; // the log or a copy brings it up to date
-    else this.#wrong = files;
+    if (!isBehind) return void (this.#wrong = files);
+    // The log or a copy brings it up to date. No crash undoes what the operator has put in place.
+    if (files.mark !== null) files.transactions.push({ type: "sync", mark: files.mark, keepResultsAfter: 0 });
+    this.files = files;
   }
 
   /** The state machine of a run. */
