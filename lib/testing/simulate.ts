@@ -2,6 +2,7 @@ import { unknownOptions } from "../base/check.js";
 import { outOfRange } from "../base/deprecated.js";
 import { type ConfigProblem, messageOf, RaftError } from "../base/errors.js";
 import { isJoint, majorityOf } from "../core/configuration.js";
+import { type CompareOptions, compareOptionsOf } from "../engine/comparison/options.js";
 import { SimulatedCluster } from "./simulated-cluster.js";
 import { FAULT_NAMES } from "./simulation/faults.js";
 import { electWithSlowDisks, expectRunningJob } from "./simulation/leadership.js";
@@ -10,6 +11,7 @@ import { canSpareAServer } from "./simulation/mistakes.js";
 import { OPERATION_NAMES } from "./simulation/operators.js";
 import { type Decision, Dice, planOf, type SimulationPlan } from "./simulation/plan.js";
 import type { SimulatedServer } from "./simulation/server.js";
+import { WORKLOADS } from "./simulation/workloads.js";
 import { atText, type SimulationCounts } from "./simulation/transcript.js";
 
 export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = unknown> {
@@ -26,6 +28,11 @@ export interface SimulationOptions<C = unknown, R = unknown, Q = unknown, A = un
   readonly plan?: Partial<SimulationPlan>;
   /** The state machine on every node. Default: the built-in machine that `plan.workload` names. */
   readonly machine?: SimulatedMachine<C, R, Q, A>;
+  /**
+   * If your machine has `comparable`, the members are compared after each command, and a difference is a process warning.
+   * With `strict`, each member's `apply` sees another `Date`, and a difference fails the run. `false` compares nothing.
+   */
+  readonly compare?: boolean | Partial<CompareOptions>;
   /**
    * Names the faults, operator actions and client actions to leave out of the run. Each fault or action is called a
    * "decision". Leaving out a decision does not change the random numbers of the others. Examples:
@@ -99,12 +106,13 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
   options: SimulationOptions<C, R, Q, A>,
 ): Promise<SimulationResult> {
   checkOptions(options);
-  const { seed, nodes = 5, turns = 2000, skip = [], machine } = options;
+  const { seed, nodes = 5, turns = 2000, skip = [], machine, compare } = options;
+  const plan = { ...planOf(seed), ...options.plan };
   const cluster = new SimulatedCluster({
     seed,
     nodes,
     skip,
-    plan: { ...planOf(seed), ...options.plan },
+    plan: compare === undefined ? plan : { ...plan, node: { ...plan.node, compare } },
     ...(machine === undefined ? {} : { machine }),
   });
   const { clients, operators, faults, transcript, clock, invariants, counts } = cluster;
@@ -123,11 +131,13 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
     operators.end();
     cluster.rollouts.end();
     if (off.length > 0) await commitWithout(cluster, off);
+    await cluster.rollouts.callOff();
     await converge(cluster);
     await cluster.stores?.settle();
     await becomeQuiet(cluster);
     if (cluster.servers.length > cluster.members.length) await comeToRest(cluster);
     await expectRunningJob(cluster);
+    await cluster.comparisons.settle();
     if (cluster.plan.endsWithSlowElection) await electWithSlowDisks(cluster);
     await stopAll(cluster);
     invariants.committedEntriesSurvive();
@@ -148,10 +158,12 @@ export async function simulate<C = unknown, R = unknown, Q = unknown, A = unknow
 }
 
 /** Validates the options up front, so that a bad option is not reported as a failure of the simulated cluster. */
-function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" | "turns" | "plan">> = {}): void {
-  const { seed, nodes, turns, plan = {} } = options;
+function checkOptions(
+  options: Partial<Pick<SimulationOptions, "seed" | "nodes" | "turns" | "plan" | "machine" | "compare">> = {},
+): void {
+  const { seed, nodes, turns, plan = {}, machine = WORKLOADS.journal, compare } = options;
   const problems: ConfigProblem[] = [
-    ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "skip", "tamper"]),
+    ...unknownOptions(options, ["seed", "nodes", "turns", "plan", "machine", "compare", "skip", "tamper"]),
     ...unknownOptions(plan, [...Object.keys(planOf(1)), "commandBytes"], "plan"),
   ];
   const refuse = (option: string, value: unknown, allowed: string): void =>
@@ -159,6 +171,7 @@ function checkOptions(options: Partial<Pick<SimulationOptions, "seed" | "nodes" 
   if (!Number.isInteger(seed)) refuse("seed", seed, "a whole number");
   if (nodes !== undefined && !(Number.isInteger(nodes) && nodes >= 1)) refuse("nodes", nodes, "a whole number from 1");
   if (turns !== undefined && !(turns >= 0)) refuse("turns", turns, "a number from 0");
+  if (compare !== undefined) compareOptionsOf({ compare, stateMachine: machine.create() }, problems);
   for (const fault of plan.faults ?? [])
     if (!FAULT_NAMES.includes(fault)) refuse("plan.faults", fault, FAULT_NAMES.join(", "));
   for (const name of plan.operations ?? [])
@@ -214,9 +227,9 @@ async function converge(cluster: SimulatedCluster): Promise<void> {
   cluster.invariants.everyMemberHasApplied(target);
 }
 
-function recoveryDeadline({ clock, servers, electionTimeoutMs }: SimulatedCluster): number {
+function recoveryDeadline({ clock, servers, electionTimeoutMs, stores }: SimulatedCluster): number {
   const longestLog = Math.max(...servers.map(({ disk }) => disk.image.lastLog.index));
-  return clock.now() + CALM_TIMEOUTS * electionTimeoutMs + CATCH_UP_MS_PER_ENTRY * longestLog;
+  return clock.now() + CALM_TIMEOUTS * electionTimeoutMs + CATCH_UP_MS_PER_ENTRY * longestLog + (stores?.holdMs ?? 0);
 }
 
 /**
@@ -302,10 +315,12 @@ function replayOf<C, R, Q, A>({
   skip = [],
   plan,
   machine,
+  compare,
 }: SimulationOptions<C, R, Q, A>): string {
   const parts = [`seed: ${seed}`, `nodes: ${nodes}`, `turns: ${turns}`];
   if (skip.length > 0) parts.push(`skip: ${JSON.stringify(skip)}`);
   if (plan !== undefined) parts.push(`plan: ${sourceOf(plan)}`);
+  if (compare !== undefined) parts.push(`compare: ${JSON.stringify(compare)}`);
   if (machine !== undefined) parts.push("machine");
   return `await simulate({ ${parts.join(", ")} });`;
 }

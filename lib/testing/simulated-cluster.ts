@@ -6,10 +6,13 @@ import { type Configuration, configurationOf, isMember, membersOf } from "../cor
 import type { NodeId, Term } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { isAboutVersions } from "../engine/calls/upgrades.js";
+import { compareOptionsOf } from "../engine/comparison/options.js";
 import type { ObservedTurn } from "../engine/turn-loop.js";
 import { MemoryNetwork } from "../transport/memory.js";
 import { Invariants, must } from "./invariants.js";
 import { ClientHistory } from "./invariants/clients.js";
+import { ComparisonInvariants } from "./invariants/comparison.js";
+import { PurityCheck } from "./purity/purity-check.js";
 import { Clients } from "./simulation/clients.js";
 import { Faults } from "./simulation/faults.js";
 import { Jobs } from "./simulation/jobs.js";
@@ -62,6 +65,13 @@ export class SimulatedCluster {
    * @internal
    */
   readonly stores: Stores | null;
+  /** @internal */
+  readonly comparisons = new ComparisonInvariants(this);
+  /**
+   * Null for a built-in machine, whose results show each difference at once, and if the nodes compare nothing.
+   * @internal
+   */
+  readonly purity: PurityCheck | null;
   /** The leader of the latest term that has had an established leader. */
   newestLeader: { readonly id: NodeId; readonly term: Term } = { id: "", term: 0 };
   /** Each disk sync takes a random time from this range, unless a fault slows the disk down. */
@@ -116,6 +126,9 @@ export class SimulatedCluster {
     this.rollouts = new Rollouts(this);
     this.faults = new Faults(this);
     this.jobs = new Jobs(this);
+    const compare = compareOptionsOf({ compare: plan.node.compare, stateMachine: { comparable: () => undefined } }, []);
+    this.purity =
+      compare === null || this.hasBuiltInMachine ? null : new PurityCheck(compare, (error) => this.fail(error));
     this.stores = machine === WORKLOADS.store ? new Stores(this) : null;
   }
 

@@ -1,4 +1,5 @@
 import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
+import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
 
@@ -579,4 +580,5 @@ export const MUTANTS: readonly Mutant[] = [
   },
   ...DISK_MUTANTS,
   ...STORE_MUTANTS,
+  ...COMPARISON_MUTANTS,
 ];

@@ -78,6 +78,7 @@ export const MIN_SEEDS_FOR_COVERAGE = 300;
 /** Rare events, with the number of seeds that should be enough. */
 const RARE: Readonly<Partial<Record<EventType, number>>> = Object.freeze({
   LearnerHeldBack: 10_000, // occurred in 1 of 2,000 seeds: a learner must be slow while the other nodes are fast
+  MigrationFailed: 10_000, // occurred 5 times in 300 seeds: a fault must hit a trial
 });
 
 /** Something that could occur, but did not. */
@@ -116,6 +117,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // A simulated full disk fails its writes. spec/node/full-disk.spec.ts covers a storage that waits for space.
     // Simulated disks rot only while their node is down, and have no size. spec/engine/snapshots/repairs.spec.ts and
     // spec/node/disk-use.spec.ts cover the rest.
+    // `InitialIgnored` would be a false alarm, which fails the run. spec/store/evolution covers it.
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
@@ -124,6 +126,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "DataMigrated",
           "DataRepaired",
           "ExposureChanged",
+          "InitialIgnored",
           "StorageFull",
           "StorageFreed",
           "StorageMeasured",

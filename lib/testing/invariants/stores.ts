@@ -1,6 +1,7 @@
 import { concatBytes } from "../../base/chunks.js";
 import type { LockProof } from "../../coordination/claim.js";
 import type { LogIndex, NodeId } from "../../core/entry.js";
+import type { StateChange } from "../../store/evolution/changes.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
 import type { TaggedCommand } from "../simulation/machines.js";
@@ -8,8 +9,9 @@ import {
   type Counted,
   type Counts,
   type ListAction,
+  type Lists,
   listsAfter,
-  NO_LISTS,
+  migrated,
   type User,
   USERS,
   viewOf,
@@ -30,23 +32,35 @@ export interface DispatchedAction {
   effect: { readonly index: LogIndex; readonly counts: Counts | null } | null;
 }
 
+const STATE_FOLLOWS_LOG = "each action gets the reducer of the state's version, and each migration runs once";
+
 /** Follows the state of the `store` workload in the log, and compares it with what stores show and answer. */
 export class StoreInvariants {
   /** The state after the last entry that any server has applied. */
-  state = NO_LISTS;
+  state: Lists;
+  /** The last action or change that has reached the state. */
+  changedAt: LogIndex = 0;
+  /** The `initial` entry that has taken effect, and the state's count then. */
+  origin: { readonly index: LogIndex; readonly count: number; readonly hasState: boolean } | null = null;
   readonly #actions = new Map<number, DispatchedAction>();
   /** The id of the action that has taken effect, by user and key. */
   readonly #keys = new Map<string, number>();
-  /** Every view that a committed state has had, as JSON, by user and count. */
-  readonly #views = new Map<string, string>();
+  /** Every view that a committed state has had, by user and count. */
+  readonly #views = new Map<string, Counted>();
+  /** The state after each entry that has changed it. */
+  readonly #states = new Map<LogIndex, Lists>();
+  /** Which server has tried which migration, on the state of which entry. */
+  readonly #trials = new Set<string>();
   /** The snapshot that a replica would write after each entry. */
   readonly #snapshots = new Map<LogIndex, Uint8Array>();
 
   constructor(
     private readonly cluster: SimulatedCluster,
     private readonly locks: LockInvariants,
+    initial: Lists,
   ) {
-    this.#noteViews();
+    this.state = initial;
+    this.#noteState(0);
   }
 
   newAction(client: string, command: ListAction, user: User | "", key: string | undefined): DispatchedAction {
@@ -57,10 +71,16 @@ export class StoreInvariants {
   }
 
   /** Call this when the first server has passed an action to the reducer. */
-  applied(index: LogIndex, { id, command }: TaggedCommand): void {
+  applied(index: LogIndex, { id, command }: TaggedCommand, version: number): void {
     const { type, user } = command as ListAction;
-    if (type !== "refuse") this.state = listsAfter(this.state, command as ListAction);
-    this.#noteViews();
+    const { shape } = this.state;
+    must(
+      version <= shape,
+      "an action waits for its migration",
+      () => `action ${id} of version ${version} reaches a state of version ${shape} at ${index}`,
+    );
+    if (type !== "refuse") this.state = listsAfter(this.state, command as ListAction, shape);
+    this.#noteState(index);
     const action = this.#actions.get(id);
     if (action === undefined) return;
     const counts = { all: this.state.count, ofUser: this.state.lists[user].count };
@@ -75,6 +95,58 @@ export class StoreInvariants {
     const earlier = this.#keys.get(`${action.user} ${action.key}`);
     must(earlier === undefined, "a key applies once", () => `action ${id} has the key of action ${String(earlier)}`);
     this.#keys.set(`${action.user} ${action.key}`, id);
+  }
+
+  /** Call this when a server tries a migration on the state of the entry at `index`. */
+  tried(id: NodeId, migration: number, index: LogIndex): void {
+    this.#trials.add(`${id} ${migration} ${index}`);
+  }
+
+  /** Call this when the first server has applied an `initial` entry. Several members may propose one. */
+  began(index: LogIndex, { after, state, stateVersion }: StateChange & { readonly type: "initial" }): void {
+    const { cluster, changedAt } = this;
+    if (this.origin !== null || (after ?? changedAt) !== changedAt) return;
+    this.origin = { index, count: this.state.count, hasState: state !== null };
+    if (changedAt === 0) this.state = { ...this.state, shape: stateVersion };
+    const name = `initial ${changedAt === 0 ? "before" : "after"} actions${state === null ? ", without a state" : ""}`;
+    cluster.count("checked", name);
+    cluster.note(`entry ${index} logs ${name}`);
+    this.#noteState(index);
+  }
+
+  /** Call this when the first server has applied a `migrate` entry. */
+  migrated(index: LogIndex, { version, after }: StateChange): void {
+    const { cluster, state, changedAt } = this;
+    const untried = cluster.members.filter(({ id }) => !this.#trials.has(`${id} ${version} ${changedAt}`));
+    must(
+      version === state.shape + 1 && after === changedAt && untried.length === 0,
+      "a migration is logged only for the state that all members have tried",
+      () =>
+        `entry ${index} is migration ${version} of the state of ${String(after)}; the state is that of ${changedAt}, ` +
+        `has version ${state.shape}, and is untried on ${untried.map(({ id }) => id).join(", ") || "no member"}`,
+    );
+    this.state = migrated(state, version);
+    cluster.count("checked", "migration");
+    cluster.note(`entry ${index} is migration ${version}`);
+    this.#noteState(index);
+  }
+
+  /** The right state after an entry that has changed it. */
+  stateAt(index: LogIndex): Lists {
+    const state = this.#states.get(index);
+    must(state !== undefined, STATE_FOLLOWS_LOG, () => `entry ${index} has changed a state, but should have no effect`);
+    return state;
+  }
+
+  /** Call this with the state of a server, which the entry at `index` has changed last. */
+  isRight(id: NodeId, { state, index }: { readonly state: Lists; readonly index: LogIndex }): void {
+    const { shape, trail } = this.stateAt(index);
+    must(
+      index === 0 || (state.shape === shape && state.trail === trail),
+      STATE_FOLLOWS_LOG,
+      () =>
+        `after entry ${index}, ${id} has version ${state.shape} and trail ${state.trail}, not ${shape} and ${trail}`,
+    );
   }
 
   /** Call this when a `dispatch` has ended with an error that promises that it has no effect. */
@@ -100,12 +172,14 @@ export class StoreInvariants {
     );
   }
 
-  isCommitted(who: string, user: User | "", view: Counted): void {
-    const expected = this.#views.get(`${user} ${view.count}`);
+  /** @param version that of a member, which sees the whole state in its own shape; null for a client. */
+  isCommitted(who: string, user: User | "", view: Counted, version: number | null): void {
+    const known = this.#views.get(`${user} ${view.count}`);
+    const expected = known && user === "" ? this.#shown(known as Lists, view as Lists, version) : known;
     must(
-      textOf(view) === expected,
+      textOf(view) === textOf(expected),
       "each view is that of a committed state",
-      () => `${who} sees ${textOf(view)}; the committed view with this count is ${String(expected)}`,
+      () => `${who} sees ${textOf(view)}; the committed view with this count is ${textOf(expected)}`,
     );
   }
 
@@ -134,10 +208,20 @@ export class StoreInvariants {
     );
   }
 
-  #noteViews(): void {
+  /** What `seen` should be. A state from before `initial` may stem from the `initial` of another version. */
+  #shown(state: Lists, seen: Lists, version: number | null): Lists {
+    const shape = version === null || state.count <= (this.origin?.count ?? 0) ? seen.shape : version;
+    let shown = this.cluster.plan.hasWrongReducer === true ? { ...state, removals: seen.removals } : state;
+    while (shown.shape < shape) shown = migrated(shown, shown.shape + 1);
+    return shown;
+  }
+
+  #noteState(index: LogIndex): void {
+    this.changedAt = index;
+    this.#states.set(index, this.state);
     for (const user of ["", ...USERS] as const) {
       const view = viewOf(this.state, user);
-      this.#views.set(`${user} ${view.count}`, textOf(view));
+      if (!this.#views.has(`${user} ${view.count}`)) this.#views.set(`${user} ${view.count}`, view);
     }
   }
 }

@@ -1,4 +1,5 @@
 import { concatBytes } from "../../base/chunks.js";
+import { type Comparable, comparableOf } from "../../base/comparable.js";
 import type { DiskMachine } from "../../base/disk-machine.js";
 import type { Committed, StateMachine } from "../../base/ports.js";
 import type { LogIndex } from "../../core/entry.js";
@@ -55,6 +56,7 @@ const CONTRACT = "the node keeps the contract of DiskMachine";
  */
 export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
   readonly query?: (query: Q) => A | Promise<A>;
+  readonly comparable?: Comparable;
   readonly #results = new Map<LogIndex, R>();
   /** The call that is under way. */
   #state = "closed";
@@ -66,6 +68,8 @@ export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
     private readonly options: DatabaseMachineOptions = {},
   ) {
     if (machine.query !== undefined) this.query = machine.query.bind(machine);
+    const comparable = comparableOf(machine);
+    if (comparable !== null) this.comparable = comparable;
   }
 
   async open(): Promise<string | null> {

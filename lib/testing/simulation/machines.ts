@@ -1,5 +1,6 @@
 import type { Observable } from "rxjs";
 import { OWN_MACHINE } from "../../base/companion.js";
+import { comparableOf, passComparable } from "../../base/comparable.js";
 import { passDatabase } from "../../base/database.js";
 import {
   type Clock,
@@ -17,6 +18,7 @@ import { sessionCodec } from "../../store/sessions/session-codec.js";
 import type { SessionCommand } from "../../store/sessions/session-command.js";
 import { withSessions } from "../../store/sessions/session-machine.js";
 import type { Model } from "../linearizability.js";
+import { CheckedApply } from "../purity/checked-apply.js";
 import type { Dice } from "./plan.js";
 import { type Process, wait } from "./process.js";
 import { type SimulatedServer, SnapshotFault } from "./server.js";
@@ -72,6 +74,9 @@ export function needsOwnVersion(id: number): boolean {
   return id % 4 === 0;
 }
 
+/** The machine under test, as the sessions see it. */
+export type TaggedMachine = StateMachine<TaggedCommand, unknown, unknown, unknown>;
+
 type SessionEntry = Committed<SessionCommand<TaggedCommand>>;
 
 /** Builds a node's `stateMachine` and `commandCodec` options. Called each time a server starts. */
@@ -81,11 +86,8 @@ export function machineOptions(
   process: Process,
   application: Clock,
 ): Required<Pick<NodeOptions<unknown, unknown, unknown, unknown>, "stateMachine" | "commandCodec">> {
-  const valueCodec = machine.valueCodec ?? msgpackCodec();
-  const created = machine.create();
-  const stored = server.database?.wrap(created, application) ?? created;
   return {
-    stateMachine: new ObservedMachine(stored, valueCodec, server, process, application),
+    stateMachine: new ObservedMachine(machine, server, process, application),
     commandCodec: sessionCodec(taggedCodecOf(machine)),
   };
 }
@@ -103,23 +105,27 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
   readonly versioning: Versioning<SessionCommand<TaggedCommand>>;
   /** The machine under test, and the same with sessions. */
   readonly layers: Readonly<Record<"inner" | "sessions", Pick<StateMachine<never, never>, "snapshot">>>;
-  readonly #inner: UntaggingMachine;
+  /** The commands that reached the machine under test during the last batch, by index. Retries never get there. */
+  readonly #applied = new Map<LogIndex, TaggedCommand>();
   readonly #sessions: StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown>;
 
   constructor(
-    machine: StateMachine<unknown, unknown, unknown, unknown>,
-    resultCodec: Codec<unknown>,
+    machine: AnyMachine,
     private readonly server: SimulatedServer,
     private readonly process: Process,
     private readonly clock: Clock,
   ) {
-    this.#inner = new UntaggingMachine(machine);
     // Vary the session limits at every start, to test that differently configured servers still agree.
     const { sessionTimeoutMs, maxSessions, maxResultsPerSession } = server.cluster.plan.sessions;
     const factor = server.dice.whole(1, 2);
     const version = server.cluster.rollouts.versionAtStart(server);
-    const sessions = withSessions(this.#inner, {
-      resultCodec,
+    const onCommand = ({ index, command }: Committed<unknown>): void =>
+      void this.#applied.set(index, command as TaggedCommand);
+    const inner =
+      server.cluster.stores?.programs.machineOf(server, version, onCommand) ??
+      new UntaggingMachine(machine.create(), server, clock, version, onCommand);
+    const sessions = withSessions(inner, {
+      resultCodec: machine.valueCodec ?? msgpackCodec(),
       version,
       versionOf: ({ id }) => (needsOwnVersion(id) ? version : 0),
       sessionTimeoutMs: sessionTimeoutMs * factor,
@@ -128,8 +134,9 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     });
     this.#sessions = sessions;
     passDatabase(sessions, this);
+    passComparable(sessions, this);
     this.notices = sessions.notices;
-    this.layers = { inner: machine, sessions };
+    this.layers = { inner, sessions };
     this.versioning = { version, neededFor: (command) => sessions.versioning?.neededFor(command) ?? 0 };
   }
 
@@ -158,7 +165,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     if (!this.process.isAlive) return;
     const { cluster, id, disk } = this.server;
     this.server.observeRestore();
-    cluster.stores?.observeTables(id, disk.image.snapshot?.meta.last.index ?? 0, this);
+    cluster.guard(() => cluster.stores?.observeTables(id, disk.image.snapshot?.meta.last.index ?? 0, this));
   }
 
   reset(): void | Promise<void> {
@@ -171,7 +178,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
   }
 
   #apply(batch: readonly SessionEntry[]): readonly unknown[] | Promise<readonly unknown[]> {
-    this.#inner.applied.clear();
+    this.#applied.clear();
     const results = this.#sessions.apply(batch);
     return isPromise(results)
       ? results.then((late: readonly unknown[]) => this.#observed(batch, late))
@@ -183,7 +190,7 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     const { applied } = cluster.history;
     cluster.guard(() => {
       batch.forEach((entry, i) => {
-        const command = this.#inner.applied.get(entry.index) ?? null;
+        const command = this.#applied.get(entry.index) ?? null;
         applied.observe(id, entry, results[i], command);
         cluster.stores?.observeEntry(entry, results[i], command);
       });
@@ -194,22 +201,33 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
 }
 
 /**
- * Sits between the session layer (`withSessions`) and the machine under test. Records each `TaggedCommand`, strips its
- * id, and passes the bare command to the machine. Retries never get here, because the session layer filters them out.
+ * Sits between the session layer (`withSessions`) and the machine under test. Reports each `TaggedCommand`, strips its
+ * id, and passes the bare command to the machine, or to the server's database.
  */
-class UntaggingMachine implements StateMachine<TaggedCommand, unknown, unknown, unknown> {
-  /** The commands that reached the machine during the last batch, by index. */
-  readonly applied = new Map<LogIndex, TaggedCommand>();
+class UntaggingMachine implements TaggedMachine {
   readonly query?: (query: unknown) => unknown;
+  private readonly machine: ReturnType<AnyMachine["create"]>;
+  private readonly applier: Pick<UntaggingMachine["machine"], "apply">;
 
-  constructor(private readonly machine: StateMachine<unknown, unknown, unknown, unknown>) {
+  constructor(
+    created: ReturnType<AnyMachine["create"]>,
+    { id, database, cluster: { purity } }: SimulatedServer,
+    clock: Clock,
+    version: number,
+    private readonly onCommand: (entry: Committed<unknown>) => void,
+  ) {
+    const machine = (this.machine = database?.wrap(created, clock) ?? created);
+    const comparable = comparableOf(machine);
+    this.applier =
+      (purity && comparable && new CheckedApply(machine, comparable, purity, purity.begin(id, version))) ?? machine;
     if (machine.query !== undefined) this.query = (query) => machine.query?.(query);
     passDatabase(machine, this);
+    passComparable(machine, this);
   }
 
   apply(batch: readonly Committed<TaggedCommand>[]): readonly unknown[] | Promise<readonly unknown[]> {
-    for (const { index, command } of batch) this.applied.set(index, command);
-    return this.machine.apply(batch.map(({ index, term, command }) => ({ index, term, command: command.command })));
+    for (const entry of batch) this.onCommand(entry);
+    return this.applier.apply(batch.map(({ index, term, command }) => ({ index, term, command: command.command })));
   }
 
   snapshot(): AsyncIterable<Uint8Array> {

@@ -125,6 +125,13 @@ export interface SimulationPlan {
   readonly hasSchedules?: boolean;
   /** Upgrades the state machine server by server, and rolls servers back. Only in a run that changes no members. */
   readonly hasRollouts?: boolean;
+  /** With `store`: true if the log begins without `initial`, as an earlier release has written it. Default false. */
+  readonly lacksInitial?: boolean;
+  /**
+   * With `store`: true if one server's reducer is wrong in a rare case. The run then fails unless the members find
+   * that, and no server is upgraded. Default false.
+   */
+  readonly hasWrongReducer?: boolean;
   /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
   readonly isFoundedManually?: boolean;
   readonly node: SimulatedNodeOptions;
@@ -146,10 +153,10 @@ export function planOf(seed: number): SimulationPlan {
   // for clock drift and clock jumps.
   const margin = leaseDriftMargin - granularityMs / electionTimeoutMinMs;
   const areLeasesSafe = margin > 0 && dice.chance(0.6);
-  const hasRollouts = new Dice(seed, "has rollouts").chance(0.15);
   const drift = 0.9 * (margin / (2 - margin));
   // Only with fair clocks can the invariants check that locks exclude each other.
   const hasStores = new Dice(seed, "has stores").chance(areLeasesSafe && 1 + drift <= FAIR_CLOCK_RATES[1] ? 0.5 : 0.1);
+  const hasRollouts = new Dice(seed, "has rollouts").chance(hasStores ? 0.5 : 0.15);
   return {
     link: {
       lossRate: isLossy ? dice.between([0, 0.1]) : 0,
@@ -179,6 +186,8 @@ export function planOf(seed: number): SimulationPlan {
     threadShare: new Dice(seed, "threads").pick([0, 0.5, 1]),
     databaseShare: new Dice(seed, "state").pick([0, 0, 0, 0, 0, 0.5, 1]),
     hasRollouts,
+    lacksInitial: new Dice(seed, "lacks initial").chance(0.3),
+    hasWrongReducer: !hasRollouts && new Dice(seed, "wrong reducer").chance(0.3),
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
     isFoundedManually: new Dice(seed, "founding").chance(0.3),
     node: {

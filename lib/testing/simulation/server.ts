@@ -6,7 +6,7 @@ import type { NewNode } from "../../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../../core/options.js";
 import type { NodeOptions } from "../../engine/options.js";
 import type { ObservedTurn } from "../../engine/turn-loop.js";
-import { createNode } from "../../node/node.js";
+import { createNode, type FrontOptions } from "../../node/node.js";
 import { MemoryDisk, MemoryStorage } from "../../storage/memory.js";
 import type { MemoryTransport } from "../../transport/memory.js";
 import { must } from "../invariants.js";
@@ -199,7 +199,11 @@ export class SimulatedServer {
     };
   }
 
-  #optionsOf(runId: string, process: Process, application: Clock): NodeOptions<unknown, unknown, unknown, unknown> {
+  #optionsOf(
+    runId: string,
+    process: Process,
+    application: Clock,
+  ): NodeOptions<unknown, unknown, unknown, unknown> & Pick<FrontOptions<never, never, never, never>, "warn"> {
     const { cluster, id, disk, founders } = this;
     this.#transport = cluster.network.transport();
     const commits = new Dice(cluster.seed, `commits of ${runId}`);
@@ -229,6 +233,7 @@ export class SimulatedServer {
         () => cluster.invariants.suspend(id),
       ),
       ...machineOptions(cluster.machine, this, process, application),
+      warn: () => undefined, // each warning has an event, which `ComparisonInvariants` judges
       reporter: {
         report: ({ type }) => {
           if (this.isReporterThrowing) throw new ReporterFault(`on purpose, at ${type}`);
@@ -282,6 +287,7 @@ export class SimulatedServer {
       next: (event: RaftEvent) => {
         cluster.count("events", event.type);
         cluster.guard(() => cluster.rollouts.observeEvent(id, event));
+        cluster.guard(() => cluster.comparisons.observeEvent(id, event));
         if (event.type === "FoundingDelayed" && event.message.includes("start this node without `peers`")) {
           this.#hasRefusedItsCluster = true;
           this.crash("is restarted without peers");

@@ -1,3 +1,4 @@
+import type { Page } from "../../base/comparable.js";
 import type { Codec, Committed, StateMachine } from "../../base/ports.js";
 import {
   type KeyValueExpectation,
@@ -31,6 +32,8 @@ const EMPTY_JOURNAL: JournalState = Object.freeze({ count: 0, digest: 0 });
 const KEYS = 12;
 /** The number of different values. It is small, so that a compare-and-set often finds the value that it expects. */
 const VALUES = 4;
+/** The state has one to three pages, so that writes and faults fall between them. */
+const PAGE_KEYS = 5;
 
 type Get = KeyValueOperation & { readonly type: "get" };
 type Write = Exclude<KeyValueOperation, Get>;
@@ -112,6 +115,11 @@ class Journal implements StateMachine<JournalCommand, JournalState, null, Journa
     return this.#state;
   }
 
+  comparable(from?: unknown): Page {
+    const { count, digest } = this.#state;
+    return from === undefined ? { data: { count }, next: "digest" } : { data: { digest } };
+  }
+
   snapshot(): AsyncIterable<Uint8Array> {
     return inOneChunk(journalBytes(this.#state));
   }
@@ -160,6 +168,12 @@ class KeyValueStore implements StateMachine<Write, KeyValueResult, Get, KeyValue
 
   query({ key }: Get): KeyValueResult {
     return { type: "entry", entry: this.#entries.get(key) ?? null };
+  }
+
+  comparable(after: unknown = ""): Page {
+    const rest = [...this.#entries].filter(([key]) => key > (after as string)).sort(([a], [b]) => (a < b ? -1 : 1));
+    const page = rest.slice(0, PAGE_KEYS);
+    return { data: Object.fromEntries(page), next: rest.length > PAGE_KEYS ? page.at(-1)?.[0] : undefined };
   }
 
   snapshot(): AsyncIterable<Uint8Array> {

@@ -21,7 +21,7 @@ import { isRefusal } from "../clients.js";
 import { needsOwnVersion, type TaggedCommand } from "../machines.js";
 import { Dice } from "../plan.js";
 import { errorName } from "../run.js";
-import { type Counted, type Counts, nextAction, type User, USERS, viewOf } from "./lists.js";
+import { type Counted, type Counts, nextAction, RARE_CASE, type User, USERS, viewOf } from "./lists.js";
 import type { Stores } from "./stores.js";
 
 export interface ApplicationParts {
@@ -31,6 +31,8 @@ export interface ApplicationParts {
   readonly user: User | "";
   readonly hasState: boolean;
   readonly isRemote: boolean;
+  /** The version of a member's program; null for a client. */
+  readonly version: number | null;
 }
 
 const LOCK_NAMES = ["red", "red", "blue"];
@@ -83,7 +85,7 @@ export class Application {
     return this.parts.store.stop();
   }
 
-  /** Without faults, every kind of call must succeed. */
+  /** Without faults, every kind of call must succeed. A wrong reducer meets its rare case now, at the latest. */
   prove(): void {
     const { store, user } = this.parts;
     this.#start("last calls", async () => {
@@ -94,6 +96,11 @@ export class Application {
       const action = newAction();
       await this.#dispatch(needsOwnVersion(action.tagged.id) ? newAction() : action, 60_000, lock);
       await lock.release();
+      if (this.stores.wrongReducer === null || this.parts.isRemote) return;
+      await this.#dispatch(
+        this.stores.states.newAction(this.#name, { ...RARE_CASE, value: 1 }, user, undefined),
+        60_000,
+      );
     });
   }
 
@@ -102,7 +109,7 @@ export class Application {
     const { store, user, isRemote } = this.parts;
     let count = 0;
     const check = (view: Counted): void => {
-      stores.states.isCommitted(this.#name, user, view);
+      stores.states.isCommitted(this.#name, user, view, this.parts.version);
       must(view.count >= count, "a state never goes back", () => `${this.#name} shows ${view.count} after ${count}`);
       ({ count } = view);
       cluster.count("checked", isRemote ? "view of a client" : "state of a member");
@@ -194,7 +201,7 @@ export class Application {
     const { states } = this.stores;
     const { count } = viewOf(states.state, user);
     const view = await this.#follow("read", store.read({ timeoutMs: dice.pick([50, 5000]) }));
-    states.isCommitted(this.#name, user, view);
+    states.isCommitted(this.#name, user, view, this.parts.version);
     must(
       view.count >= count,
       "reads see all earlier writes (thesis §6.4)",

@@ -18,6 +18,13 @@ export interface List extends Counted {
 
 export interface Lists extends Counted {
   readonly lists: Readonly<Record<User, List>>;
+  /** The version whose shape the state has. */
+  readonly shape: number;
+  /** Hashes the version of each reducer and each `up` that has run since the first action. */
+  readonly trail: number;
+  /** No result depends on this, so only a comparison of the states can find a mistake in it. */
+  readonly removals: Readonly<Record<User, number>>;
+  readonly padding?: string;
 }
 
 export interface ListAction {
@@ -34,8 +41,19 @@ export interface Counts {
 }
 
 const EMPTY_LIST: List = { count: 0, items: {}, recent: [] };
-export const NO_LISTS: Lists = { count: 0, lists: { ann: EMPTY_LIST, bob: EMPTY_LIST } };
+export const NO_LISTS: Lists = {
+  count: 0,
+  lists: { ann: EMPTY_LIST, bob: EMPTY_LIST },
+  shape: 0,
+  trail: 0,
+  removals: { ann: 0, bob: 0 },
+};
 
+/** The case in which `wrongListsAfter` is wrong, and where. */
+export const RARE_CASE = { type: "remove", user: "bob", item: "e" } as const;
+export const WRONG_PATH = "state.removals.bob";
+
+/** The servers get their machines from `Programs`. This one replays the log. */
 export const LISTS: SimulatedMachine<ListAction, Reduced, void, Lists> = {
   create: () => storeMachine({ reducer: listsAfter, initial: NO_LISTS, result: countsOf }),
   nextCommand: (dice) => nextAction(dice, dice.pick(USERS)),
@@ -46,12 +64,28 @@ export function nextAction(dice: Dice, user: User): ListAction {
   return { type, user, item: dice.pick(["a", "b", "c", "d", "e", "1", "2"]), value: dice.whole(1, 1e9) };
 }
 
-export function listsAfter(state: Lists, action: ListAction): Lists {
-  if (action.type === "refuse") throw new Error("on purpose");
+/** The reducer of a version. */
+export function listsAfter(state: Lists, action: ListAction, version = 0): Lists {
+  const { type, user } = action;
+  if (type === "refuse") throw new Error("on purpose");
   return {
+    ...state,
     count: state.count + 1,
-    lists: { ...state.lists, [action.user]: listAfter(state.lists[action.user], action) },
+    lists: { ...state.lists, [user]: listAfter(state.lists[user], action) },
+    trail: (Math.imul(state.trail, 31) + version + 1) | 0,
+    removals: type === "remove" ? { ...state.removals, [user]: state.removals[user] + 1 } : state.removals,
   };
+}
+
+export function wrongListsAfter(state: Lists, action: ListAction, version: number): Lists {
+  const next = listsAfter(state, action, version);
+  const isRare = action.type === RARE_CASE.type && action.user === RARE_CASE.user && action.item === RARE_CASE.item;
+  return isRare ? { ...next, removals: state.removals } : next;
+}
+
+/** The `up` of a version. It turns the `initial` of the version before into its own. */
+export function migrated(state: Lists, version: number): Lists {
+  return { ...state, shape: version, trail: Math.imul(state.trail, 2 * version + 1) };
 }
 
 /** What a user sees. The user "" is a member, or a client with a role. */
@@ -70,6 +104,6 @@ function listAfter({ count, items, recent }: List, { type, item, value }: ListAc
   };
 }
 
-function countsOf({ count, lists }: Lists, { user }: ListAction): Counts {
+export function countsOf({ count, lists }: Lists, { user }: ListAction): Counts {
   return { all: count, ofUser: lists[user].count };
 }

@@ -127,7 +127,14 @@ export class RemoteClient {
       try {
         const links = this.#links({ id: newSecret(random), owner: name }, user, process, dice);
         const store = await openRemoteStore<Counted, TaggedCommand, Counts>(links, settings);
-        this.application = new Application(cluster, stores, { host, store, user, hasState, isRemote: true });
+        this.application = new Application(cluster, stores, {
+          host,
+          store,
+          user,
+          hasState,
+          isRemote: true,
+          version: null,
+        });
         return;
       } catch (error) {
         if (!(error instanceof TimeoutError)) throw error;

@@ -1,18 +1,22 @@
 import type { Committed } from "../../../base/ports.js";
 import { requireDesk } from "../../../coordination/desk.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
+import { DEFAULT_LIMITS } from "../../../engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/service.js";
 import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
 import { ReplicatedStore } from "../../../store/store.js";
 import { LockInvariants } from "../../invariants/locks.js";
 import { type DispatchedAction, StoreInvariants } from "../../invariants/stores.js";
+import { WrongReducer } from "../../invariants/wrong-reducer.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
+import { isRefusal } from "../clients.js";
 import { type ObservedMachine, type TaggedCommand, taggedCodecOf } from "../machines.js";
 import { Dice } from "../plan.js";
 import type { ServerRun } from "../run.js";
 import { Application } from "./application.js";
 import type { ServingMember } from "./link.js";
 import type { Counted, Counts } from "./lists.js";
+import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
 
 type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts>;
@@ -21,6 +25,8 @@ type StoreParts = ConstructorParameters<typeof ReplicatedStore<Counted, TaggedCo
 interface Member extends ServingMember {
   readonly store: MemberStore;
   readonly application: Application;
+  /** False for a member of an earlier release. */
+  readonly logsInitial: boolean;
 }
 
 /** The time for each step of `settle`. A client may need 5 s to notice a silent member, and may then pause for 5 s. */
@@ -33,6 +39,8 @@ const SETTLE_MS = 60_000;
 export class Stores {
   readonly locks: LockInvariants;
   readonly states: StoreInvariants;
+  readonly programs: Programs;
+  readonly wrongReducer: WrongReducer | null;
   /** The actions that have a key, for others to repeat. */
   readonly keyed: DispatchedAction[] = [];
   /** The longest pause between two tasks of a client. */
@@ -46,15 +54,29 @@ export class Stores {
   constructor(private readonly cluster: SimulatedCluster) {
     this.#dice = new Dice(cluster.seed, "stores");
     this.locks = new LockInvariants(cluster);
-    this.states = new StoreInvariants(cluster, this.locks);
+    this.programs = new Programs(cluster, this);
+    const { initial, wrongId } = this.programs;
+    this.states = new StoreInvariants(cluster, this.locks, initial);
+    this.wrongReducer = wrongId === null ? null : new WrongReducer(cluster, wrongId);
     this.gapMs = this.#dice.pick([200, 500, 1500]);
     const length = this.#dice.whole(2, 5);
     this.#clients = Array.from({ length }, (_, i) => new RemoteClient(`c${i + 1}`, cluster, this));
   }
 
+  /** How long a leader may hold back commands for a trial whose message a fault has lost. */
+  get holdMs(): number {
+    return this.cluster.plan.node.requestTimeoutMs ?? DEFAULT_LIMITS.requestTimeoutMs;
+  }
+
+  /** The longest hold, and the leader's rest after it. */
+  get retrialMs(): number {
+    return 11 * this.holdMs;
+  }
+
   begin(): void {
     for (const client of this.#clients) client.boot();
     if (this.cluster.plan.faults.length > 0) this.#injectLater(this.#dice.pick([200, 600, 2000]));
+    this.#upgradeLater();
   }
 
   /** Call this when the faults end. */
@@ -78,6 +100,7 @@ export class Stores {
     for (const { application } of this.#clients) application?.prove();
     for (const { run, application } of members()) run.inApplication(() => application.prove());
     await this.#await(backlog);
+    await this.#await(() => this.#missingEntry(members()), SETTLE_MS + this.retrialMs);
     let running = this.#clients.length;
     for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
     await this.#await(() => (running > 0 ? "a client does not stop" : this.locks.hasClaims ? "a claim is left" : null));
@@ -90,12 +113,12 @@ export class Stores {
   }
 
   /** Gives a node that has started its store, as `openReplicated` does. */
-  open(run: ServerRun, { layers }: ObservedMachine): void {
+  open(run: ServerRun, { layers, versioning }: ObservedMachine): void {
     const { cluster } = this;
     const dice = new Dice(cluster.seed, `store of ${run.id}`);
     const store: MemberStore = new ReplicatedStore({
       node: run.node as StoreParts["node"],
-      reduced: layers.inner as StoreParts["reduced"],
+      reduced: layers.inner as unknown as StoreParts["reduced"],
       machine: layers.sessions as unknown as StoreParts["machine"],
       actionCodec: taggedCodecOf(cluster.machine),
       clock: run.clock,
@@ -115,8 +138,17 @@ export class Stores {
       isAlive: () => run.process.isAlive,
       isPunctual: () => !run.wasJustPaused && run.thread?.isFree !== false,
     };
-    const application = new Application(cluster, this, { host, store, user: "", hasState: true, isRemote: false });
-    this.#members.set(run, { run, store, service, application });
+    const { version } = versioning;
+    const application = new Application(cluster, this, {
+      host,
+      store,
+      user: "",
+      hasState: true,
+      isRemote: false,
+      version,
+    });
+    const logsInitial = (layers.inner as ListsMachine).evolution.isLogged;
+    this.#members.set(run, { run, store, service, application, logsInitial });
   }
 
   /** Stops a node through its store. Returns undefined if it has none yet. */
@@ -134,15 +166,51 @@ export class Stores {
     this.#applied.push(index);
     const [logged, answer] = [command as LoggedCommand<unknown>, result as LoggedResult<unknown>];
     if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged.steps, answer.states);
-    if (action !== null) this.states.applied(index, action);
+    if (logged.type === "initial") this.states.began(index, logged);
+    if (logged.type === "migrate") this.states.migrated(index, logged);
+    if (action !== null) this.states.applied(index, action, ("version" in logged ? logged.version : 0) ?? 0);
   }
 
   /** Call this when a server has applied or restored everything through `index`. */
   observeTables(id: NodeId, index: LogIndex, { layers }: ObservedMachine): void {
+    const { states, wrongReducer } = this;
     const last = this.#applied.findLast((each) => each <= index) ?? 0;
-    this.states
-      .replicasAreEqual(id, last, layers.sessions.snapshot())
-      .catch((error: unknown) => this.cluster.fail(error));
+    const stored = (layers.inner as ListsMachine).stored();
+    const right = states.stateAt(stored.index);
+    wrongReducer?.observeState(id, stored.state, right);
+    if (wrongReducer !== null && stored.state.removals.bob !== right.removals.bob) return;
+    // Until the entry `initial`, a later version replays the log from its own.
+    if (stored.state.shape > 0 && last < (states.origin?.index ?? Infinity)) return;
+    states.isRight(id, stored);
+    states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error: unknown) => this.cluster.fail(error));
+  }
+
+  /** Names the entry that the members should have logged by now; null for none. */
+  #missingEntry(members: readonly Member[]): string | null {
+    const { origin, state } = this.states;
+    if (this.wrongReducer !== null || !members.every(({ logsInitial }) => logsInitial)) return null;
+    if (origin === null) return "`initial` is not logged";
+    return state.shape < this.cluster.rollouts.floor ? `migration ${state.shape + 1} is not logged` : null;
+  }
+
+  /**
+   * An operator replaces the members of an earlier release, and then raises the format, which `initial` needs. A new
+   * cluster may lack it too, if it was founded without a founder's report.
+   */
+  #upgradeLater(): void {
+    const { cluster } = this;
+    cluster.clock.schedule(this.#dice.between([0, 2 * cluster.electionTimeoutMs]), () => {
+      const earlier = this.#running(cluster.servers).find(({ logsInitial }) => !logsInitial);
+      if (cluster.isEnding || (earlier === undefined && this.states.origin !== null)) return;
+      if (earlier === undefined) this.#raiseFormat(cluster.servers.find(({ isLeading }) => isLeading)?.callable);
+      else if (this.programs.logsInitial && !cluster.faults.isOver) earlier.run.server.stop();
+      this.#upgradeLater();
+    });
+  }
+
+  #raiseFormat(run: ServerRun | null | undefined): void {
+    const onError = (error: unknown): void => void (isRefusal(error) || this.cluster.fail(error));
+    run?.follow("upgrade", run.node.upgrade({ timeoutMs: 1000 }), () => undefined, onError);
   }
 
   #injectLater(gapMs: number): void {
@@ -169,11 +237,11 @@ export class Stores {
   }
 
   /** Runs until `problem` returns null. */
-  async #await(problem: () => string | null): Promise<void> {
+  async #await(problem: () => string | null, limitMs = SETTLE_MS): Promise<void> {
     const { cluster } = this;
-    const deadline = cluster.clock.now() + SETTLE_MS;
+    const deadline = cluster.clock.now() + limitMs;
     await cluster.runUntil(() => problem() === null || cluster.clock.now() > deadline);
     const text = problem();
-    if (text !== null) throw new Error(`liveness: after ${SETTLE_MS} ms without faults, ${text}`);
+    if (text !== null) throw new Error(`liveness: after ${limitMs} ms without faults, ${text}`);
   }
 }

@@ -1,0 +1,83 @@
+import type { RaftEvent } from "../../lib/index.js";
+import { simulate, type SimulatedCluster, type SimulationOptions } from "../../lib/testing/index.js";
+
+const STORES = { workload: "store", hasRollouts: false, lacksInitial: false, hasWrongReducer: false } as const;
+const RESTARTS = { faults: ["stop", "crash", "loss"], faultGapMs: [0, 2000], operations: ["snapshot"] } as const;
+
+/** Simulates three nodes, and collects their events and the notes of the transcript. */
+async function observed(options: SimulationOptions) {
+  const [events, notes] = [[] as RaftEvent[], [] as string[]];
+  let cluster!: SimulatedCluster;
+  const tamper = (made: SimulatedCluster): void => {
+    const [observeEvent, note] = [made.invariants.observeEvent.bind(made.invariants), made.note.bind(made)];
+    made.invariants.observeEvent = (id, event) => void (events.push(event), observeEvent(id, event));
+    made.note = (text) => void (notes.push(text), note(text));
+    cluster = made;
+  };
+  const { counts } = await simulate({ nodes: 3, turns: 500, ...options, tamper });
+  return { counts, events, notes, cluster };
+}
+
+const lastVerdicts = (events: readonly RaftEvent[]) => [
+  ...new Map(
+    events.flatMap((event) => (event.type === "ComparisonChanged" ? [[event.nodeId, event.comparison]] : [])),
+  ).values(),
+];
+
+afterEach(() => jest.restoreAllMocks());
+
+describe("simulated members", () => {
+  it.each([
+    ["a journal", { workload: "journal", threadShare: 0, databaseShare: 0 }],
+    ["keys in databases, with threads", { workload: "key-value", threadShare: 1, databaseShare: 1 }],
+    ["a store, with threads", { ...STORES, threadShare: 1 }],
+  ] as const)("find their states equal in the end: %s", async (_, plan) => {
+    const { events } = await observed({ seed: 1, turns: 300, plan: { ...plan, ...RESTARTS } });
+    expect(lastVerdicts(events).map(({ verdict }) => verdict)).toEqual(["equal", "equal", "equal"]);
+  });
+
+  it("fail the run if their checks get lost", async () => {
+    const tamper = ({ network }: SimulatedCluster): void =>
+      void network.intercept((_from, _to, message) =>
+        message.type === "forwardRequest" && message.operation === "admin" && message.id === 1 ? "drop" : "deliver",
+      );
+    const plan = { workload: "journal", faults: [], operations: [] } as const;
+    await expect(simulate({ seed: 1, nodes: 3, turns: 50, plan, tamper })).rejects.toThrow("reach the right verdict");
+  });
+
+  it("outvote the one whose reducer is wrong in a rare case, and name the path, without a process warning", async () => {
+    const emitWarning = jest.spyOn(process, "emitWarning");
+    const { events, cluster } = await observed({
+      seed: 1,
+      plan: { ...STORES, ...RESTARTS, operations: [], hasWrongReducer: true },
+    });
+    const verdict = {
+      verdict: "differ",
+      outvoted: [cluster.stores?.wrongReducer?.id],
+      difference: { path: "state.removals.bob" },
+    };
+    expect(lastVerdicts(events)).toMatchObject([verdict, verdict, verdict]);
+    expect(emitWarning).not.toHaveBeenCalled();
+  });
+
+  it("migrate at one index while they crash, are upgraded and go back", async () => {
+    const { events, notes } = await observed({
+      seed: 8,
+      turns: 1500,
+      plan: { ...STORES, ...RESTARTS, hasRollouts: true },
+    });
+    const migrations = events.filter((event) => event.type === "StateMigrated");
+    expect(new Set(migrations.map(({ nodeId }) => nodeId)).size).toBe(3);
+    expect(new Set(migrations.map(({ version, index }) => `${version} ${index}`)).size).toBe(
+      new Set(migrations.map(({ version }) => version)).size,
+    );
+    expect(notes).toContainEqual(expect.stringContaining("is rolled back"));
+  });
+
+  it("log their state, and then migrate, if the log begins without `initial`", async () => {
+    const plan = { ...STORES, ...RESTARTS, hasRollouts: true, lacksInitial: true, maxPayloadBytes: null };
+    const { checked } = (await observed({ seed: 1, turns: 1500, plan })).counts;
+    expect(checked["initial after actions"]).toBe(1);
+    expect(checked["migration"]).toBeGreaterThan(0);
+  });
+});
