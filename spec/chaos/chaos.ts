@@ -1,8 +1,10 @@
+import { systemClock } from "../../lib/base/ports.js";
+import { pause } from "../../lib/base/waits.js";
 import { Acknowledgements } from "../../lib/cli/check/writes.js";
 import { ClusterClient } from "../../lib/cli/cluster-client.js";
 import { metricsOf, poll, untilReady } from "../../lib/cli/cluster.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
-import { messageOf, number, pause, seconds, type Terminal } from "../../lib/cli/terminal.js";
+import { messageOf, number, seconds, type Terminal } from "../../lib/cli/terminal.js";
 import type { KeyValueOperation, KeyValueResult } from "../../lib/testing/linearizability-models.js";
 import { History } from "../../lib/testing/linearizability.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
@@ -10,6 +12,7 @@ import { Progress } from "../support/tool.js";
 import { converge, foldProblems, judgeHistory, readBack } from "./checks.js";
 import { Clients } from "./clients.js";
 import { ChaosCluster, type MemberPlan } from "./cluster.js";
+import { Comparisons } from "./comparisons.js";
 import { EventWatch } from "./events.js";
 import type { FaultContext } from "./fault-context.js";
 import { FAULTS } from "./faults.js";
@@ -52,6 +55,7 @@ export class Chaos {
   readonly #http = new HttpClient(SOCKETS_PER_NODE, REQUEST_TIMEOUT_MS);
   readonly #admin = new HttpClient(SOCKETS_PER_NODE, ADMIN_TIMEOUT_MS);
   readonly #events = new EventWatch();
+  readonly #comparisons = new Comparisons((sentence) => this.#problem(sentence));
   readonly #history = new History<KeyValueOperation, KeyValueResult>();
   readonly #acknowledgements: Acknowledgements;
   readonly #failovers: Failovers;
@@ -88,6 +92,7 @@ export class Chaos {
       client: this.#admin,
       onDied: (sentence) => this.#problem(sentence),
       onRecord: (record) => this.#store.record(record),
+      onFinding: (finding) => this.#comparisons.add(finding),
     });
     this.#store = new StoreClients(this.#cluster, flags.seed);
     this.#remotes = new Remotes({
@@ -165,7 +170,7 @@ export class Chaos {
     void this.#remotes.disturb();
     while (!ending.aborted && this.#steps < last) {
       const step = steps.next().value;
-      await pause(step.calmMs, ending);
+      await pause(step.calmMs, systemClock, ending);
       if (ending.aborted) break;
       await this.#take(step, ending);
       this.#steps = step.number;
@@ -223,10 +228,14 @@ export class Chaos {
       dice,
       signal: ending,
       hold: (rangeMs) =>
-        pause(dice.between(rangeMs) * (this.#parts.flags.rounds === null ? 1 : ROUND_DURATION_FACTOR), ending),
+        pause(
+          dice.between(rangeMs) * (this.#parts.flags.rounds === null ? 1 : ROUND_DURATION_FACTOR),
+          systemClock,
+          ending,
+        ),
       until: async (isSo, withinMs) => {
         for (const giveUpAt = performance.now() + withinMs; !isSo() && !ending.aborted && performance.now() < giveUpAt;)
-          await pause(POLL_MS, ending);
+          await pause(POLL_MS, systemClock, ending);
         return isSo();
       },
       leaderHit: () => this.#failovers.hit(kind),
@@ -236,13 +245,15 @@ export class Chaos {
 
   async #judge(): Promise<void> {
     // The remote stores show their progress meanwhile. They must have stopped before the tickets are counted.
-    const [remotes] = await Promise.all([this.#remotes.judge(SERVES_WITHIN_MS), this.#judgeKeys()]);
+    const [remotes, lastKeyIndex] = await Promise.all([this.#remotes.judge(SERVES_WITHIN_MS), this.#judgeKeys()]);
     for (const { problems, verified } of [await this.#store.judge(SERVES_WITHIN_MS), remotes]) {
       for (const problem of problems) this.#problem(problem);
       this.#verified.push(...verified);
     }
+    await this.#comparisons.untilEqual(lastKeyIndex, AbortSignal.timeout(SERVES_WITHIN_MS));
     await this.#followAll();
     await this.#stopInOrder();
+    this.#verified.push(...this.#comparisons.verified);
     const { calls } = this.#history;
     const { keys } = this.#clients.registers;
     this.#parts.terminal.progress(`checking whether ${number(calls.length)} calls are linearizable`);
@@ -251,10 +262,11 @@ export class Chaos {
     else this.#verified.push(`${number(calls.length)} calls on ${number(keys.length)} keys are linearizable`);
   }
 
-  async #judgeKeys(): Promise<void> {
+  /** Resolves with the index of the last change of a key. */
+  async #judgeKeys(): Promise<number> {
     const { members } = this.#cluster;
     const { ledger, registers } = this.#clients;
-    const { keys } = await converge(this.#admin, members, SERVES_WITHIN_MS);
+    const { keys, index } = await converge(this.#admin, members, SERVES_WITHIN_MS);
     this.#verified.push(`the same ${number(keys)} keys on all nodes`);
     for (const problem of ledger.doubles) this.#problem(problem);
     for (const member of members)
@@ -266,6 +278,7 @@ export class Chaos {
     const folds = await foldProblems(this.#cluster);
     for (const problem of folds) this.#problem(problem);
     if (folds.length === 0) this.#verified.push("the metrics of each node are the fold of its events");
+    return index;
   }
 
   /** Waits until an event of each node's current run has arrived, because a lost stream takes a moment to reconnect. */
@@ -361,6 +374,7 @@ export class Chaos {
         messagesRejected: events.count("MessageRejected"),
         snapshotsInstalled: events.count("SnapshotInstalled"),
       },
+      equalVerdicts: this.#comparisons.equalVerdicts,
       verified: this.#verified,
       problems: this.#problems,
     };

@@ -1,3 +1,4 @@
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
@@ -65,7 +66,9 @@ describe("rxraft cluster", () => {
       return [await asked.ended, asked.output];
     };
     const matching = (pattern: RegExp): string => expect.stringMatching(pattern) as string;
-    expect(await ask("status")).toEqual([0, matching(/^id .*\na .* yes\nb .* yes\nc .* yes\n$/)]);
+    expect(await ask("compare")).toEqual([0, matching(/^the states are equal at entry \d+\n$/)]);
+    const status = /^id .*\na .* yes\nb .* yes\nc .* yes\nThe states are equal at entry \d+\. Checked .* ago\.\n$/;
+    expect(await ask("status")).toEqual([0, matching(status)]);
     expect(await ask("put", "from", "the command line")).toEqual([0, matching(/^revision \d+\n$/)]);
     expect(await ask("get", "from")).toEqual([0, "the command line"]);
     expect(await ask("get", "nothing")).toEqual([1, 'rxraft: there is no key "nothing"\n']);
@@ -156,7 +159,7 @@ describe("rxraft cluster", () => {
  */
 async function freeRows(): Promise<{ raft: number; http: number }> {
   for (;;) {
-    const raft = 4000 + Math.floor(Math.random() * 3000);
+    const raft = randomInt(4000, 7000);
     const errors = await Promise.all([0, 1, 2, 3, 4, 5].map((i) => tryListen(raft + i)));
     if (errors.every((error) => error === null)) return { raft, http: raft + 3 };
   }
