@@ -191,6 +191,7 @@ function checkOptions(
 function switchOffAMinority(cluster: SimulatedCluster): SimulatedServer[] {
   const dice = new Dice(cluster.seed, "minority");
   if (cluster.plan.faults.length === 0 || !canSpareAServer(cluster) || dice.chance(0.5)) return [];
+  if (cluster.stores?.programs.needsAllMembers === true) return [];
   const voters = cluster.members.filter(({ id }) => cluster.configuration.voters.includes(id));
   const off = dice.shuffled(voters).slice(majorityOf(voters.length));
   for (const server of off) {

@@ -37,7 +37,10 @@ test("the coverage names every fault, operation and event that did not occur", (
   for (const name of FAULT_NAMES) if (name !== "crash") counts.faults[name] = 1;
   for (const name of OPERATION_NAMES) counts.operations[name] = 1;
   const { unmet } = coverageOf(counts);
-  expect(unmet.filter(({ withinSeeds }) => withinSeeds > 300).map(({ name }) => name)).toEqual(["LearnerHeldBack"]);
+  expect(unmet.filter(({ withinSeeds }) => withinSeeds > 300).map(({ name }) => name)).toEqual([
+    "LearnerHeldBack",
+    "MigrationFailed",
+  ]);
   const missing = unmet.map(({ words }) => words);
   expect(missing).toEqual(expect.arrayContaining(['the fault "crash"', "RoleChanged", "SessionExpired"]));
   expect(missing).not.toContain('the fault "pause"');

@@ -1,10 +1,10 @@
-import type { RaftEvent } from "../../lib/index.js";
+import type { EventOf, RaftEvent } from "../../lib/index.js";
 import { simulate, type SimulatedCluster, type SimulationOptions } from "../../lib/testing/index.js";
 
 const STORES = { workload: "store", hasRollouts: false, lacksInitial: false, hasWrongReducer: false } as const;
 const RESTARTS = { faults: ["stop", "crash", "loss"], faultGapMs: [0, 2000], operations: ["snapshot"] } as const;
 
-/** Simulates three nodes, and collects their events and the notes of the transcript. */
+/** Simulates three nodes by default, and collects their events and the notes of the transcript. */
 async function observed(options: SimulationOptions) {
   const [events, notes] = [[] as RaftEvent[], [] as string[]];
   let cluster!: SimulatedCluster;
@@ -61,17 +61,19 @@ describe("simulated members", () => {
   });
 
   it("migrate at one index while they crash, are upgraded and go back", async () => {
-    const { events, notes } = await observed({
-      seed: 8,
-      turns: 1500,
-      plan: { ...STORES, ...RESTARTS, hasRollouts: true },
-    });
-    const migrations = events.filter((event) => event.type === "StateMigrated");
-    expect(new Set(migrations.map(({ nodeId }) => nodeId)).size).toBe(3);
+    const plan = { ...STORES, ...RESTARTS, hasRollouts: true };
+    let migrations: EventOf<"StateMigrated">[] = [];
+    // Few seeds have a roll-back before a migration. The first one here has, unless the simulation has changed.
+    for (let seed = 8; seed <= 40 && migrations.length === 0; seed += 1) {
+      const { events, notes } = await observed({ seed, nodes: 4, turns: 1000, plan });
+      const rolledBackAt = notes.findIndex((note) => note.includes("is rolled back"));
+      if (rolledBackAt >= 0 && notes.slice(rolledBackAt).some((note) => note.includes("is migration")))
+        migrations = events.filter((event) => event.type === "StateMigrated");
+    }
+    expect(new Set(migrations.map(({ nodeId }) => nodeId)).size).toBe(4);
     expect(new Set(migrations.map(({ version, index }) => `${version} ${index}`)).size).toBe(
       new Set(migrations.map(({ version }) => version)).size,
     );
-    expect(notes).toContainEqual(expect.stringContaining("is rolled back"));
   });
 
   it("log their state, and then migrate, if the log begins without `initial`", async () => {

@@ -2,11 +2,13 @@ import type { Committed } from "../../../base/ports.js";
 import type { NodeId } from "../../../core/entry.js";
 import { type Evolving, type Reducer, storeMachine } from "../../../store/replicated-machine.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
+import { isRefusal } from "../clients.js";
 import type { TaggedCommand, TaggedMachine } from "../machines.js";
 import { Dice } from "../plan.js";
-import type { SimulatedServer } from "../server.js";
 import { countsOf, type ListAction, type Lists, listsAfter, migrated, NO_LISTS, wrongListsAfter } from "./lists.js";
 import type { Stores } from "./stores.js";
+
+type SimulatedServer = SimulatedCluster["servers"][number];
 
 export type ListsMachine = TaggedMachine & Evolving<Lists, TaggedCommand>;
 
@@ -22,6 +24,9 @@ export class Programs {
    */
   readonly firstVersion: 0 | 1;
   readonly #lacksInitial: boolean;
+  readonly #dice: Dice;
+  /** The servers whose latest run is of an earlier release, which logs no `initial`. */
+  readonly #earlier = new Set<NodeId>();
   #hasSnapshots = false;
 
   constructor(
@@ -29,7 +34,7 @@ export class Programs {
     private readonly stores: Pick<Stores, "states">,
   ) {
     const { seed, plan, servers, maxPayloadBytes } = cluster;
-    const dice = new Dice(seed, "programs");
+    const dice = (this.#dice = new Dice(seed, "programs"));
     const isLarge = dice.chance(0.5) && maxPayloadBytes < Infinity;
     this.wrongId = plan.hasWrongReducer === true ? dice.pick(servers).id : null;
     this.initial = isLarge ? { ...NO_LISTS, padding: "-".repeat(maxPayloadBytes) } : NO_LISTS;
@@ -46,13 +51,42 @@ export class Programs {
     return (this.#hasSnapshots ||= this.cluster.servers.every(({ disk }) => disk.image.snapshot !== null));
   }
 
-  /** False while servers start with an earlier release, which logs no `initial`. */
-  get logsInitial(): boolean {
+  /** True while no action can be logged unless all members are up, because they must agree on the version of `initial`. */
+  get needsAllMembers(): boolean {
+    return this.cluster.rollouts.floor > 0 && this.stores.states.origin === null;
+  }
+
+  /** Names the entry that the members should log once the faults have ended; null for none. */
+  get missingEntry(): string | null {
+    const { origin, state } = this.stores.states;
+    if (this.wrongId !== null || this.cluster.members.some(({ id }) => this.#earlier.has(id))) return null;
+    if (origin === null) return "`initial` is not logged";
+    return state.shape < this.cluster.rollouts.floor ? `migration ${state.shape + 1} is not logged` : null;
+  }
+
+  /**
+   * An operator replaces the servers of an earlier release, and then raises the format, which `initial` needs. A new
+   * cluster may lack it too, if it was founded without a founder's report.
+   */
+  begin(): void {
+    const { cluster } = this;
+    cluster.clock.schedule(this.#dice.between([0, 2 * cluster.electionTimeoutMs]), () => {
+      const earlier = cluster.members.find(({ id }) => this.#earlier.has(id));
+      if (cluster.isEnding || (earlier === undefined && this.stores.states.origin !== null)) return;
+      if (earlier === undefined) this.#raiseFormat();
+      else if (this.#logsInitial && !cluster.faults.isOver) earlier.callable?.server.stop();
+      this.begin();
+    });
+  }
+
+  /** False while servers start with an earlier release. */
+  get #logsInitial(): boolean {
     return !this.#lacksInitial || this.stores.states.changedAt > 0;
   }
 
   /** @param onAction gets each action that reaches the reducer. */
   machineOf({ id }: SimulatedServer, version: number, onAction: (action: Committed<unknown>) => void): ListsMachine {
+    this.#earlier[this.#logsInitial ? "delete" : "add"](id);
     const after = id === this.wrongId ? wrongListsAfter : listsAfter;
     const reducerOf =
       (of: number): Reducer<Lists, TaggedCommand> =>
@@ -68,7 +102,7 @@ export class Programs {
       version,
       migrations: Object.fromEntries(migrations),
       result: (state, { command }) => countsOf(state, command as ListAction),
-      logsInitial: this.logsInitial,
+      logsInitial: this.#logsInitial,
       probe: (action, apply) => {
         onAction(action);
         return apply();
@@ -80,5 +114,14 @@ export class Programs {
       return tryOut(migration);
     };
     return machine;
+  }
+
+  #raiseFormat(): void {
+    const { cluster } = this;
+    const run = cluster.servers.find(({ isLeading }) => isLeading)?.callable;
+    const onError = (error: unknown): void => {
+      if (!isRefusal(error)) cluster.fail(error);
+    };
+    run?.follow("upgrade", run.node.upgrade({ timeoutMs: 1000 }), () => undefined, onError);
   }
 }

@@ -9,7 +9,6 @@ import { LockInvariants } from "../../invariants/locks.js";
 import { type DispatchedAction, StoreInvariants } from "../../invariants/stores.js";
 import { WrongReducer } from "../../invariants/wrong-reducer.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
-import { isRefusal } from "../clients.js";
 import { type ObservedMachine, type TaggedCommand, taggedCodecOf } from "../machines.js";
 import { Dice } from "../plan.js";
 import type { ServerRun } from "../run.js";
@@ -25,8 +24,6 @@ type StoreParts = ConstructorParameters<typeof ReplicatedStore<Counted, TaggedCo
 interface Member extends ServingMember {
   readonly store: MemberStore;
   readonly application: Application;
-  /** False for a member of an earlier release. */
-  readonly logsInitial: boolean;
 }
 
 /** The time for each step of `settle`. A client may need 5 s to notice a silent member, and may then pause for 5 s. */
@@ -76,7 +73,7 @@ export class Stores {
   begin(): void {
     for (const client of this.#clients) client.boot();
     if (this.cluster.plan.faults.length > 0) this.#injectLater(this.#dice.pick([200, 600, 2000]));
-    this.#upgradeLater();
+    this.programs.begin();
   }
 
   /** Call this when the faults end. */
@@ -100,7 +97,7 @@ export class Stores {
     for (const { application } of this.#clients) application?.prove();
     for (const { run, application } of members()) run.inApplication(() => application.prove());
     await this.#await(backlog);
-    await this.#await(() => this.#missingEntry(members()), SETTLE_MS + this.retrialMs);
+    await this.#await(() => this.programs.missingEntry, SETTLE_MS + this.retrialMs);
     let running = this.#clients.length;
     for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
     await this.#await(() => (running > 0 ? "a client does not stop" : this.locks.hasClaims ? "a claim is left" : null));
@@ -147,8 +144,7 @@ export class Stores {
       isRemote: false,
       version,
     });
-    const logsInitial = (layers.inner as ListsMachine).evolution.isLogged;
-    this.#members.set(run, { run, store, service, application, logsInitial });
+    this.#members.set(run, { run, store, service, application });
   }
 
   /** Stops a node through its store. Returns undefined if it has none yet. */
@@ -183,34 +179,6 @@ export class Stores {
     if (stored.state.shape > 0 && last < (states.origin?.index ?? Infinity)) return;
     states.isRight(id, stored);
     states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error: unknown) => this.cluster.fail(error));
-  }
-
-  /** Names the entry that the members should have logged by now; null for none. */
-  #missingEntry(members: readonly Member[]): string | null {
-    const { origin, state } = this.states;
-    if (this.wrongReducer !== null || !members.every(({ logsInitial }) => logsInitial)) return null;
-    if (origin === null) return "`initial` is not logged";
-    return state.shape < this.cluster.rollouts.floor ? `migration ${state.shape + 1} is not logged` : null;
-  }
-
-  /**
-   * An operator replaces the members of an earlier release, and then raises the format, which `initial` needs. A new
-   * cluster may lack it too, if it was founded without a founder's report.
-   */
-  #upgradeLater(): void {
-    const { cluster } = this;
-    cluster.clock.schedule(this.#dice.between([0, 2 * cluster.electionTimeoutMs]), () => {
-      const earlier = this.#running(cluster.servers).find(({ logsInitial }) => !logsInitial);
-      if (cluster.isEnding || (earlier === undefined && this.states.origin !== null)) return;
-      if (earlier === undefined) this.#raiseFormat(cluster.servers.find(({ isLeading }) => isLeading)?.callable);
-      else if (this.programs.logsInitial && !cluster.faults.isOver) earlier.run.server.stop();
-      this.#upgradeLater();
-    });
-  }
-
-  #raiseFormat(run: ServerRun | null | undefined): void {
-    const onError = (error: unknown): void => void (isRefusal(error) || this.cluster.fail(error));
-    run?.follow("upgrade", run.node.upgrade({ timeoutMs: 1000 }), () => undefined, onError);
   }
 
   #injectLater(gapMs: number): void {
