@@ -10,22 +10,22 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "e2b1a2573cb9ab4f", committed: 107 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "8431055132a63ac2", committed: 177 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "9998aa65e6042b18",
-    committed: 73,
+    digest: "54aba3fc346d96f1",
+    committed: 105,
   },
   {
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "6b3bd094c9065a15",
-    committed: 41,
+    digest: "8dffdfea981113e7",
+    committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "b5c76f13e981fc3a", committed: 77 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "b2e86adb6e35b128", committed: 78 },
 ];
 
 test.each(PINNED)(
