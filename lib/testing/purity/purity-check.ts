@@ -10,8 +10,10 @@ import type { CompareOptions } from "../../engine/comparison/options.js";
 import { shiftOf, withShiftedDate } from "./shifted-date.js";
 import { type Sighting, Sightings } from "./sightings.js";
 
-/** Without `strict`, each action earns this much work, in the units of `Digest`. That is about 10 µs for each member. */
-const WORK_PER_ACTION = 2_000;
+/** Without `strict`, each action earns this much work, in the units of `Digest`. That is about 1 µs for each member. */
+const WORK_PER_ACTION = 200;
+/** What a look at the smallest state costs. */
+const WORK_PER_LOOK = 1_000;
 /** Work can be saved up to this amount, so that a short test is compared in full. */
 const MAX_CREDIT = 4_000_000;
 const MAX_REPORTED_PATHS = 100;
@@ -32,7 +34,7 @@ export interface Run {
  * the difference, too, but later, and without the action. Test clusters and simulations have all members in one thread,
  * so this class compares each state with the first that any run has had at the same index.
  *
- * Without `strict` it only warns, and leaves out actions if the state is large, so that it changes no test.
+ * Without `strict` it only warns, and leaves out actions of a long test or on a large state, so that it changes no test.
  */
 export class PurityCheck {
   readonly isStrict: boolean;
@@ -74,7 +76,7 @@ export class PurityCheck {
     run.hasGap = own === null;
     const first = own && this.#sightings.firstAt(action.index, own);
     if (own === null || first === null) return;
-    if (first === own) this.#credit -= own.work;
+    if (first === own) this.#credit -= WORK_PER_LOOK + own.work;
     else if (first.digest === own.digest) run.isOff = first.witness.isOff = false;
     else {
       if (!run.isOff && !first.witness.isOff) this.#blame(action, first, own, hasGap);
