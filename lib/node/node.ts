@@ -124,7 +124,10 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     this.id = resolved.core.id;
     this.resolved = resolved;
     this.clock = clock;
-    this.pending = new PendingCalls(resolved.limits, clock, (batch) => this.checked().propose(batch));
+    this.pending = new PendingCalls(resolved.limits, clock, {
+      propose: (batch) => this.checked().propose(batch),
+      beforeSending: (flush) => this.backend.beforeSending?.(flush) ?? false,
+    });
 
     const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
     const comparable = comparableOf(options.stateMachine);
@@ -236,7 +239,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
 
   async upgrade(options: CallOptions = {}): Promise<Versions> {
     const limits = limitsOf("upgrade", options, this.resolved.limits.requestTimeoutMs, this.clock);
-    return this.agreeOn({ machine: 0, format: FORMAT }, limits);
+    const agreed = await this.agreeOn({ machine: 0, format: FORMAT }, limits);
+    await this.gate?.afterUpgrade(limits);
+    return agreed;
   }
 
   stepDown(): void {

@@ -9,7 +9,7 @@ import { NODE_OPTIONS, type NodeOptions, resolveOptions } from "../engine/option
 import { isReporter } from "../events/reporter.js";
 import type { OpenNodeOptions, OpenReplicatedOptions } from "../open.js";
 import { migrationProblems } from "../store/evolution/migrations.js";
-import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-machine.js";
+import { DEFAULT_SESSION_LIMITS } from "../store/sessions/session-limits.js";
 import type { TcpTransportOptions } from "../transport/tcp/options.js";
 
 type Unchecked = Readonly<Record<string, unknown>>;
@@ -111,7 +111,7 @@ export function checkStoreOptions(options: unknown): void {
     problems.push({ option: "reducer", value: reducer, allowed: "a function (state, action) => nextState" });
   if (initial === undefined)
     problems.push({ option: "initial", value: initial, allowed: "the state before the first action, or null" });
-  problems.push(...migrationProblems(options["migrations"], options["version"]));
+  problems.push(...migrationProblems(options));
   problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
   refuse([...problems, ...typeProblems(options)]);
 }

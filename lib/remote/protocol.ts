@@ -18,6 +18,9 @@ export const PROTOCOL = 1;
 /** A stream sends something at least this often. */
 export const HEARTBEAT_MS = 2_000;
 
+/** A client renews its stream this often. Without a renewal for twice as long, its member ends the stream. */
+export const RENEWAL_MS = 15_000;
+
 /** The most calls in one request. */
 export const MAX_BATCH = 256;
 
@@ -54,6 +57,8 @@ export interface Calls {
   close: [OfSession, null];
   /** The answer is an encoded `view` frame; null if the client has the view of the index `known` already. */
   read: [{ readonly known?: LogIndex }, Uint8Array | null];
+  /** Gives the caller's stream the rights of this request. The answer is false if this member has no such stream. */
+  renew: [object, boolean];
 }
 
 export type Call = {
@@ -73,8 +78,16 @@ export type Frame =
 export interface Link {
   /** Names the member in errors. */
   readonly name: string;
-  /** May never settle. @throws {TransportError | AccessError | ConfigError} if no member has answered. */
-  call(call: Call, signal: CallSignal): Promise<Answer>;
+  /**
+   * May never settle.
+   * @param onLife called while a long request or its answer is under way, or the calls ahead of this one are.
+   * @throws {TransportError | AccessError | ConfigError} if no member has answered.
+   */
+  call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer>;
+  /** Makes the next call use a new connection, which a load balancer may lead to another member. */
+  reconnect?(): void;
+  /** Emits whether the link can spare a connection for `frames`. Default: always. */
+  readonly mayStream?: Observable<boolean>;
   /** Emits each encoded `Frame`, and null when a part of one has arrived. Errors like `call`, and never completes. */
   readonly frames: Observable<Uint8Array | null>;
 }

@@ -58,8 +58,8 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "applies actions with its newest reducer before the migration",
-    file: "lib/store/evolution/evolution.ts",
-    edits: [["if (version >= this.newest) return this.program.reducer;", "return this.program.reducer;"]],
+    file: "lib/store/replicated-machine.ts",
+    edits: [["evolution.migrationFrom(previousVersion)?.before ?? options.reducer", "options.reducer"]],
     circumstances: MIGRATIONS,
     expectedFailure: /gets the reducer of the state's version/,
   },

@@ -37,7 +37,7 @@ export class CheckedMembers {
     const { node, version = 0, migrations } = options;
     const run = check.begin(node.id, version);
     const shifted = <T>(work: () => T): T => check.shifted(run, work);
-    const isValid = migrations !== undefined && migrationProblems(migrations, version).length === 0;
+    const isValid = migrations !== undefined && migrationProblems({ ...options }).length === 0;
     const program = isValid ? { ...options, migrations: withEachUp(migrations, shifted) } : options;
     return openStore(program, undefined, (action, apply, machine) => {
       const outcome = shifted(apply);
@@ -73,9 +73,9 @@ export class CheckedMembers {
 
 function withEachUp(migrations: Migrations, around: (up: () => unknown) => unknown): Migrations {
   return Object.fromEntries(
-    Object.entries(migrations).map(([version, { before, up }]) => [
+    Object.entries(migrations).map(([version, migration]) => [
       version,
-      { before, up: (old: never) => around(() => up(old)) },
+      { ...migration, up: (old: never) => around(() => migration.up(old)) },
     ]),
   );
 }
