@@ -16,8 +16,10 @@ import type { SnapshotSources } from "./sources.js";
  * an older node refuses the first, and drops the others as duplicates.
  */
 const MESSAGE_ID = 1;
-/** A message begins with the index of its check as a float64; 0 if it is no check. */
-const HEAD_BYTES = 8;
+/** A message begins with `TAG`, and the index of its check as a float64; 0 if it is no check. */
+const HEAD_BYTES = 9;
+/** A first byte of 0 would mean joined commands (`calls/joined-commands.ts`). */
+const TAG = 1;
 const MAX_MESSAGE_BYTES = 64 << 10;
 
 /** True for a message of the comparison, and for an older node's refusal of one. */
@@ -91,7 +93,7 @@ export class ComparisonLink {
     if (message.type === "forwardReply" || core.isForeign(message) || !isMember(core.configuration, from)) return;
     const { payload } = message;
     if (payload.length < HEAD_BYTES || payload.length > MAX_MESSAGE_BYTES) return;
-    const index = new DataView(payload.buffer, payload.byteOffset, HEAD_BYTES).getFloat64(0);
+    const index = new DataView(payload.buffer, payload.byteOffset, HEAD_BYTES).getFloat64(1);
     if (index === 0 || (from === core.leaderId && Number.isSafeInteger(index)))
       this.deliver(from, index, payload.subarray(HEAD_BYTES));
   }
@@ -126,7 +128,8 @@ export class ComparisonLink {
   private send(members: readonly NodeId[], index: LogIndex, body: Uint8Array): void {
     const { core, transport } = this.node;
     const payload = new Uint8Array(HEAD_BYTES + body.length);
-    new DataView(payload.buffer).setFloat64(0, index);
+    payload[0] = TAG;
+    new DataView(payload.buffer).setFloat64(1, index);
     payload.set(body, HEAD_BYTES);
     const fits = payload.length <= Math.min(MAX_MESSAGE_BYTES, transport.maxPayloadBytes ?? Infinity);
     for (const to of members)
