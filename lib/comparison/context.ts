@@ -1,6 +1,6 @@
 import type { Comparable } from "../base/comparable.js";
 import type { Clock } from "../base/ports.js";
-import type { NodeId } from "../core/entry.js";
+import type { LogIndex, NodeId } from "../core/entry.js";
 import type { Comparison } from "../core/events.js";
 import type { ComparisonOrder } from "../engine/comparison/port.js";
 import type { ResolvedOptions } from "../engine/options.js";
@@ -31,6 +31,8 @@ export interface Steward {
   readonly hasWork: boolean;
   /** See `Standing.needsSnapshot`. */
   readonly needsSnapshot: boolean;
+  /** The entry that has replaced the whole state in this run; 0 for none. The replay before it no longer matters. */
+  readonly replacedAt: LogIndex;
   /**
    * Shows the state after a migration. In a trial, 0 leaves it as it is; null is for a check.
    * @throws if the migration does, or if the state is known to be wrong.
