@@ -383,6 +383,6 @@ export function accessError(status: number, text: string): AccessError {
   return new AccessError(`access denied (${status}): ${text}${advice}`);
 }
 
-function jsonCall(body: unknown): HttpCall {
+export function jsonCall(body: unknown): HttpCall {
   return body === undefined ? {} : { body: JSON.stringify(body), headers: { "Content-Type": "application/json" } };
 }

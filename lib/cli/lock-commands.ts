@@ -5,11 +5,11 @@ import { printable } from "../base/printable.js";
 import { TTL_MS } from "../coordination/claim.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { type Lock, TRUSTED_SHARE } from "../coordination/lock.js";
-import type { LockOverview } from "../coordination/overview.js";
+import type { ApplicationOverview, Excerpt, LockOverview } from "../coordination/overview.js";
 import { STORE_PATH } from "../server/lock-service.js";
 import type { Store } from "../store/interface.js";
 import { type ClientCommand, type ClientContext, print, table } from "./client-command.js";
-import { accessError, jsonOf } from "./cluster-client.js";
+import { accessError, type ClusterClient, jsonOf } from "./cluster-client.js";
 import { exitCodeOf, ProcessGroup } from "./process-group.js";
 import { connectTo } from "./store-client.js";
 import { CliError, EXIT, messageOf, unlessInterrupted } from "./terminal.js";
@@ -30,6 +30,7 @@ export const lockCommand: ClientCommand = {
   options: ["ttl", "waitS", "noWait"],
   details: `
 The command runs without a shell. Its environment has RXRAFT_LOCK_NAME and RXRAFT_FENCING_TOKEN.
+It gets the signals of rxraft, SIGHUP even under nohup. To outlive a logout, use setsid rxraft lock ….
 Once it has run, the exit code is the command's, or 76 if the lock was lost. Otherwise it is 75 if the
 lock was not free in time, 126 if the command can't be run, 127 if it was not found, or one of these:`,
   examples: [
@@ -69,12 +70,10 @@ export const locksCommand: ClientCommand = {
   options: [],
   examples: [["rxraft locks", ""]],
   run: async (context) => {
-    const { cluster, terminal } = context;
-    let reply = await cluster.anyNode("GET", `${STORE_PATH}/locks`);
-    if (reply.status === 404) reply = await cluster.anyNode("GET", "/locks"); // the URL of a `storeHandler`
-    if (reply.status === 404)
-      throw new CliError("the node serves no locks; upgrade it, or give the URL of a storeHandler with --endpoint");
-    const { locks } = jsonOf(reply) as { readonly locks: readonly LockOverview[] };
+    const { cluster, terminal, notes } = context;
+    const { items: locks, total } = await locksAt(cluster);
+    if (total > locks.length)
+      notes.line(`An opsHandler lists ${locks.length} of the ${total} locks; the URL of a storeHandler lists all.`);
     print(context, { locks }, () =>
       locks.length === 0
         ? "nobody holds a lock"
@@ -83,6 +82,24 @@ export const locksCommand: ClientCommand = {
     return EXIT.ok;
   },
 };
+
+/** The endpoint may be `rxraft serve`, a `storeHandler` or an `opsHandler`. */
+async function locksAt(cluster: ClusterClient): Promise<Excerpt<LockOverview>> {
+  for (const path of [`${STORE_PATH}/locks`, "/locks"]) {
+    const reply = await cluster.anyNode("GET", path);
+    if (reply.status === 404) continue;
+    const { locks } = jsonOf(reply) as { readonly locks: readonly LockOverview[] };
+    return { items: locks, total: locks.length };
+  }
+  const reply = await cluster.anyNode("GET", "/application.json");
+  if (reply.status === 404)
+    throw new CliError(
+      "the endpoint lists no locks; check the path in --endpoint, and that the node has 0.1.0 or later",
+    );
+  const { application } = jsonOf(reply) as { readonly application: ApplicationOverview | null };
+  if (application !== null) return application.locks;
+  throw new CliError("the node has no locks, because its state machine is neither a store nor made by withSessions");
+}
 
 function checkUsage({ args: [name, file], flags }: ClientContext): void {
   if (!isName(name)) throw new CliError(`the name of a lock must have 1 to ${MAX_NAME} characters`, EXIT.usage);

@@ -1,4 +1,5 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from "commander";
+import { TTL_MS } from "../coordination/claim.js";
 import { parseAddress, parseHosts, parseId, parseInteger, parseKnownAddress, parsePeers } from "./addresses.js";
 import {
   campaignCommand,
@@ -35,6 +36,7 @@ import { HttpClient } from "./http-client.js";
 import { delCommand, getCommand, listCommand, putCommand } from "./kv-commands.js";
 import { lockCommand, locksCommand } from "./lock-commands.js";
 import { backupCommand, type RecoverFlags, type RestoreFlags } from "./recovery-commands.js";
+import { resetScheduleCommand } from "./schedule-command.js";
 import type { ServeFlags } from "./serve.js";
 import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
@@ -285,6 +287,7 @@ function restoreCommand(): Command {
     )
     .requiredOption("--data <directory>", "data directory of this node; it must hold no data")
     .option("--cluster-id <id>", "name of the new cluster", parsed(parseId), "rxraft")
+    .addOption(lockWaitOption())
     .addOption(optionOf(OPTIONS.yes))
     .addHelpText("after", RESTORE_HELP);
 }
@@ -304,8 +307,16 @@ function recoverCommand(): Command {
         "use this on one node if a majority of the voters has lost its data for good. The cluster starts again from this node's data, so writes that never reached this node are lost",
       ).conflicts("addresses"),
     )
+    .addOption(lockWaitOption().conflicts("addresses"))
     .addOption(optionOf(OPTIONS.yes))
     .addHelpText("after", RECOVER_HELP);
+}
+
+function lockWaitOption(): Option {
+  return new Option(
+    "--lock-wait-s <seconds>",
+    `grant no lock for this long after the start, because the data may not know its holder (default: the longest TTL in the data, and at least ${TTL_MS.default / 1000})`,
+  ).argParser(integer(0, TTL_MS.max / 1000));
 }
 
 /** Adds a command to the program, or to its group: `member add` belongs to the group `member`. */
@@ -421,6 +432,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   listCommand,
   lockCommand,
   locksCommand,
+  resetScheduleCommand,
   initCommand,
   memberListCommand,
   memberAddCommand,

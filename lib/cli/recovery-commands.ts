@@ -13,6 +13,7 @@ export interface RecoverFlags {
   readonly data: string;
   readonly addresses?: Readonly<Record<string, Peer>>;
   readonly lostMajority?: boolean;
+  readonly lockWaitS?: number;
   readonly yes?: boolean;
 }
 
@@ -22,18 +23,20 @@ export interface RestoreFlags {
   readonly peers: Readonly<Record<string, Peer>>;
   readonly data: string;
   readonly clusterId: string;
+  readonly lockWaitS?: number;
   readonly yes?: boolean;
 }
 
 type Dialogue = Pick<ProcessContext, "ask" | "notes" | "terminal">;
 
 /** Resolves with the exit code. @throws {CliError} */
-export async function recover({ data, addresses, lostMajority, yes }: RecoverFlags, io: Dialogue): Promise<number> {
+export async function recover(flags: RecoverFlags, io: Dialogue): Promise<number> {
+  const { data, addresses, lostMajority, yes } = flags;
   if (addresses !== undefined) {
     await recoverAddresses(data, nodesOf(addresses), asking(io, yes)).catch(fail);
     io.terminal.line("The addresses are stored. Start the node with its new address in --peers or --listen.");
   } else if (lostMajority === true) {
-    await recoverLostMajority(data, asking(io, yes)).catch(fail);
+    await recoverLostMajority(data, { ...asking(io, yes), ...lockWaitOf(flags) }).catch(fail);
     io.terminal.line(
       "This node's data is now the beginning of a new cluster. Start this node as usual, then the others with empty directories.",
     );
@@ -46,7 +49,8 @@ export async function recover({ data, addresses, lostMajority, yes }: RecoverFla
 /** Resolves with the exit code. @throws {CliError} */
 export async function restore(file: string, flags: RestoreFlags, io: Dialogue): Promise<number> {
   const { id, clusterId, peers, data, yes } = flags;
-  await restoreBackup(file, { id, clusterId, peers: nodesOf(peers), dataDir: data, ...asking(io, yes) }).catch(fail);
+  const node = { id, clusterId, peers: nodesOf(peers), dataDir: data };
+  await restoreBackup(file, { ...node, ...asking(io, yes), ...lockWaitOf(flags) }).catch(fail);
   io.terminal.line("The backup is restored. Start all nodes with the same --peers.");
   return EXIT.ok;
 }
@@ -98,6 +102,10 @@ function asking(io: Dialogue, yes = false): Required<RecoveryOptions> {
       return true;
     },
   };
+}
+
+function lockWaitOf({ lockWaitS }: { readonly lockWaitS?: number }): { readonly lockWaitMs?: number } {
+  return lockWaitS === undefined ? {} : { lockWaitMs: 1000 * lockWaitS };
 }
 
 function fail(error: unknown, prefix = ""): never {

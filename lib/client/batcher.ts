@@ -1,12 +1,14 @@
 import { Interruption } from "../base/call.js";
 import { CommandTooLargeError } from "../base/errors.js";
-import type { CallSignal } from "../base/ports.js";
+import { type CallSignal, systemClock } from "../base/ports.js";
 import { type Answer, type Call, MAX_BATCH } from "../remote/protocol.js";
 
 /** Stays below the 1 MiB that nginx and Fastify take by default, also in base64. A larger action travels alone. */
 const MAX_BATCH_BYTES = 512 << 10;
 /** More than the fields of a usual call. */
 const CALL_BYTES = 1 << 10;
+/** The earliest second attempt at a claim. */
+const SLOW_MS = 200;
 
 interface WaitingCall {
   readonly call: Call;
@@ -19,6 +21,7 @@ interface WaitingCall {
 export class Batcher {
   private readonly waiting = new Set<WaitingCall>();
   private requests = 0;
+  private requestedAt = 0;
   private isDue = false;
 
   constructor(
@@ -46,8 +49,17 @@ export class Batcher {
     this.isDue = true;
     (typeof setImmediate === "function" ? setImmediate : queueMicrotask)(() => {
       this.isDue = false;
-      while (this.waiting.size > 0 && this.requests < this.maxRequests) void this.request(this.take());
+      while (this.waiting.size > 0 && this.mayRequest()) {
+        this.requestedAt = systemClock.now();
+        void this.request(this.take());
+      }
     });
+  }
+
+  /** A slow claim goes on beside its next attempt, and must not hold that up. A single request keeps an order. */
+  private mayRequest(): boolean {
+    const { requests, maxRequests } = this;
+    return requests < maxRequests || (maxRequests > 1 && systemClock.now() - this.requestedAt >= SLOW_MS);
   }
 
   private take(): WaitingCall[] {

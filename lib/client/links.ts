@@ -2,7 +2,7 @@ import { BehaviorSubject } from "rxjs";
 import { Interruption, listen } from "../base/call.js";
 import { ConfigError, messageOf, TimeoutError, TransportError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
-import type { Attempt, Coordinator } from "../coordination/coordinator.js";
+import type { Attempt, Coordinator, PatientAttempt } from "../coordination/coordinator.js";
 import { diagnosisOf } from "../coordination/retrying.js";
 import type { Surroundings } from "../coordination/surroundings.js";
 import type { Answer, Call, Calls, Link } from "../remote/protocol.js";
@@ -57,6 +57,7 @@ export class Links {
     const refusals: unknown[] = [];
     for (let tried = 0; tried < this.count && (tried === 0 || clock.now() < deadline); tried += 1) {
       const link = this.links[(first + tried) % this.count] as Link;
+      (attempt as PatientAttempt).whenSlow?.((afterMs) => this.passOver(link, afterMs));
       const timeoutMs = tried === 0 ? attempt.timeoutMs : deadline - clock.now();
       try {
         const call = { ...request, type, timeoutMs: Math.ceil(MEMBER_SHARE * timeoutMs) } as Call;
@@ -83,7 +84,7 @@ export class Links {
   /** The calls of locks and schedules. */
   coordinator(): Coordinator {
     return {
-      claim: (request, attempt) => this.call("claim", request, attempt),
+      claim: (request, attempt) => this.call("claim", request, attempt, attempt.onDoubt),
       wait: (request, attempt) => this.call("wait", request, attempt),
       release: async (claim, attempt) => {
         await this.call("release", claim, attempt);
@@ -106,6 +107,13 @@ export class Links {
   diagnose(): string {
     const problems = [...this.problems].map(([{ name }, problem]) => `${name}: ${problem}`);
     return problems.length === 0 ? `${this.current.name} has not answered yet` : problems.join("; ");
+  }
+
+  /** Moves on from a link whose answer may still come, and says what is known of all links. */
+  private passOver(link: Link, afterMs: number): string {
+    this.noteFailure(link, this.problems.get(link) ?? `no answer within ${afterMs} ms`);
+    this.show("stale");
+    return this.diagnose();
   }
 
   private show(connection: Connection): void {

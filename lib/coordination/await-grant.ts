@@ -2,19 +2,16 @@ import { TimeoutError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
-import { type ClaimRequest, type ClaimState, tooManyClaims } from "./claim.js";
-import type { Attempt, Coordinator } from "./coordinator.js";
-import { attemptMsOf, type Moment, momentOf, msSince, RENEWAL_SHARE } from "./lock.js";
-import { persist } from "./retrying.js";
-import type { Surroundings } from "./surroundings.js";
+import { type ClaimRequest, tooManyClaims } from "./claim.js";
+import { confirmClaim, type ConfirmParts } from "./confirm-claim.js";
+import { attemptMsOf, type Moment, msSince, RENEWAL_SHARE } from "./lock.js";
 
 /** Proxies end a request that is silent for 30 or 60 s. */
 export const MAX_WAIT_MS = 20_000;
 /** A caller gives up after this many late grants. Its requests renew the claim, so it would keep the lock from all. */
 const MAX_LATE_GRANTS = 3;
 
-interface GrantParts extends Surroundings {
-  readonly coordinator: Coordinator;
+interface GrantParts extends ConfirmParts {
   readonly signal: CallSignal;
   /** The time limit until the cluster has queued the claim. */
   readonly answerMs: number;
@@ -34,7 +31,7 @@ export async function awaitGrant(
   const deadline = startedAt + timeoutMs;
   let limits: Limits = { operation: "lock", deadline: clock.now() + answerMs, timeoutMs: answerMs, signal };
   for (let lateGrants = 0; ;) {
-    const { state, sent } = await confirm(request, limits, parts);
+    const { state, sent } = await confirmClaim(request, limits, parts);
     limits = { ...limits, deadline, timeoutMs };
     if (state.type === "full") throw tooManyClaims(state.limit);
     if (state.type === "absent") {
@@ -53,19 +50,6 @@ export async function awaitGrant(
     if (state.type === "queued" && clock.now() >= deadline)
       throw new TimeoutError("lock", timeoutMs, { diagnosis: `${state.holder} holds ${JSON.stringify(request.name)}` });
   }
-}
-
-/** Repeats the request until the cluster has applied it. */
-function confirm(
-  request: ClaimRequest,
-  limits: Limits,
-  parts: GrantParts,
-): Promise<{ readonly state: ClaimState; readonly sent: Moment }> {
-  const attemptOnce = async (attempt: Attempt): ReturnType<typeof confirm> => {
-    const sent = momentOf(parts.clock);
-    return { state: await parts.coordinator.claim(request, attempt), sent };
-  };
-  return persist(attemptOnce, limits, parts, { attemptMs: attemptMsOf(request.ttlMs) });
 }
 
 /** Resolves with the token, or with null when the claim should be renewed. */

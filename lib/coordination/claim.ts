@@ -4,6 +4,7 @@ import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "./fields.j
 import type { Capacity } from "./tally.js";
 
 export const TTL_MS = { min: 1_000, default: 10_000, max: 3_600_000 } as const;
+/** A name, a user and an owner have at most 256 characters, so a claim takes less than 3 kB, and all less than 30 MB. */
 export const MAX_CLAIMS: Capacity = { all: 10_000, ofUser: 100 };
 
 /** Names a claim: one caller's place in the queue of a lock. */
@@ -21,6 +22,14 @@ export interface ClaimRequest extends ClaimId {
   readonly token?: number;
   /** Makes no claim if somebody else holds the lock. */
   readonly isTry?: boolean;
+  /** A member that can't propose the request yet says why after this long, so that the caller can try another. */
+  readonly slowMs?: number;
+}
+
+/** Ends a claim for good. */
+export interface ReleaseRequest extends ClaimId {
+  /** True if a request for the claim has got no answer, and so may still be on its way. */
+  readonly isInDoubt?: boolean;
 }
 
 /** Shows that the sender of a command holds a lock. */
@@ -33,8 +42,8 @@ export type ClaimState =
   | { readonly type: "held"; readonly token: number }
   /** `index` is the entry that has renewed the claim last. */
   | { readonly type: "queued"; readonly holder: string; readonly index: LogIndex }
-  /** The claim has ended, or was not made. */
-  | { readonly type: "absent"; readonly holder: string | null }
+  /** The claim has ended, or was not made. With `isReleased`, it can't be made again. */
+  | { readonly type: "absent"; readonly holder: string | null; readonly isReleased?: true }
   | { readonly type: "full"; readonly limit: keyof Capacity };
 
 export function isClaimId(value: unknown): value is ClaimId {
@@ -43,9 +52,9 @@ export function isClaimId(value: unknown): value is ClaimId {
 }
 
 export function isClaimRequest(value: unknown): value is ClaimRequest {
-  const { ttlMs, token, isTry = false } = fieldsOf(value);
+  const { ttlMs, token, slowMs, isTry = false } = fieldsOf(value);
   const isTtl = isCount(ttlMs) && ttlMs >= TTL_MS.min && ttlMs <= TTL_MS.max;
-  return isClaimId(value) && isTtl && isOptionalCount(token) && typeof isTry === "boolean";
+  return isClaimId(value) && isTtl && isOptionalCount(token) && isOptionalCount(slowMs) && typeof isTry === "boolean";
 }
 
 export function isLockProof(value: unknown): value is LockProof {

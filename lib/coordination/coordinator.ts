@@ -1,6 +1,6 @@
 import type { CallSignal } from "../base/ports.js";
 import type { LogIndex } from "../core/entry.js";
-import type { ClaimId, ClaimRequest, ClaimState } from "./claim.js";
+import type { ClaimId, ClaimRequest, ClaimState, ReleaseRequest } from "./claim.js";
 import type { ScheduleProgress } from "./schedule-table.js";
 import type { ScheduleRequest } from "./tables.js";
 
@@ -8,6 +8,14 @@ import type { ScheduleRequest } from "./tables.js";
 export interface Attempt {
   readonly timeoutMs: number;
   readonly signal: CallSignal | undefined;
+}
+
+/** An attempt that goes on beside the next one if it is slow. */
+export interface PatientAttempt extends Attempt {
+  /** Sets the function that is called when the next attempt is due. It returns why this one may be slow. */
+  readonly whenSlow?: (explain: (afterMs: number) => string) => void;
+  /** Call it if a copy of the request has got no answer. */
+  readonly onDoubt?: () => void;
 }
 
 /** Asks for news of a queued claim. It writes nothing to the log, and renews nothing. */
@@ -22,9 +30,9 @@ export interface WaitRequest extends ClaimId {
  * call is one attempt, and is safe to repeat.
  */
 export interface Coordinator {
-  claim(request: ClaimRequest, attempt: Attempt): Promise<ClaimState>;
+  claim(request: ClaimRequest, attempt: PatientAttempt): Promise<ClaimState>;
   /** Resolves with the token once the claim holds the lock. Resolves with null after `waitMs` at the latest. */
   wait(request: WaitRequest, attempt: Attempt): Promise<number | null>;
-  release(claim: ClaimId, attempt: Attempt): Promise<void>;
+  release(request: ReleaseRequest, attempt: Attempt): Promise<void>;
   schedule(request: ScheduleRequest, attempt: Attempt): Promise<ScheduleProgress>;
 }

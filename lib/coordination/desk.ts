@@ -17,11 +17,12 @@ import type { LiveValue, ObservableValue, RaftMetrics } from "../events/metrics.
 import { type ClaimState, MAX_CLAIMS } from "./claim.js";
 import type { Attempt, Coordinator, WaitRequest } from "./coordinator.js";
 import { Countdown, type CountdownRule, type Lapsing } from "./countdown.js";
-import { COORDINATION_FORMAT } from "./fields.js";
+import { COORDINATION_FORMAT, type CoordinationFormat, TIDY_FORMAT } from "./fields.js";
+import { HistoryWait } from "./history-wait.js";
 import { LockEntries } from "./lock-entries.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
-import { MAX_SCHEDULES, type ScheduleProgress } from "./schedule-table.js";
-import type { CoordinationCommand, CoordinationResult, CoordinationTables, ScheduleRequest } from "./tables.js";
+import { recordStep } from "./schedule-calls.js";
+import type { CoordinationCommand, CoordinationResult, CoordinationTables } from "./tables.js";
 
 /** A node whose state machine applies `CoordinationCommand`s. */
 export interface DeskNode {
@@ -75,6 +76,7 @@ export class Desk {
   /** Each of them lists the clients of one handler. */
   readonly clientLists = new Set<() => Iterable<ConnectedClient>>();
   private readonly entries: LockEntries;
+  private readonly historyWait: HistoryWait;
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
   private readonly waits = new Map<string, Map<string, () => void>>();
   private waitCount = 0;
@@ -90,21 +92,27 @@ export class Desk {
     this.clock = internals?.clock ?? systemClock;
     const maxCommandBytes = internals?.encoded?.maxCommandBytes ?? Infinity;
     this.entries = new LockEntries((steps) => this.proposeSteps(steps), this.clock, maxCommandBytes);
+    this.historyWait = new HistoryWait(node.metrics, () => this.tables.locks, this.clock);
+    this.lifetime.add(this.historyWait.subscription);
     const end = (): void => this.lifetime.unsubscribe();
     internals?.ended?.subscribe({ error: end, complete: end });
     this.lifetime.add(machine.locksChanged.subscribe(() => this.tellHolders()));
     this.lifetime.add(() => this.endWaits());
     this.countDown<Claim>(machine.locksChanged, {
       maxTickMs: TICK_MS,
-      items: () => this.tables.locks.claims(),
-      expire: (due) =>
-        Promise.all(due.map(({ name, id, index }) => this.entries.add({ type: "expire", name, id, index }, true))),
+      items: () => this.historyWait.lapsing(),
+      expire: (due) => this.expire(due),
     });
   }
 
   /** The tables as this member has applied them. */
   get tables(): CoordinationTables {
     return this.machine.coordination;
+  }
+
+  /** The format of the next entry for the tables. */
+  get format(): CoordinationFormat {
+    return this.agreedFormat >= TIDY_FORMAT ? TIDY_FORMAT : COORDINATION_FORMAT;
   }
 
   /** Ends the items of `rule` after their TTL. @param changes emits when an item may have been added. */
@@ -121,16 +129,20 @@ export class Desk {
   /** The calls of one claimant. Their requests must be valid. */
   coordinatorOf({ user, owner }: Claimant): Coordinator {
     return {
-      claim: ({ name, id, ttlMs, token, isTry }, attempt) => {
+      claim: ({ name, id, ttlMs, token, isTry, slowMs = Infinity }, { timeoutMs, signal, whenSlow }) => {
+        const { metrics } = this.node;
+        whenSlow?.(() => diagnoseMetrics(metrics.value));
+        const canPropose = metrics.value.leaderId !== null && this.agreedFormat >= COORDINATION_FORMAT;
+        const attempt = { timeoutMs: canPropose ? timeoutMs : Math.max(1, Math.min(timeoutMs, slowMs)), signal };
         const kind = token !== undefined ? { token } : isTry === true ? { isTry } : {};
         const isRenewal = token !== undefined || this.tables.locks.find({ name, id }) !== undefined;
         return this.take({ type: "claim", name, id, user, owner, ttlMs, ...kind }, !isRenewal, attempt);
       },
       wait: (request, attempt) => this.wait(request, user, attempt),
-      release: async ({ name, id }, attempt) => {
-        await this.take({ type: "release", name, id, user }, true, attempt);
+      release: async ({ name, id, isInDoubt }, attempt) => {
+        await this.take({ type: "release", name, id, user, ...(isInDoubt === true && { isInDoubt }) }, true, attempt);
       },
-      schedule: (request, attempt) => this.schedule(request, attempt),
+      schedule: (request, attempt) => recordStep(this, request, user, this.limitsOf("schedule", attempt)),
     };
   }
 
@@ -148,44 +160,8 @@ export class Desk {
     return this.node.propose(command as never, signal ? { ...options, signal } : options) as Promise<Applied<R>>;
   }
 
-  limitsOf(operation: Limits["operation"], { timeoutMs, signal }: Attempt): Limits {
-    return limitsOf(operation, signal === undefined ? {} : { signal }, timeoutMs, this.clock);
-  }
-
-  private async take(step: LockStep, isUrgent: boolean, attempt: Attempt): Promise<ClaimState> {
-    const limits = this.limitsOf(step.type === "release" ? "release" : "lock", attempt);
-    // A caller whose claim has failed for lack of the format releases it. That must not raise the format afterwards.
-    if (step.type === "release" && (this.node.metrics.value.versions?.agreed.format ?? 0) < COORDINATION_FORMAT)
-      throw new ProposalRejectedError("this member knows of no locks yet");
-    const agreeing = this.whenReady(limits);
-    if (agreeing !== null) await agreeing;
-    if (this.lifetime.closed) throw new StoppedError(this.node.metrics.value.runningState);
-    return within(this.entries.add(step, isUrgent), limits, this.clock, () => diagnoseMetrics(this.node.metrics.value));
-  }
-
-  private async proposeSteps(steps: readonly LockStep[]): Promise<readonly ClaimState[]> {
-    const limits = limitsOf("lock", {}, ENTRY_MS, this.clock);
-    const result = await this.apply({ type: "locks", format: COORDINATION_FORMAT, steps }, limits);
-    return result.states;
-  }
-
-  private async schedule({ step, claim, next }: ScheduleRequest, attempt: Attempt): Promise<ScheduleProgress> {
-    // Copy field by field, so that nothing else from a client enters the log.
-    const { type, name, slot, attempt: tries, term } = step as typeof step & Partial<ScheduleProgress>;
-    const numbers = type === "startSlot" ? { attempt: tries, term } : type === "takeSlot" ? { term } : {};
-    const known = { step: { type, name, slot, ...numbers }, ...(claim && { claim }), ...(next && { next }) };
-    const command = { type: "slots", format: COORDINATION_FORMAT, ...(known as ScheduleRequest) } as const;
-    const { progress } = await this.apply(command, this.limitsOf("schedule", attempt));
-    if (progress !== null) return progress;
-    throw new OverloadedError(
-      "schedules",
-      MAX_SCHEDULES,
-      "give the schedule a name that the cluster has already",
-      "cluster",
-    );
-  }
-
-  private async apply<C extends CoordinationCommand>(
+  /** Like `propose`, for a command of the tables. */
+  async apply<C extends CoordinationCommand>(
     command: C,
     limits: Limits,
   ): Promise<Extract<CoordinationResult, { type: C["type"] }>> {
@@ -193,6 +169,40 @@ export class Desk {
     if (value?.type === command.type) return value as Extract<CoordinationResult, { type: C["type"] }>;
     const allowed = "a state machine that passes the commands and results of withSessions on unchanged";
     throw new ConfigError([{ option: "stateMachine", value: this.machine, allowed }]);
+  }
+
+  limitsOf(operation: Limits["operation"], { timeoutMs, signal }: Attempt): Limits {
+    return limitsOf(operation, signal === undefined ? {} : { signal }, timeoutMs, this.clock);
+  }
+
+  private get agreedFormat(): number {
+    return this.node.metrics.value.versions?.agreed.format ?? 0;
+  }
+
+  private async take(step: LockStep, isUrgent: boolean, attempt: Attempt): Promise<ClaimState> {
+    const limits = this.limitsOf(step.type === "release" ? "release" : "lock", attempt);
+    // A caller whose claim has failed for lack of the format releases it. That must not raise the format afterwards.
+    // A restored cluster has claims before it has the format.
+    if (step.type === "release" && this.agreedFormat < COORDINATION_FORMAT && !this.tables.locks.find(step))
+      throw new ProposalRejectedError("this member knows of no locks yet");
+    const agreeing = this.whenReady(limits);
+    if (agreeing !== null) await agreeing;
+    if (this.lifetime.closed) throw new StoppedError(this.node.metrics.value.runningState);
+    return within(this.enter(step, isUrgent), limits, this.clock, () => diagnoseMetrics(this.node.metrics.value));
+  }
+
+  private enter(step: LockStep, isUrgent: boolean): Promise<ClaimState> {
+    return this.entries.add([...this.historyWait.stepsBefore(step), step], isUrgent);
+  }
+
+  private async proposeSteps(steps: readonly LockStep[]): Promise<readonly ClaimState[]> {
+    const limits = limitsOf("lock", {}, ENTRY_MS, this.clock);
+    return (await this.apply({ type: "locks", format: this.format, steps }, limits)).states;
+  }
+
+  private expire(due: readonly Claim[]): Promise<unknown> {
+    const ending = due.filter((claim) => !this.historyWait.keeps(claim));
+    return Promise.all(ending.map(({ name, id, index }) => this.enter({ type: "expire", name, id, index }, true)));
   }
 
   private wait({ name, id, index, waitMs }: WaitRequest, user: string, { signal }: Attempt): Promise<number | null> {

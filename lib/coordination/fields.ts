@@ -3,6 +3,14 @@
 /** The format of rxraft that has locks, keys, remote sessions, and expiry by a stopwatch. */
 export const COORDINATION_FORMAT = 2;
 
+/**
+ * From this format on, a released claim never returns, and a full table of schedules makes room. No lock or schedule
+ * raises the format to it: an entry has it once the cluster has agreed on it.
+ */
+export const TIDY_FORMAT = 3;
+
+export type CoordinationFormat = typeof COORDINATION_FORMAT | typeof TIDY_FORMAT;
+
 /** The longest name of a lock, a key, a user or an owner. */
 export const MAX_NAME = 256;
 

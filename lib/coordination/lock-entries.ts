@@ -9,7 +9,8 @@ const MAX_ENTRY_BYTES = 64 << 10;
 const MAX_PENDING_STEPS = 2 * MAX_CLAIMS.all;
 
 interface PendingStep {
-  readonly step: LockStep;
+  /** They share an entry. The caller gets the state after the last one. */
+  readonly steps: readonly LockStep[];
   resolve(state: ClaimState): void;
   reject(error: unknown): void;
 }
@@ -29,7 +30,7 @@ export class LockEntries {
   ) {}
 
   /** @param isUrgent false for a renewal, which may wait for others. */
-  add(step: LockStep, isUrgent: boolean): Promise<ClaimState> {
+  add(steps: readonly LockStep[], isUrgent: boolean): Promise<ClaimState> {
     if (this.pending >= MAX_PENDING_STEPS)
       return Promise.reject(new OverloadedError("calls for locks", MAX_PENDING_STEPS, "retry later"));
     this.pending += 1;
@@ -40,7 +41,7 @@ export class LockEntries {
       void Promise.resolve().then(() => this.flush());
     }
     this.due ??= { isUrgent: false, cancel: this.clock.schedule(delayMs, () => this.flush()) };
-    return new Promise((resolve, reject) => this.waiting.push({ step, resolve, reject }));
+    return new Promise((resolve, reject) => this.waiting.push({ steps, resolve, reject }));
   }
 
   private flush(): void {
@@ -52,10 +53,10 @@ export class LockEntries {
     let entry: PendingStep[] = [];
     let bytes = 0;
     for (const each of waiting) {
-      bytes += bytesOf(each.step);
+      bytes += bytesOf(each);
       if (bytes > maxBytes && entry.length > 0) {
         void this.send(entry);
-        [entry, bytes] = [[], bytesOf(each.step)];
+        [entry, bytes] = [[], bytesOf(each)];
       }
       entry.push(each);
     }
@@ -64,8 +65,9 @@ export class LockEntries {
 
   private async send(entry: readonly PendingStep[]): Promise<void> {
     try {
-      const states = await this.propose(entry.map(({ step }) => step));
-      states.forEach((state, i) => entry[i]?.resolve(state));
+      const states = await this.propose(entry.flatMap(({ steps }) => steps));
+      let taken = 0;
+      for (const each of entry) each.resolve(states[(taken += each.steps.length) - 1] as ClaimState); // one for each step
     } catch (error) {
       for (const each of entry) each.reject(error);
     } finally {
@@ -74,8 +76,12 @@ export class LockEntries {
   }
 }
 
-/** At least the length of the encoded step, and of the command around it. */
-function bytesOf(step: LockStep): number {
-  const { user = "", owner = "" } = step as { readonly user?: string; readonly owner?: string };
-  return 128 + step.id.length + 3 * (step.name.length + user.length + owner.length);
+/** At least the length of the encoded steps, and of the command around them. */
+function bytesOf({ steps }: PendingStep): number {
+  let bytes = 0;
+  for (const step of steps) {
+    const { user = "", owner = "" } = step as { readonly user?: string; readonly owner?: string };
+    bytes += 128 + step.id.length + 3 * (step.name.length + user.length + owner.length);
+  }
+  return bytes;
 }

@@ -1,4 +1,5 @@
 import type { LogIndex } from "../core/entry.js";
+import { invariant } from "../core/invariant.js";
 import {
   type ClaimId,
   type ClaimRequest,
@@ -7,8 +8,10 @@ import {
   isClaimRequest,
   type LockProof,
   MAX_CLAIMS,
+  type ReleaseRequest,
 } from "./claim.js";
-import { fieldsOf, isCount, isName, isUser } from "./fields.js";
+import { type CoordinationFormat, fieldsOf, isCount, isName, isUser, TIDY_FORMAT } from "./fields.js";
+import { ReleasedClaims, type ReleasedRow } from "./released-claims.js";
 import { Tally } from "./tally.js";
 
 /** Who makes a call. Only the same `user` can renew or release a claim. `owner` is a label for people. */
@@ -28,9 +31,17 @@ export interface Claim extends ClaimId, Claimant {
 
 export type LockStep =
   | ({ readonly type: "claim" } & ClaimRequest & Claimant)
-  | ({ readonly type: "release"; readonly user: string } & ClaimId)
+  | ({ readonly type: "release"; readonly user: string } & ReleaseRequest)
   /** Ends the claim, unless it was renewed after the entry at `index`. */
   | ({ readonly type: "expire"; readonly index: LogIndex } & ClaimId);
+
+/** The table as plain data. */
+export interface LocksView {
+  /** Those of one lock follow each other, in the order of its queue. */
+  readonly claims: readonly Claim[];
+  /** Missing until an entry of `TIDY_FORMAT` has released a claim. */
+  readonly released?: { readonly usual: readonly ReleasedRow[]; readonly doubtful: readonly ReleasedRow[] } | undefined;
+}
 
 export function isLockStep(value: unknown): value is LockStep {
   const { type, user, owner, index } = fieldsOf(value);
@@ -46,18 +57,20 @@ export class LockTable {
   /** For each lock its claims by id, the holder first. No queue is empty. */
   private readonly queues = new Map<string, Map<string, Claim>>();
   private readonly tally = new Tally(MAX_CLAIMS);
+  /** The releases that a late request is likely to follow have a list of their own, so that the others don't push them out. */
+  private readonly released: { readonly usual: ReleasedClaims; readonly doubtful: ReleasedClaims };
 
-  /** @param claims what `claims()` has yielded. */
-  constructor(claims: readonly Claim[] = []) {
+  constructor({ claims, released }: LocksView = { claims: [] }) {
     for (const claim of claims) this.add(claim);
+    this.released = { usual: new ReleasedClaims(released?.usual), doubtful: new ReleasedClaims(released?.doubtful) };
   }
 
   /**
    * Applies the steps of the entry at `index`, and says where their claims stand after the last step. An entry may grant
    * a lock twice, with the same token, but only the last holder hears of it.
    */
-  apply(steps: readonly LockStep[], index: LogIndex): ClaimState[] {
-    const refusals = steps.map((step) => this.take(step, index));
+  apply(steps: readonly LockStep[], index: LogIndex, format: CoordinationFormat): ClaimState[] {
+    const refusals = steps.map((step) => this.take(step, index, format));
     return steps.map((step, i) => refusals[i] ?? this.stateOf(step));
   }
 
@@ -78,6 +91,11 @@ export class LockTable {
     return this.queues.get(name)?.values().next().value;
   }
 
+  /** The number of a lock's claims, with that of its holder. */
+  lengthOf(name: string): number {
+    return this.queues.get(name)?.size ?? 0;
+  }
+
   isHeldBy({ name, id, token }: LockProof): boolean {
     return this.find({ name, id })?.token === token;
   }
@@ -87,17 +105,28 @@ export class LockTable {
     for (const queue of this.queues.values()) yield* queue.values();
   }
 
+  view(): LocksView {
+    const [usual, doubtful] = [this.released.usual.rows(), this.released.doubtful.rows()];
+    return { claims: [...this.claims()], ...(usual.length + doubtful.length > 0 && { released: { usual, doubtful } }) };
+  }
+
   /** Returns the answer to a step that is refused, and otherwise null. */
-  private take(step: LockStep, index: LogIndex): ClaimState | null {
+  private take(step: LockStep, index: LogIndex, format: CoordinationFormat): ClaimState | null {
     const claim = this.find(step);
     if (step.type === "expire") {
       if (claim?.index === step.index) this.remove(claim, index);
       return null;
     }
     if (claim !== undefined && claim.user !== step.user) return this.absent(step);
-    if (step.type === "claim") return claim === undefined ? this.enqueue(step, index) : this.renew(claim, step, index);
-    if (claim !== undefined) this.remove(claim, index);
-    return null;
+    const { usual, doubtful } = this.released;
+    if (step.type === "release") {
+      if (claim !== undefined) this.remove(claim, index);
+      if (format >= TIDY_FORMAT) (claim === undefined || step.isInDoubt === true ? doubtful : usual).add(step);
+      return null;
+    }
+    if (claim !== undefined) return this.renew(claim, step, index);
+    const isReleased = format >= TIDY_FORMAT && (usual.has(step) || doubtful.has(step));
+    return isReleased ? { ...this.absent(step), isReleased } : this.enqueue(step, index);
   }
 
   private enqueue(request: ClaimRequest & Claimant, index: LogIndex): ClaimState | null {
@@ -118,20 +147,29 @@ export class LockTable {
   }
 
   private add(claim: Claim): void {
-    this.queues.set(claim.name, (this.queues.get(claim.name) ?? new Map<string, Claim>()).set(claim.id, claim));
-    this.tally.add(claim.user);
+    const { name, id, user, token } = claim;
+    const queue = this.queues.get(name) ?? new Map<string, Claim>();
+    invariant(!queue.has(id), () => `a claim is twice in the queue of ${JSON.stringify(name)}`);
+    invariant(
+      (token !== null) === (queue.size === 0),
+      () => `the first claim of ${JSON.stringify(name)}, and no other, must have a token`,
+    );
+    this.queues.set(name, queue.set(id, claim));
+    this.tally.add(user);
   }
 
-  private remove({ name, id, user }: Claim, index: LogIndex): void {
+  private remove({ name, id, user, token }: Claim, index: LogIndex): void {
     const queue = this.queues.get(name);
-    queue?.delete(id);
+    invariant(queue?.delete(id) === true, () => `the queue of ${JSON.stringify(name)} lacks a claim that has ended`);
     this.tally.remove(user);
     const first = this.holderOf(name);
-    if (first === undefined) this.queues.delete(name);
-    else if (first.token === null) queue?.set(first.id, { ...first, token: index });
+    if (first === undefined) return void this.queues.delete(name);
+    if (token === null) return;
+    invariant(index >= token, () => `the token of ${JSON.stringify(name)} would fall from ${token} to ${index}`);
+    queue.set(first.id, { ...first, token: index });
   }
 
-  private absent({ name }: ClaimId): ClaimState {
+  private absent({ name }: ClaimId): ClaimState & { readonly type: "absent" } {
     return { type: "absent", holder: this.holderOf(name)?.owner ?? null };
   }
 }

@@ -40,6 +40,8 @@ export interface LockCall {
 interface OpenClaim {
   /** Ends the wait or the lock, because the store stops. */
   stop(reason: Error): void;
+  /** True if a request for the claim has got no answer. It may make the claim at any later time, unless that is released. */
+  isInDoubt: boolean;
   /** Closes a claim that needs no release. Does nothing while the claim is being withdrawn. */
   readonly forget: () => void;
   /** Tells the cluster that the claim has ended, and then closes it. Never rejects. */
@@ -90,10 +92,12 @@ export class Locker {
     const stopListening = listen(call.signal, () => wait.abort(call.signal?.reason));
     try {
       const parts = { ...this.surroundings, coordinator: this.coordinator };
-      const grant = await awaitGrant(request, { ...parts, ...call, signal: wait });
+      const onDoubt = (): void => void (claim.isInDoubt = true);
+      const grant = await awaitGrant(request, { ...parts, ...call, signal: wait, onDoubt });
       wait.throwIfAborted();
       if (grant === null) {
-        claim.forget();
+        if (claim.isInDoubt) void claim.withdraw();
+        else claim.forget();
         return null;
       }
       const proof = { name, id: request.id, token: grant.token };
@@ -102,7 +106,7 @@ export class Locker {
       if (!isJob) lock.signal.addEventListener("abort", () => void Promise.resolve().then(claim.forget));
       return lock;
     } catch (error) {
-      if (error instanceof OverloadedError) claim.forget();
+      if (error instanceof OverloadedError && !claim.isInDoubt) claim.forget();
       else void claim.withdraw();
       throw error;
     } finally {
@@ -151,6 +155,7 @@ export class Locker {
     let close = (): void => undefined;
     const claim: OpenClaim = {
       stop,
+      isInDoubt: false,
       closed: new Promise((resolve) => {
         close = () => {
           this.open.delete(claim);
@@ -162,7 +167,7 @@ export class Locker {
       },
       withdraw: async () => {
         isWithdrawing = true;
-        await this.release(request).catch(() => undefined); // the claim then lapses after its TTL
+        await this.release(request, claim.isInDoubt).catch(() => undefined); // the claim then lapses after its TTL
         close();
       },
     };
@@ -170,11 +175,11 @@ export class Locker {
     return claim;
   }
 
-  private release({ name, id, ttlMs }: ClaimRequest): Promise<void> {
+  private release({ name, id, ttlMs }: ClaimRequest, isInDoubt: boolean): Promise<void> {
     const timeoutMs = Math.min(ttlMs, this.requestTimeoutMs);
     const deadline = this.surroundings.clock.now() + timeoutMs;
     const limits: Limits = { operation: "release", deadline, timeoutMs, signal: this.abandoned };
-    const attemptOnce = (attempt: Attempt): Promise<void> => this.coordinator.release({ name, id }, attempt);
+    const attemptOnce = (attempt: Attempt): Promise<void> => this.coordinator.release({ name, id, isInDoubt }, attempt);
     return persist(attemptOnce, limits, this.surroundings, { attemptMs: attemptMsOf(ttlMs) });
   }
 }

@@ -1,4 +1,5 @@
 import type { ConnectedClient, Desk } from "./desk.js";
+import { HISTORY_LOCK } from "./history-wait.js";
 import type { Claim } from "./lock-table.js";
 import { lockOfSchedule } from "./schedule-table.js";
 
@@ -84,11 +85,11 @@ export function locksOf({ tables }: Desk): LockOverview[] {
     if (token !== null) locks.push({ name, holder: { ...shown(claim), token }, queue: [], queueLength: 0 });
     else if (lock !== undefined && ++lock.queueLength <= MAX_QUEUE_SHOWN) lock.queue.push(shown(claim));
   }
-  return locks.sort(byName);
+  return locks.filter(({ name }) => name !== HISTORY_LOCK).sort(byName);
 }
 
 export function schedulesOf({ tables, plans }: Desk): ScheduleOverview[] {
-  const schedules = [...tables.schedules].map(([name, { slot, attempt, term, next }]): ScheduleOverview => {
+  const schedules = tables.schedules.rows().map(([name, { slot, attempt, term, next }]): ScheduleOverview => {
     const planned = plans.get(name)?.(slot) ?? next ?? Infinity;
     const runner = tables.locks.holderOf(lockOfSchedule(name))?.owner ?? null;
     return { name, lastSlot: term === 0 ? null : slot, attempt, nextSlot: planned < Infinity ? planned : null, runner };

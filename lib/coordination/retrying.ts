@@ -13,6 +13,7 @@ export interface Patience {
 }
 
 const FIRST_PAUSE_MS = 20;
+export const MAX_GROWTH = 8;
 
 /**
  * Repeats a call until it has a result. The pauses grow, and are random, so that many clients don't return together.
@@ -40,7 +41,7 @@ export async function persist<T>(
       // An attempt that the deadline has cut short says little.
       if (cause === undefined || clock.now() < deadline) cause = error;
       if (clock.now() - startedAt >= limitMs || error instanceof TimeoutError)
-        limitMs = Math.min(2 * limitMs, 8 * attemptMs);
+        limitMs = Math.min(2 * limitMs, MAX_GROWTH * attemptMs);
     }
     const pauseMs = Math.min(attemptMs / 4, FIRST_PAUSE_MS * 2 ** failures) * (0.5 + random() / 2);
     await pause(Math.max(1, Math.min(pauseMs, deadline - clock.now())), clock, signal);

@@ -1,5 +1,7 @@
 import type { Term } from "../core/entry.js";
+import { invariant } from "../core/invariant.js";
 import { fieldsOf, isCount, isName } from "./fields.js";
+import { type Capacity, Tally } from "./tally.js";
 
 /**
  * The state of a schedule's latest slot. A slot is one scheduled run of a job, such as "today at 03:00". All earlier
@@ -34,7 +36,16 @@ interface TakeSlot {
 
 export type ScheduleStep = ScheduleCommand | TakeSlot;
 
-export const MAX_SCHEDULES = 10_000;
+/** A schedule in the table. It never changes, so a snapshot can share it. */
+export interface ScheduleRow extends ScheduleProgress {
+  /** The slot after this one, for the dashboard. */
+  readonly next?: number;
+  /** Whose share the row counts towards. Only an entry of `TIDY_FORMAT` says so. */
+  readonly user?: string;
+}
+
+/** A name and a user have at most 256 characters, so a row takes less than 2 kB, and all less than 20 MB. */
+export const MAX_SCHEDULES: Capacity = { all: 10_000, ofUser: 100 };
 export const MAX_NAME_LENGTH = 200;
 
 export function isScheduleName(name: unknown): name is string {
@@ -53,25 +64,89 @@ export function lockOfSchedule(name: string): string {
   return `schedule/${name}`;
 }
 
-/**
- * Applies a command to the schedules, which are part of the replicated state. If there are more than `MAX_SCHEDULES`,
- * evicts the least recently used schedule, which is the first entry in the map.
- * @param starter the only `term` with which a slot may start now; null if none may start.
- */
-export function applyToSchedules(
-  schedules: Map<string, ScheduleProgress>,
-  command: ScheduleStep,
-  starter: number | null,
-): ScheduleProgress {
-  const first = { slot: command.type === "takeSlot" ? 0 : command.slot, attempt: 0, term: 0 };
-  const after = progressAfter(schedules.get(command.name) ?? first, command, starter);
-  schedules.delete(command.name);
-  schedules.set(command.name, after);
-  for (const name of schedules.keys()) {
-    if (schedules.size <= MAX_SCHEDULES) break;
-    schedules.delete(name);
+/** A time in ms since 1970, for a message. A client may have chosen one that no date can hold. */
+export function timeText(time: number): string {
+  const date = new Date(time);
+  return Number.isNaN(date.getTime()) ? `${time} ms since 1970` : date.toISOString();
+}
+
+/** The schedules, as part of the replicated state. */
+export class ScheduleTable {
+  /** Least recently used first. */
+  private readonly byName = new Map<string, ScheduleRow>();
+  private readonly tally = new Tally(MAX_SCHEDULES);
+
+  constructor(rows: Iterable<readonly [name: string, row: ScheduleRow]> = []) {
+    for (const [name, row] of rows) this.set(name, row);
   }
-  return after;
+
+  get(name: string): ScheduleRow | undefined {
+    return this.byName.get(name);
+  }
+
+  /** Least recently used first. */
+  rows(): [name: string, row: ScheduleRow][] {
+    return [...this.byName];
+  }
+
+  /**
+   * Drops the least recently used schedule that `mayDrop` accepts, if `name` is new and would exceed a limit. A user
+   * whose share is full loses one of its own.
+   * @returns the limit that still stands in the way; null if there is room.
+   */
+  makeRoomFor(name: string, user: string, mayDrop: (name: string) => boolean): keyof Capacity | null {
+    const limit = this.byName.has(name) ? null : this.tally.exceeded(user);
+    if (limit === null) return null;
+    for (const [other, row] of this.byName) {
+      if ((limit === "ofUser" && row.user !== user) || !mayDrop(other)) continue;
+      this.delete(other);
+      return null;
+    }
+    return limit;
+  }
+
+  /**
+   * Applies a step. A new schedule must have room.
+   * @param starter the only `term` with which a slot may start now; null if none may start.
+   */
+  apply(
+    step: ScheduleStep,
+    starter: number | null,
+    notes: Omit<ScheduleRow, keyof ScheduleProgress>,
+  ): ScheduleProgress {
+    const before = this.byName.get(step.name) ?? {
+      slot: step.type === "takeSlot" ? 0 : step.slot,
+      attempt: 0,
+      term: 0,
+    };
+    const { slot, attempt, term } = progressAfter(before, step, starter);
+    invariant(slot >= before.slot, () => `the schedule ${JSON.stringify(step.name)} would go back to the slot ${slot}`);
+    this.set(step.name, { slot, attempt, term, ...notes });
+    return { slot, attempt, term };
+  }
+
+  /** Lets a schedule go on as if it was created at `time`. Returns null if there is no such schedule. */
+  reset(name: string, time: number): ScheduleProgress | null {
+    const row = this.byName.get(name);
+    if (row === undefined) return null;
+    const progress = { slot: time, attempt: 0, term: 0 };
+    this.set(name, row.user === undefined ? progress : { ...progress, user: row.user });
+    return progress;
+  }
+
+  private set(name: string, row: ScheduleRow): void {
+    this.delete(name);
+    invariant(this.tally.size < MAX_SCHEDULES.all, () => `there is no room for the schedule ${JSON.stringify(name)}`);
+    this.byName.set(name, row);
+    this.tally.add(row.user ?? "");
+  }
+
+  private delete(name: string): void {
+    const row = this.byName.get(name);
+    if (row === undefined) return;
+    this.byName.delete(name);
+    this.tally.remove(row.user ?? "");
+  }
 }
 
 function progressAfter(before: ScheduleProgress, command: ScheduleStep, starter: number | null): ScheduleProgress {

@@ -1,3 +1,5 @@
+import { invariant } from "../core/invariant.js";
+
 /** The most items of one kind that a table holds. They decide what a command does, so a change needs a new format. */
 export interface Capacity {
   readonly all: number;
@@ -24,8 +26,9 @@ export class Tally {
   }
 
   remove(user: string): void {
-    this.size -= 1;
     const left = (this.users.get(user) ?? 0) - 1;
+    invariant(left >= 0, () => "a table has removed an item that it had not counted");
+    this.size -= 1;
     if (left > 0) this.users.set(user, left);
     else this.users.delete(user);
   }

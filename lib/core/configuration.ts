@@ -57,6 +57,23 @@ export interface ClusterIdentity {
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;
   /** How many times an operator has given the stopped cluster new addresses (`move.ts`). Default 0. */
   readonly moves?: number;
+  /**
+   * Set by a recovery or a restore. The core only carries it (see `coordination/history-wait.ts`).
+   * @internal
+   */
+  readonly lockWait?: LockWait;
+}
+
+/**
+ * How long a new history grants no lock.
+ * @internal
+ */
+export interface LockWait {
+  /** The last entry that the new history has taken over from the old one. */
+  readonly afterIndex: LogIndex;
+  readonly ms: number;
+  /** False if a longer TTL in the data prolongs the wait. */
+  readonly isChosen: boolean;
 }
 
 /** A configuration and the index of its log entry. The index is 0 if the configuration has no entry. */
@@ -137,6 +154,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
     return [id, address, sortedEntries(metadata), autoPromote, priority];
   });
   const { identity, versions } = configuration;
+  const lockWait = identity?.lockWait;
   return new TextEncoder().encode(
     JSON.stringify({
       v: 1,
@@ -147,6 +165,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
       ...(identity === undefined
         ? {}
         : { history: identity.history, incarnations: sortedEntries(identity.incarnations), moves: identity.moves }),
+      lockWait: lockWait && [lockWait.afterIndex, lockWait.ms, lockWait.isChosen],
       versions: versions && { machine: versions.machine, format: versions.format },
     }),
   );
@@ -189,7 +208,7 @@ function decodeVersions(value: unknown): Versions {
   return { machine: value.machine, format: value.format };
 }
 
-function decodeIdentity({ history, incarnations: rows, moves }: Record<string, unknown>): ClusterIdentity {
+function decodeIdentity({ history, incarnations: rows, moves, lockWait }: Record<string, unknown>): ClusterIdentity {
   if (!isIncarnation(history) || !Array.isArray(rows)) throw new Error("configuration entry has an invalid identity");
   const incarnations: Record<NodeId, Incarnation> = {};
   for (const row of rows as unknown[]) {
@@ -197,9 +216,17 @@ function decodeIdentity({ history, incarnations: rows, moves }: Record<string, u
       throw new Error("configuration entry has an invalid incarnation");
     incarnations[row[0]] = row[1];
   }
-  if (moves === undefined) return { history, incarnations };
+  const identity = { history, incarnations, ...(lockWait !== undefined && { lockWait: decodeLockWait(lockWait) }) };
+  if (moves === undefined) return identity;
   if (!Number.isSafeInteger(moves)) throw new Error("configuration entry has an invalid number of moves");
-  return { history, incarnations, moves: moves as number };
+  return { ...identity, moves: moves as number };
+}
+
+function decodeLockWait(value: unknown): LockWait {
+  const [afterIndex, ms, isChosen] = Array.isArray(value) ? (value as unknown[]) : [];
+  if (!Number.isSafeInteger(afterIndex) || !Number.isSafeInteger(ms) || typeof isChosen !== "boolean")
+    throw new Error("configuration entry has an invalid wait for locks");
+  return { afterIndex: afterIndex as number, ms: ms as number, isChosen };
 }
 
 function isIncarnation(value: unknown): value is Incarnation {

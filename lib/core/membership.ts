@@ -185,7 +185,8 @@ function peakBytes(current: Configuration, target: Configuration): number {
     }
   const ids = Object.keys(nodes);
   const most = Number.MAX_SAFE_INTEGER;
-  const identity = { history: most, incarnations: Object.fromEntries(ids.map((id) => [id, most])), moves: most };
+  const incarnations = Object.fromEntries(ids.map((id) => [id, most]));
+  const identity = { ...current.identity, history: most, incarnations, moves: most };
   const versions = { machine: most, format: most };
   return encodeConfiguration({ voters: ids, votersOutgoing: ids, learners: [], nodes, identity, versions }).length;
 }

@@ -10,6 +10,7 @@ import {
 } from "../base/errors.js";
 import { limitsOf } from "../base/limits.js";
 import { encodingOf } from "../base/text.js";
+import { isScheduleName } from "../coordination/schedule-table.js";
 import type { NodeInfo } from "../core/configuration.js";
 import { isValidId } from "../core/entry.js";
 import type { MembershipChange } from "../core/membership.js";
@@ -18,6 +19,7 @@ import { encodeBackup } from "../recovery/backup.js";
 import { type Exchange, HttpProblem, paramsOf, READ_PARAMS, readOptionsOf } from "./exchange.js";
 import type { Handler, ServedNode, OpsService, Routes } from "./handler.js";
 import { configurationReport, httpOf, leaderReport, membersReport } from "./member-report.js";
+import { resetSchedule } from "./schedule-reset.js";
 
 const COMPARE_TIMEOUT_MS = 300_000;
 const MAX_TIMEOUT_MS = 86_400_000;
@@ -92,6 +94,13 @@ export const ADMIN_ROUTES: Routes = {
       const call = limitsOf("compare", { signal: exchange.gone }, timeoutMs ?? COMPARE_TIMEOUT_MS, internals.clock);
       const compared = await exchange.keepAliveDuring(internals.compareNow(call), limits.heartbeatMs);
       exchange.json({ node: node.id, ...compared });
+    }),
+  },
+  "/reset-schedule": {
+    help: 'POST: {"name":"report"} lets that schedule go on as if it was created now, such as after a wrong clock',
+    POST: command(async (body, exchange, service) => {
+      const { name } = checked(body, { name: scheduleName }, "name is missing") as { name: string };
+      exchange.json({ name, resetAt: await resetSchedule(name, service, exchange.gone) });
     }),
   },
   "/step-down": {
@@ -346,6 +355,7 @@ function allow(allowed: string, isAllowed: (value: unknown) => boolean): Check {
 }
 
 const nodeId = allow("a node id", (value) => typeof value === "string" && isValidId(value));
+const scheduleName = allow("the name of a schedule", isScheduleName);
 const flag = allow("true or false", (value) => typeof value === "boolean");
 const finite = allow("a number", (value) => typeof value === "number");
 const logIndex = allow("the index of a configuration", (value) => Number.isSafeInteger(value) && Number(value) >= 0);

@@ -167,13 +167,13 @@ export async function checkBackup(file: string): Promise<BackupInfo> {
 }
 
 /**
- * Verifies a backup. Iterating over the returned `state` reads the file again, and throws after the last chunk if the
+ * Verifies a backup. Each call of the returned `state` reads the file again, and throws after the last chunk if the
  * file has changed meanwhile.
  */
 export async function openBackup(
   file: string,
   signal?: CallSignal,
-): Promise<{ readonly info: BackupInfo; readonly state: AsyncIterable<Uint8Array> }> {
+): Promise<{ readonly info: BackupInfo; readonly state: () => AsyncIterable<Uint8Array> }> {
   const start = await buffer(createReadStream(file, { end: MAX_HEADER_BYTES - 1 })).catch((error: unknown) => {
     throw fileError(error, `can't read ${file}; check the path and the permissions`);
   });
@@ -181,7 +181,7 @@ export async function openBackup(
   refuseIfRewritten(file, start, header);
   const info = parseHeader(file, header.toString());
   for await (const _ of readState(file, header, info.bytes)) signal?.throwIfAborted();
-  return { info, state: readState(file, header, info.bytes) };
+  return { info, state: () => readState(file, header, info.bytes) };
 }
 
 /** A tool that takes a backup for text changes its encoding or its line ends, and so destroys the state. */

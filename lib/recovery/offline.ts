@@ -4,7 +4,7 @@ import { addressProblems } from "../base/address.js";
 import { refuseUnknownOptions } from "../base/check.js";
 import { isCheckpoint } from "../base/checkpoint.js";
 import { ConfigError, CorruptLogError, StorageError } from "../base/errors.js";
-import type { IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
+import type { ExportedSnapshot, IdentifiedState, RecoveredState, Storage, StorageIdentity } from "../base/ports.js";
 import { printable } from "../base/printable.js";
 import { findSnapshotDamage } from "../base/snapshot-damage.js";
 import { holdsEntry } from "../base/stored-commit.js";
@@ -13,11 +13,12 @@ import {
   decodeConfiguration,
   encodeConfiguration,
   isVoter,
+  type LockWait,
   membersOf,
   NO_CONFIGURATION,
   type NodeInfo,
 } from "../core/configuration.js";
-import { type Incarnation, isValidId, type NodeId, type Term } from "../core/entry.js";
+import { type Entry, type Incarnation, isValidId, type NodeId, type Term } from "../core/entry.js";
 import { jumpMarker } from "../core/index-jump.js";
 import { isRecord, type NewNode, planChange, sizeFault } from "../core/membership.js";
 import { withMove } from "../core/move.js";
@@ -28,6 +29,7 @@ import { prepareReplacement } from "../storage/file/replacement.js";
 import { userPath } from "../storage/user-path.js";
 import { openBackup } from "./backup.js";
 import { historyStart } from "./history-start.js";
+import { checkLockWait, longestTtlInLog, longestTtlInSnapshot, planLockWait } from "./lock-wait.js";
 
 /** The log is copied in parts of this size. */
 const COPY_BYTES = 4 << 20;
@@ -38,6 +40,14 @@ export interface RecoveryOptions {
    * recovery changes nothing and resolves with false. Default: the recovery goes ahead without asking.
    */
   readonly confirm?: (statement: string) => boolean | Promise<boolean>;
+}
+
+interface NewHistoryOptions extends RecoveryOptions {
+  /**
+   * For this long after its start, the new cluster grants no lock, because the data may not know its holder. From 0 to
+   * 3 600 000. Default: the longest TTL in the data, and at least 10 000.
+   */
+  readonly lockWaitMs?: number | undefined;
 }
 
 /**
@@ -118,8 +128,9 @@ function addressChange(before: NodeInfo | undefined, after: NodeInfo | undefined
  * @throws {StorageError} if the node is running, or the directory has no data.
  * @throws {CorruptLogError} if data of this node is damaged, and neither its snapshot nor its log replaces it.
  */
-export async function recoverLostMajority(dataDir: string, options: RecoveryOptions = {}): Promise<boolean> {
-  refuseUnknownOptions(options, ["confirm"]);
+export async function recoverLostMajority(dataDir: string, options: NewHistoryOptions = {}): Promise<boolean> {
+  refuseUnknownOptions(options, ["confirm", "lockWaitMs"]);
+  checkLockWait(options.lockWaitMs);
   const confirm = confirmOf(options);
   dataDir = userPath("dataDir", dataDir);
   const identity = await ownerOf(dataDir);
@@ -128,19 +139,21 @@ export async function recoverLostMajority(dataDir: string, options: RecoveryOpti
     const old = withMove(lastConfiguration(dataDir, state), state.move ?? null);
     if (!Object.hasOwn(old.nodes, id))
       throw new StorageError("recover", `the log of ${id} does not list ${id} as a member; use another node's data`);
-    const configuration = newHistory(old, id, state.incarnation);
+    const locks = planLockWait(options.lockWaitMs, await longestTtlIn(storage, state));
     const statement = [
       `Node ${id} in ${dataDir} begins a new history as the only voter.`,
       `Its log ends with entry ${state.lastLog.index} of term ${state.lastLog.term}.`,
       `MAY BE LOST: every acknowledged write that has not reached ${id}. Unacknowledged writes in its log take effect.`,
       `If a majority of ${old.voters.join(", ")} can start with their data, start them instead: that loses nothing.`,
       "Otherwise stop all nodes, and recover only the node whose last entry has the highest term. If several tie, choose the one with the highest entry number.",
-      ...howOthersJoin(configuration),
+      ...howOthersJoin(membersOf(old).filter((member) => member !== id)),
+      ...locks.statement,
       `The old data of ${id} is kept in ${join(dataDir, "before-recovery-…")}.`,
       ...((await holdsCheckpoint(storage)) ? [KEEP_THE_DATABASE] : []),
     ];
     if (!(await confirm(statement.join("\n")))) return false;
     const start = historyStart({ index: state.lastLog.index + 1, term: state.hardState.term }, Date.now());
+    const configuration = newHistory(old, id, state.incarnation, { ...locks.wait, afterIndex: state.lastLog.index });
     const marker = jumpMarker(state.lastLog.index + 1, configuration, start);
     await prepareReplacement(dataDir, start.term, (folder) =>
       withStorage(folder, identity, async (copy) => {
@@ -168,6 +181,13 @@ async function holdsCheckpoint(storage: Storage): Promise<boolean> {
   }
 }
 
+async function longestTtlIn(storage: Storage, state: RecoveredState): Promise<number> {
+  const snapshot = await usableSnapshot(storage, state);
+  let longest = snapshot === null ? 0 : await longestTtlInSnapshot(snapshot.chunks);
+  for await (const entries of logAfter(snapshot, storage, state)) longest = Math.max(longest, longestTtlInLog(entries));
+  return longest;
+}
+
 /**
  * Copies the snapshot and the log, replacing every configuration in them with `configuration`. The old configurations
  * carry the old cluster's identity. If a member received an old configuration while catching up, it would adopt the old
@@ -179,21 +199,34 @@ async function copyData(
   to: Storage,
   configuration: Configuration,
 ): Promise<void> {
-  // A log that is still whole takes the place of a damaged snapshot.
-  const skipsSnapshot = state.compacted.index === 0 && (await findSnapshotDamage(from)) !== null;
-  const snapshot = skipsSnapshot ? null : await from.readSnapshot();
+  const snapshot = await usableSnapshot(from, state);
   if (snapshot !== null)
     await to.saveSnapshot({ ...snapshot.meta, configuration }, snapshot.chunks, { replaceLog: true });
   const payload = encodeConfiguration(configuration);
-  for (let next = (snapshot?.meta.last.index ?? 0) + 1; next <= state.lastLog.index;) {
-    const read = await from.read(next, state.lastLog.index, COPY_BYTES);
+  for await (const read of logAfter(snapshot, from, state)) {
     const entries = read.map((entry) => (entry.kind === "configuration" ? { ...entry, payload } : entry));
     await to.append({ id: 0, hardState: null, truncateAfter: null, entries });
-    next += entries.length;
   }
 }
 
-export interface RestoreOptions extends RecoveryOptions {
+/** A log that is still whole takes the place of a damaged snapshot. */
+async function usableSnapshot(storage: Storage, { compacted }: RecoveredState): Promise<ExportedSnapshot | null> {
+  return compacted.index === 0 && (await findSnapshotDamage(storage)) !== null ? null : storage.readSnapshot();
+}
+
+async function* logAfter(
+  snapshot: ExportedSnapshot | null,
+  storage: Storage,
+  { lastLog }: RecoveredState,
+): AsyncGenerator<readonly Entry[]> {
+  for (let next = (snapshot?.meta.last.index ?? 0) + 1; next <= lastLog.index;) {
+    const entries = await storage.read(next, lastLog.index, COPY_BYTES);
+    next += entries.length;
+    yield entries;
+  }
+}
+
+export interface RestoreOptions extends NewHistoryOptions {
   /**
    * The node that gets the backup. Its id must sort first among the ids in `peers`. Without this rule, a script that
    * restores the backup on every machine would create several separate clusters.
@@ -214,7 +247,8 @@ export interface RestoreOptions extends RecoveryOptions {
  * @throws {ConfigError} if an option is wrong.
  */
 export async function restoreBackup(file: string, options: RestoreOptions): Promise<boolean> {
-  refuseUnknownOptions(options, ["id", "peers", "dataDir", "clusterId", "confirm"]);
+  refuseUnknownOptions(options, ["id", "peers", "dataDir", "clusterId", "confirm", "lockWaitMs"]);
+  checkLockWait(options.lockWaitMs);
   const { id, peers, clusterId = "rxraft" } = options;
   const confirm = confirmOf(options);
   const dataDir = userPath("dataDir", options.dataDir);
@@ -230,21 +264,24 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
   const owner = await readIdentity(join(dataDir, IDENTITY_FILE));
   if (owner !== null) await withStorage(dataDir, owner, async (_, state) => requireEmpty(dataDir, state));
   const { info, state: chunks } = await openBackup(file);
+  const locks = planLockWait(options.lockWaitMs, await longestTtlInSnapshot(chunks()));
   const { last, takenAt } = info;
   const statement = [
     `Node ${id} in ${dataDir} begins a new cluster with the state of ${file}.`,
     `The backup was taken at ${takenAt}. It ends with entry ${last.index} of term ${last.term}.`,
     "LOST: every write after this entry. If a node still has newer data, rxraft recover --lost-majority loses less.",
     "Stop all nodes of the old cluster first.",
-    ...howOthersJoin({ learners: others }),
+    ...howOthersJoin(others),
+    ...locks.statement,
   ];
   if (!(await confirm(statement.join("\n")))) return false;
   await withStorage(dataDir, { clusterId, nodeId: id }, async (storage, state) => {
     requireEmpty(dataDir, state); // the node may have run while `confirm` waited
-    const configuration = newHistory({ ...NO_CONFIGURATION, voters: [id, ...others], nodes }, id, state.incarnation);
+    const members = { ...NO_CONFIGURATION, voters: [id, ...others], nodes };
+    const configuration = newHistory(members, id, state.incarnation, { ...locks.wait, afterIndex: last.index });
     const start = historyStart({ index: last.index, term: Math.max(last.term, state.hardState.term) }, Date.now());
     await setTerm(storage, state, start.term);
-    await storage.saveSnapshot({ last: start, configuration, configurationIndex: start.index }, chunks, {
+    await storage.saveSnapshot({ last: start, configuration, configurationIndex: start.index }, chunks(), {
       replaceLog: true,
     });
   });
@@ -260,16 +297,20 @@ function requireEmpty(dataDir: string, { lastLog }: RecoveredState): void {
  * Builds the first configuration of the recovered cluster, with a new identity. `id` is the only voter. The other
  * former voters are learners until they catch up. The agreed versions stay, because the data may need them.
  */
-function newHistory(old: Configuration, id: NodeId, incarnation: Incarnation): Configuration {
+function newHistory(old: Configuration, id: NodeId, incarnation: Incarnation, lockWait: LockWait): Configuration {
   const learners = membersOf(old).filter((member) => member !== id);
   const nodes = { ...old.nodes };
   for (const [member, info] of Object.entries(nodes))
     if (member !== id && isVoter(old, member)) nodes[member] = { ...info, autoPromote: true };
-  const identity = { history: randomIncarnation(), incarnations: { [id]: incarnation } };
+  const identity = {
+    history: randomIncarnation(),
+    incarnations: { [id]: incarnation },
+    ...(lockWait.ms > 0 && { lockWait }),
+  };
   return withVersions({ voters: [id], votersOutgoing: [], learners, nodes, identity }, versionsOf(old));
 }
 
-function howOthersJoin({ learners }: Pick<Configuration, "learners">): string[] {
+function howOthersJoin(learners: readonly NodeId[]): string[] {
   if (learners.length === 0) return [];
   return [
     `The other members (${learners.join(", ")}) join when they start with empty directories; move their old data aside.`,

@@ -2,7 +2,7 @@ import { crc32 } from "node:zlib";
 import { ByteReader } from "../base/chunks.js";
 import { OutdatedError } from "../base/errors.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
-import type { CoordinationView } from "../coordination/tables.js";
+import { type CoordinationView, formatOfTables } from "../coordination/tables.js";
 import { keyProblem, KV_LIMITS } from "./kv-machine.js";
 import { SortedMap, type SortedView } from "./sorted-map.js";
 
@@ -20,11 +20,15 @@ import { SortedMap, type SortedView } from "./sorted-map.js";
  *   check    crc32 u32 of everything before it
  *   keys     a whole snapshot of version 1
  *
+ * Version 3 has the layout of version 2, and says that the tables have what only format 3 of rxraft knows.
+ *
  * Integers that may exceed 32 bits are float64, which is exact up to 2^53. Nodes with equal state write equal bytes.
  */
 const MAGIC = 0x52584b56;
 const KEYS_VERSION = 1;
-const TABLES_VERSION = 2;
+/** The same numbers as the formats of rxraft. */
+const TABLES_VERSIONS = [2, 3];
+const NEWEST_VERSION = 3;
 const PREFIX_BYTES = 8;
 const HEADER_BYTES = 24;
 const RECORD_HEADER_BYTES = 16;
@@ -44,7 +48,8 @@ export function* encodeSnapshot(
   view: SortedView<Stored>,
   tables: CoordinationView,
 ): IterableIterator<Uint8Array> {
-  if (tables.claims.length + tables.schedules.length > 0) yield* withChecksum(tablesOf(tables));
+  const hasTables = tables.claims.length + tables.schedules.length > 0 || tables.released !== undefined;
+  if (hasTables) yield* withChecksum(tablesOf(tables));
   yield* encodeStore(index, view);
 }
 
@@ -57,7 +62,8 @@ export async function decodeSnapshot(
   try {
     await reader.need(PREFIX_BYTES);
     const prefix = reader.bytes(PREFIX_BYTES);
-    const tables = prefixOf(TABLES_VERSION).equals(prefix) ? await decodeTables(reader) : undefined;
+    const hasTables = TABLES_VERSIONS.some((version) => prefixOf(version).equals(prefix));
+    const tables = hasTables ? await decodeTables(reader) : undefined;
     if (tables === undefined) decoder.push(prefix);
     for await (const chunk of reader.rest()) decoder.push(chunk);
     return { ...decoder.end(), tables };
@@ -83,7 +89,7 @@ function* withChecksum(pieces: Iterable<Uint8Array>): IterableIterator<Uint8Arra
 }
 
 function* tablesOf(tables: CoordinationView): IterableIterator<Uint8Array> {
-  yield prefixOf(TABLES_VERSION);
+  yield prefixOf(formatOfTables(tables));
   yield* encodeSection(tables);
 }
 
@@ -197,8 +203,8 @@ export class StoreDecoder {
   #readHeader(bytes: Buffer): void {
     if (bytes.readUInt32BE(0) !== MAGIC) throw new Error("the data is not a snapshot of a key-value store");
     const version = bytes.readUInt32BE(4);
-    if (version > TABLES_VERSION)
-      throw new OutdatedError(TABLES_VERSION, version, null, "the snapshot of the key-value store");
+    if (version > NEWEST_VERSION)
+      throw new OutdatedError(NEWEST_VERSION, version, null, "the snapshot of the key-value store");
     if (version !== KEYS_VERSION)
       throw new Error(`the keys in the snapshot have format version ${version}, not ${KEYS_VERSION}`);
     this.#index = integer(bytes.readDoubleBE(8), "index");

@@ -1,6 +1,5 @@
 import { inspect } from "node:util";
 import { requireDesk } from "../../lib/coordination/desk.js";
-import { lockerOf } from "../../lib/coordination/locker.js";
 import { LockTable } from "../../lib/coordination/lock-table.js";
 import { schedulesOf } from "../../lib/coordination/overview.js";
 import {
@@ -105,10 +104,10 @@ describe("a lock", () => {
   test("does not return to its former holder, if a late copy of the first request makes its claim anew", () => {
     const table = new LockTable();
     const claim = { type: "claim", name: "x", id: "i".repeat(16), user: "", owner: "o", ttlMs: 1_000 } as const;
-    table.apply([claim], 5);
-    table.apply([{ type: "expire", name: "x", id: claim.id, index: 5 }], 6);
-    expect(table.apply([claim], 7)).toEqual([{ type: "held", token: 7 }]);
-    expect(table.apply([{ ...claim, token: 5 }], 8)).toEqual([{ type: "absent", holder: "o" }]);
+    table.apply([claim], 5, 3);
+    table.apply([{ type: "expire", name: "x", id: claim.id, index: 5 }], 6, 3);
+    expect(table.apply([claim], 7, 3)).toEqual([{ type: "held", token: 7 }]);
+    expect(table.apply([{ ...claim, token: 5 }], 8, 3)).toEqual([{ type: "absent", holder: "o" }]);
   });
 
   test("guards an action only while it is held", async () => {
@@ -252,9 +251,26 @@ describe("whileHolding", () => {
     await cluster.clock.advance(2_500);
     network.isUp = true;
     await cluster.clock.advance(3_000);
-    expect(errors.map(String)).toEqual(["Error: the first run fails"]);
+    expect(errors.map(String)).toEqual([
+      "Error: the first run fails",
+      expect.stringMatching(/^LockLostError: the lock "job" is no longer held: no renewal was confirmed for 1600 ms/),
+    ]);
     expect(tokens).toEqual([tokens[0], tokens[0], expect.any(Number)]);
     expect(tokens[2]).toBeGreaterThan(defined(tokens[0]));
+  });
+
+  test("reports no lock that the job has released, or that has ended with the job or its store", async () => {
+    const cluster = await StoreCluster.started();
+    const { store } = await cluster.connect();
+    const errors: unknown[] = [];
+    const options = { onError: (error: unknown) => errors.push(error) };
+    let runs = 0;
+    whileHolding(store, "released", async ({ lock }) => void (++runs === 1 && (await lock.release())), options);
+    const stopped = whileHolding(store, "stopped", () => undefined, options);
+    await cluster.until(() => runs === 2);
+    await cluster.run(stopped.stop());
+    await cluster.run(store.stop());
+    expect(errors).toEqual([]);
   });
 
   test("lets a job dispatch under its lock while its store stops", async () => {
@@ -340,15 +356,16 @@ describe("a schedule with anywhere", () => {
     expect(new Set(runs.map((run) => run.split(" ")[1])).size).toBe(4);
   });
 
-  test("is still listed after a client has recorded a slot that is too large for a date", async () => {
+  test("is still listed if an earlier release has recorded a slot that is too large for a date", async () => {
     const cluster = await StoreCluster.started();
     const { store, service } = cluster.member("a");
-    const step = { type: "openSchedule", name: "s", slot: Number.MAX_SAFE_INTEGER } as const;
-    const locker = lockerOf((await cluster.connect()).store);
-    await cluster.run(locker.record({ step }, { signal: undefined, timeoutMs: 1_000 }));
-    await cluster.run(store.read());
-    onSchedule(store, "0 3 * * *", () => undefined, { name: "s", anywhere: true, onError: () => undefined });
+    const step = { type: "openSchedule", name: "s", slot: Number.MAX_SAFE_INTEGER };
+    await cluster.run(store.node.propose({ type: "slots", format: 2, step } as never));
+    const errors: unknown[] = [];
+    onSchedule(store, "0 3 * * *", () => undefined, { name: "s", anywhere: true, onError: (e) => errors.push(e) });
+    await cluster.clock.advance(100);
     expect(schedulesOf(service.desk)).toMatchObject([{ name: "s", nextSlot: null }]);
+    expect(errors).toMatchObject([{ reason: "clock" }]);
   });
 
   test("is required on a remote store", async () => {
@@ -365,9 +382,9 @@ test("cronCoordinator gives a fire to one asker, even if its answer is lost or a
   first.network.fateOf = (_, member) => (member === "a" ? "loseAnswer" : "deliver");
   const ask = ({ store }: typeof first, key: string): Promise<boolean> =>
     cluster.run(cronCoordinator(store).shouldRun(key, 30_000));
-  expect(await ask(first, "a:b:2026-01-01T03:00:00.000Z")).toBe(true);
-  expect(await ask(second, "a:b:2026-01-01T03:00:00.000Z")).toBe(false);
-  expect(await ask(second, "a:b:2026-01-02T03:00:00.000Z")).toBe(true);
-  expect(await ask(first, "a:b:2026-01-01T03:00:00.000Z")).toBe(false);
+  expect(await ask(first, "a:b:2023-01-01T03:00:00.000Z")).toBe(true);
+  expect(await ask(second, "a:b:2023-01-01T03:00:00.000Z")).toBe(false);
+  expect(await ask(second, "a:b:2023-01-02T03:00:00.000Z")).toBe(true);
+  expect(await ask(first, "a:b:2023-01-01T03:00:00.000Z")).toBe(false);
   await expect(ask(first, "no time")).rejects.toThrow(ConfigError);
 });

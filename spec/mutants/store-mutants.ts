@@ -35,7 +35,7 @@ export const STORE_MUTANTS: readonly Mutant[] = [
   {
     name: "counts the deadline of a lock from the answer to its renewal",
     file: "lib/coordination/lock.ts",
-    edits: [["else if (this.held) this.#sent = sent;", "else if (this.held) this.#sent = momentOf(clock);"]],
+    edits: [["aborted) this.#sent = sent;", "aborted) this.#sent = momentOf(this.#parts.clock);"]],
     circumstances: STORES,
     expectedFailure: /a holder gives up first/,
   },

@@ -165,7 +165,7 @@ test.each([5_000, 30_000, 600_000])(
     for (const id of cluster.ids) await cluster.start(id);
     await cluster.clock.advance(TTL_MS + 5_000);
     expect({ running: running.size, mostAtOnce }).toEqual({ running: 1, mostAtOnce: 1 });
-    expect([...errors]).toEqual(downMs < 0.8 * TTL_MS ? [] : ["TimeoutError"]);
+    expect([...errors]).toEqual(downMs < 0.8 * TTL_MS ? [] : ["LockLostError", "TimeoutError"]);
   },
 );
 

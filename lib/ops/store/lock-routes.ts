@@ -102,6 +102,7 @@ function refusalOf(state: Exclude<ClaimState, { type: "held" }>, { name, token }
     return refusal("queued", `is held by ${state.holder}; repeat the request within its ttlMs to stay in the queue`);
   if (token !== undefined)
     return refusal("lost", "is no longer held by this claim; stop the work, and make a new claim");
+  if (state.isReleased === true) return refusal("lost", "was released by this claim; make a claim with a new id");
   return refusal("taken", `is held by ${holder ?? "another claim"}`);
 }
 

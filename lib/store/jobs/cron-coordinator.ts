@@ -1,11 +1,16 @@
 import { ConfigError } from "../../base/errors.js";
 import { lockerOf } from "../../coordination/locker.js";
 import { isScheduleName, MAX_NAME_LENGTH } from "../../coordination/schedule-table.js";
+import { futureProgressError } from "./schedule.js";
 import type { LockingStore } from "./while-holding.js";
 
 /** The `RunCoordinator` of node-cron. */
 export interface CronCoordinator {
-  /** @param key the name of the task, a colon, and the time of the fire. */
+  /**
+   * @param key the name of the task, a colon, and the time of the fire.
+   * @throws {ConfigError} if that time is far ahead of the members' clocks.
+   * @throws {JobError} if the task's latest fire is far ahead of this process's clock.
+   */
   shouldRun(key: string, ttlMs?: number): Promise<boolean>;
 }
 
@@ -30,11 +35,14 @@ export function cronCoordinator(store: LockingStore): CronCoordinator {
         throw new ConfigError([{ option: "key", value: key, allowed }]);
       }
       locker.stopped.throwIfAborted();
-      const { random } = locker.surroundings;
+      const { clock, random } = locker.surroundings;
       const asker = 1 + Math.floor(random() * 2 ** 20) * 2 ** 32 + Math.floor(random() * 2 ** 32);
       const step = { type: "takeSlot", name, slot, term: asker } as const;
       const taken = await locker.record({ step }, { signal: locker.stopped, timeoutMs: locker.requestTimeoutMs });
-      return taken.slot === slot && taken.term === asker;
+      if (taken.slot === slot) return taken.term === asker;
+      const error = futureProgressError(name, taken.slot, clock.wallTime());
+      if (error !== null) throw error;
+      return false;
     },
   };
 }

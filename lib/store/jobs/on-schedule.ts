@@ -193,7 +193,12 @@ function underLock(
     record(step, _holding, signal) {
       const next = slots.after(step.type === "openSchedule" ? settings.clock.wallTime() : step.slot);
       const request = { step, claim: mandate.claimId, ...(next < Infinity && { next }) };
-      return locker.record(request, { signal, timeoutMs: Infinity });
+      return locker.record(request, { signal, timeoutMs: Infinity }).catch((error: unknown) => {
+        if (!(error instanceof ConfigError)) throw error;
+        // The members refuse the clock of this process, so another one should run the schedule.
+        mandate.standBack(error);
+        throw signal.aborted ? signal.reason : error;
+      });
     },
     check: () => mandate.check(),
     hasEnded: () => locker.stopped.aborted,

@@ -1,7 +1,7 @@
 import { concat, isObservable, Observable, Subscription } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { JobError } from "../../base/errors.js";
-import type { ScheduleCommand, ScheduleProgress } from "../../coordination/schedule-table.js";
+import { type ScheduleCommand, type ScheduleProgress, timeText } from "../../coordination/schedule-table.js";
 import { aborted } from "../../events/operators.js";
 import { classify, completion, isSubscription, iterate } from "./job-result.js";
 import { isAbort } from "./job-runner.js";
@@ -89,13 +89,13 @@ export class Schedule<G extends Tenure> {
     let progress = await this.takeOver(context);
     while (!signal.aborted) {
       const { slot, attempt } = progress; // `attempt` is 0 if no slot is unfinished
-      if (attempt === 0) progress = await this.run(await this.nextSlot(slot, signal), 1, context);
+      if (attempt === 0) progress = await this.runAfter(slot, context);
       else if (slot === this.completedSlot) progress = await this.finish(slot, context);
       else if (attempt < this.settings.maxAttempts) progress = await this.run(slot, attempt + 1, context);
       else {
         this.report(
           "gaveUp",
-          `gives up the slot ${iso(slot)}: attempt ${attempt} has failed or was interrupted; check whether its work is done`,
+          `gives up the slot ${timeText(slot)}: attempt ${attempt} has failed or was interrupted; check whether its work is done`,
         );
         progress = await this.finish(slot, context);
       }
@@ -107,31 +107,47 @@ export class Schedule<G extends Tenure> {
    * `handoverMs` to finish it.
    */
   private async takeOver(context: G): Promise<ScheduleProgress> {
-    const { clock, name, handoverMs } = this.settings;
+    const { clock, handoverMs } = this.settings;
     const { signal } = context;
     const deadline = clock.now() + handoverMs;
     for (let pauseMs = LOOK_AGAIN_MS; ; pauseMs *= 2) {
-      const progress = await this.ledger.record({ type: "openSchedule", name, slot: this.createdAt }, context, signal);
+      const progress = await this.open(context);
       if (progress.attempt === 0 || progress.slot === this.completedSlot || clock.now() >= deadline) return progress;
       await this.pause(Math.min(pauseMs, deadline - clock.now()), signal);
     }
   }
 
+  /** Creates the schedule if need be, and returns its progress. */
+  private open(context: G): Promise<ScheduleProgress> {
+    const { clock, name } = this.settings;
+    const slot = Math.min(this.createdAt, Math.floor(clock.wallTime())); // the clock may have been corrected
+    return this.ledger.record({ type: "openSchedule", name, slot }, context, context.signal);
+  }
+
+  /** Runs the next slot. While `finished` lies in the future, watches for an operator's reset instead. */
+  private async runAfter(finished: number, context: G): Promise<ScheduleProgress> {
+    const { clock, name, report } = this.settings;
+    const doubt = (): JobError | null => futureProgressError(name, finished, clock.wallTime());
+    const error = doubt();
+    if (error !== null) report(error);
+    while (doubt() !== null) {
+      await this.pause(CLOCK_CHECK_MS, context.signal);
+      const progress = await this.open(context);
+      if (progress.slot !== finished) return progress;
+    }
+    return this.run(await this.nextSlot(finished, context.signal), 1, context);
+  }
+
   /** Waits until a slot after `finished` is due, and returns that slot. */
   private async nextSlot(finished: number, signal: AbortSignal): Promise<number> {
     const { clock, catchUpMs } = this.settings;
-    if (finished > clock.wallTime() + MAX_CLOCK_DIFFERENCE_MS)
-      this.report(
-        "clock",
-        `waits, because its recorded progress is at ${iso(finished)}, which is in the future; correct the clocks, or give the schedule a new name`,
-      );
     const first = this.slots.after(finished);
     while (clock.wallTime() < first) await this.pause(Math.min(first - clock.wallTime(), CLOCK_CHECK_MS), signal);
     const slot = this.slots.due(first, Math.floor(clock.wallTime()), catchUpMs);
     if (slot > first)
       this.report(
         "skipped",
-        `skips from ${iso(first)} to ${iso(slot)}, because the earlier slots are more than ${catchUpMs} ms late; raise catchUpMs to run such slots`,
+        `skips from ${timeText(first)} to ${timeText(slot)}, because the earlier slots are more than ${catchUpMs} ms late; raise catchUpMs to run such slots`,
       );
     return slot;
   }
@@ -212,7 +228,7 @@ export class Schedule<G extends Tenure> {
   private warnIfOverrunning(slot: number): Subscription {
     const now = this.settings.clock.wallTime();
     const delayMs = Math.ceil(Math.min(this.slots.after(now) - now + OVERRUN_MS, MAX_TIMER_MS));
-    const text = `is stuck: the run for ${iso(slot)} has not ended after ${delayMs} ms, and later slots wait for it; give the job's calls a time limit`;
+    const text = `is stuck: the run for ${timeText(slot)} has not ended after ${delayMs} ms, and later slots wait for it; give the job's calls a time limit`;
     return new Subscription(this.settings.clock.schedule(delayMs, () => this.report("stuck", text)));
   }
 
@@ -228,7 +244,7 @@ export class Schedule<G extends Tenure> {
       return await this.ledger.record({ type: "finishSlot", name, slot }, context, givingUp.signal);
     } catch (error) {
       if (!givingUp.signal.aborted && !this.ledger.hasEnded()) throw error;
-      const message = `the schedule "${name}" could not record the end of the slot ${iso(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
+      const message = `the schedule "${name}" could not record the end of the slot ${timeText(slot)}, so the slot may run again: the node has stopped or can't reach a leader`;
       throw new JobError("unrecorded", message);
     } finally {
       watch.unsubscribe();
@@ -250,6 +266,9 @@ export class Schedule<G extends Tenure> {
   }
 }
 
-function iso(time: number): string {
-  return new Date(time).toISOString();
+/** The error for a schedule whose recorded progress is so far in the future that a clock must be wrong; otherwise null. */
+export function futureProgressError(name: string, slot: number, now: number): JobError | null {
+  if (slot <= now + MAX_CLOCK_DIFFERENCE_MS) return null;
+  const message = `the schedule "${name}" waits, because its recorded progress is at ${timeText(slot)}, which is in the future; correct the clocks, and if the record is wrong, run rxraft reset-schedule`;
+  return new JobError("clock", message);
 }

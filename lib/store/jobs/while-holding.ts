@@ -31,7 +31,8 @@ export interface HoldingOptions extends JobOptions {
 
 /**
  * Runs a job in one of the processes that call this function: in the one that holds the lock. The others wait in the
- * lock's queue. If the lock is lost, the job is told to end, and this process queues again once the run has ended.
+ * lock's queue. If the lock is lost, the job is told to end, `onError` gets a `LockLostError`, and this process queues
+ * again once the run has ended.
  *
  * The job may return whatever the job of `whileLeader` may, and is started again after an error in the same way. The
  * process keeps the lock meanwhile, and also after a job has finished by itself. `stop()` passes the lock on.
@@ -61,6 +62,8 @@ type Holding = Omit<HoldingContext, "signal">;
 /** A lock as the right to run a job. It is released, or claimed anew, only after the run has ended. */
 export class LockMandate implements Mandate<Holding> {
   private lock: HeldLock | null = null;
+  /** Why the latest tenure was ended from within; null if it was not. */
+  private failure: Error | null = null;
   /** Resolves when the latest series of tenures has released its lock. */
   private series = Promise.resolve();
 
@@ -86,6 +89,12 @@ export class LockMandate implements Mandate<Holding> {
   /** The claim of the latest tenure. The next one begins only after the run has ended. */
   get claimId(): string {
     return this.lock?.proof().id ?? "";
+  }
+
+  /** Ends the tenure. `onError` gets the error, and this process queues again after a pause. */
+  standBack(error: Error): void {
+    this.failure = error;
+    this.lock?.abort("its holder has stood back", error);
   }
 
   ended(): Promise<void> {
@@ -121,11 +130,22 @@ export class LockMandate implements Mandate<Holding> {
     const call = { ttlMs: settings.ttlMs, signal: left, answerMs: locker.requestTimeoutMs, timeoutMs: Infinity };
     const lock = await locker.acquire(name, { ...call, isJob: true });
     if (lock === null) return;
-    this.lock = lock;
+    [this.lock, this.failure] = [lock, null];
     lock.signal.addEventListener("abort", () => subscriber.next(null));
     if (lock.held) subscriber.next({ fencingToken: lock.fencingToken, lock });
     await pause(Infinity, settings.clock, lock.signal, left);
+    if (this.hasLost(lock)) settings.report(lock.signal.reason);
     await runEnded();
     await lock.release();
+    this.throwIfStoodBack();
+  }
+
+  /** True if the lock has ended, although nothing in this process has asked for that. */
+  private hasLost(lock: HeldLock): boolean {
+    return lock.signal.aborted && !lock.isReleased && !this.locker.stopped.aborted && this.failure === null;
+  }
+
+  private throwIfStoodBack(): void {
+    if (this.failure !== null) throw this.failure;
   }
 }

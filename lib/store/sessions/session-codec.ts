@@ -4,7 +4,6 @@ import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../code
 import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { FORMAT } from "../../core/versions.js";
-import { isStateChange } from "../evolution/changes.js";
 import { isCoordinated, isSessionCommand, LIMITS, type LoggedCommand, type SessionCommand } from "./session-command.js";
 
 /*
@@ -22,7 +21,7 @@ import { isCoordinated, isSessionCommand, LIMITS, type LoggedCommand, type Sessi
  *   command       9  like 2, with `format` 1
  *   any other    10  length u32  all fields but `command`, as MessagePack  command…
  *   command      11  like 2, with `format` 3
- *   StateChange  12  like 10
+ *   any other    12  like 10, for a `StateChange`, and for locks and slots with `format` 3
  *
  * A build that doesn't know a type stops applying. Type 10 is for the commands of locks and of expiry, and for all with
  * `terms`. The types 1 to 4 add 64 to their first byte if they have `format` 2.
@@ -47,7 +46,7 @@ const KINDS = [
 const COMMAND_OF_FORMAT_1 = 9;
 const GENERAL = 10;
 const COMMAND_OF_FORMAT_3 = 11;
-const STATE_CHANGE = 12;
+const GENERAL_OF_FORMAT_3 = 12;
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -97,7 +96,7 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     }),
     decode(bytes) {
       const first = bytes[0] ?? 0;
-      if (first === GENERAL || first === STATE_CHANGE) return decoded(decodeGeneral(bytes));
+      if (first === GENERAL || first === GENERAL_OF_FORMAT_3) return decoded(decodeGeneral(bytes));
       const type = typeOf(first);
       const headBytes = headBytesOf(type);
       const hasPayload = type === "command" || type === "plain";
@@ -122,8 +121,7 @@ function decoded<C>(command: Record<string, unknown>): SessionCommand<C> {
 }
 
 function isGeneral(command: LoggedCommand<unknown>): boolean {
-  if (command.type === "initial" || command.type === "migrate") return true;
-  return isCoordinated(command) && ("terms" in command || !(command.type in FIELDS));
+  return !(command.type in FIELDS) || (isCoordinated(command) && "terms" in command);
 }
 
 function encodeGeneral<C>(
@@ -138,7 +136,7 @@ function encodeGeneral<C>(
   const headBytes = freeBytes + GENERAL_HEAD_BYTES + fields.length;
   const bytes =
     logged.type === "command" ? encodeCommand(inner, command, maxBytes, headBytes) : new Uint8Array(headBytes);
-  bytes[freeBytes] = isStateChange(logged) ? STATE_CHANGE : GENERAL;
+  bytes[freeBytes] = isCoordinated(logged) ? GENERAL : GENERAL_OF_FORMAT_3;
   new DataView(bytes.buffer, bytes.byteOffset, bytes.length).setUint32(freeBytes + 1, fields.length);
   bytes.set(fields, freeBytes + GENERAL_HEAD_BYTES);
   return bytes;

@@ -465,6 +465,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 
 /** The format that a command gives the table. A `command` of format 3 has no rule for the table. */
 function formatOf(command: LoggedCommand<unknown>): number {
+  if (command.type === "locks" || command.type === "slots") return command.format;
   if (isCoordinated(command)) return COORDINATION_FORMAT;
   if (command.type === "initial" || command.type === "migrate") return EVOLUTION_FORMAT;
   return command.type === "command" && command.format === 1 ? 1 : 0;

@@ -82,6 +82,8 @@ export interface TableView {
   readonly skippedFrom: LogIndex;
   readonly entriesWithoutEffect: readonly LogIndex[];
   readonly schedules: CoordinationView["schedules"];
+  /** Exists from format 3 on. */
+  readonly released?: CoordinationView["released"];
   /** These two exist from format 2 on. */
   readonly claims?: CoordinationView["claims"];
   readonly keys?: KeysView;
@@ -142,7 +144,7 @@ export class SessionTable {
     this.neededVersion = from.neededVersion;
     this.format = from.format ?? 0;
     this.time = from.time;
-    this.coordination = new CoordinationTables({ claims: from.claims ?? [], schedules: from.schedules });
+    this.coordination = new CoordinationTables({ ...from, claims: from.claims ?? [] });
     this.keys = new KeyTable(from.keys);
     for (const { remote } of from.sessions) if (remote !== null) this.remoteSessions.add(remote.user);
     this.sessions = new Map(from.sessions.map((session) => [session.id, session]));

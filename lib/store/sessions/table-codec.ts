@@ -68,6 +68,7 @@ export function* encodeTable({
   entriesWithoutEffect: skipped,
   schedules,
   claims = [],
+  released,
   keys = { minute: 0, keys: [] },
 }: TableView): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
@@ -100,7 +101,8 @@ export function* encodeTable({
   yield chunk.take();
   if (version >= VERSION_OF_FORMAT_2) {
     const activities = sessions.map(({ activeIndex, remote }) => [activeIndex, remote] as const);
-    yield* encodeSection({ coordination: { claims, schedules }, keys, sessions: activities } satisfies Section);
+    const coordination = { claims, schedules, ...(released && { released }) };
+    yield* encodeSection({ coordination, keys, sessions: activities } satisfies Section);
   } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
 }
 
@@ -159,7 +161,7 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
 async function readSection(
   reader: ByteReader,
   sessions: readonly Session[],
-): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "keys">> {
+): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys">> {
   const section = (await decodeSection(reader)) as Partial<Section> | null;
   const { coordination, keys } = section ?? {};
   if (section?.sessions?.length !== sessions.length || coordination === undefined || keys === undefined)

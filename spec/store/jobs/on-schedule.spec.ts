@@ -6,13 +6,12 @@ import {
   onSchedule,
   type ScheduleCommand,
   type ScheduleOptions,
-  type ScheduleProgress,
   sessionCodec,
   type SlotContext,
   StorageFullError,
 } from "../../../lib/index.js";
 import { Slots } from "../../../lib/store/jobs/slots.js";
-import { applyToSchedules, MAX_SCHEDULES } from "../../../lib/coordination/schedule-table.js";
+import { CoordinationTables } from "../../../lib/coordination/tables.js";
 import { MemoryCluster } from "../../support/memory-cluster.js";
 import { SessionCluster, type SessionRun } from "../../support/session-cluster.js";
 
@@ -237,15 +236,15 @@ describe("the replicated schedules", () => {
   });
 
   test("a former leader can't start a slot, and a finished slot can't start again", () => {
-    const schedules = new Map<string, ScheduleProgress>();
+    const tables = new CoordinationTables();
     const commands = [open, { ...start, term: 2 }, start, { ...finish, slot: 1 }, finish, { ...start, attempt: 2 }];
-    expect(commands.map((command) => applyToSchedules(schedules, command, 3).attempt)).toEqual([0, 0, 1, 1, 0, 0]);
+    expect(commands.map((command) => tables.applyOfLeader(command, 3).attempt)).toEqual([0, 0, 1, 1, 0, 0]);
   });
 
   test("a full table forgets the schedule that was unused for the longest time", () => {
-    const schedules = new Map<string, ScheduleProgress>();
-    for (const name of [...Array(MAX_SCHEDULES).keys(), 0, "new"])
-      applyToSchedules(schedules, { ...open, name: `${name}` }, 1);
-    expect([schedules.size, schedules.has("0"), schedules.has("1")]).toEqual([MAX_SCHEDULES, true, false]);
+    const tables = new CoordinationTables();
+    for (const name of [...Array(10_000).keys(), 0, "new"]) tables.applyOfLeader({ ...open, name: `${name}` }, 1);
+    const names = tables.view().schedules.map(([name]) => name);
+    expect([names.length, names.includes("0"), names.includes("1")]).toEqual([10_000, true, false]);
   });
 });

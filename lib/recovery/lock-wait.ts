@@ -1,0 +1,94 @@
+/** How long a new history grants no lock. `coordination/history-wait.ts` does the waiting. */
+import { watchForCheckpoint } from "../base/checkpoint.js";
+import { ByteReader } from "../base/chunks.js";
+import { whole } from "../base/check.js";
+import { ConfigError, EncodingError, OutdatedError } from "../base/errors.js";
+import { msgpackCodec } from "../codec/index.js";
+import { TTL_MS } from "../coordination/claim.js";
+import { decodeSection } from "../coordination/section.js";
+import { type CoordinationView, isCoordinationCommand } from "../coordination/tables.js";
+import type { LockWait } from "../core/configuration.js";
+import type { Entry } from "../core/entry.js";
+import { sessionCodec } from "../store/sessions/session-codec.js";
+import { decodeTable } from "../store/sessions/table-codec.js";
+
+export type PlannedWait = Omit<LockWait, "afterIndex">;
+
+const OPTION = whole({ min: 0, max: TTL_MS.max }, undefined);
+
+/** @throws {ConfigError} */
+export function checkLockWait(value: unknown): void {
+  if (value === undefined || OPTION.accepts(value)) return;
+  throw new ConfigError([{ option: "lockWaitMs", value, allowed: OPTION.allowed }]);
+}
+
+/** @returns the wait, and the lines that tell the operator of it. */
+export function planLockWait(
+  chosenMs: number | undefined,
+  longestTtlMs: number,
+): { readonly wait: PlannedWait; readonly statement: readonly string[] } {
+  const usualMs = Math.max(TTL_MS.default, longestTtlMs);
+  const ms = chosenMs ?? usualMs;
+  const known = `the longest TTL ${longestTtlMs > TTL_MS.default ? "that was found in the data" : "by default"}`;
+  const statement = [
+    ms === 0
+      ? "Locks are granted at once."
+      : `No lock is granted for ${ms / 1000} s after the start, unless the data has its holder, and that holder renews or releases it.`,
+    `A process that holds a lock with a TTL above ${ms / 1000} s may share it with the next holder; ${known} is ${usualMs / 1000} s. Stop such processes first.`,
+    "To wait shorter or longer, give --lock-wait-s, or the option lockWaitMs.",
+  ];
+  return { wait: { ms, isChosen: chosenMs !== undefined }, statement };
+}
+
+/** The longest TTL of the claims in a snapshot; 0 if it has none, or is the snapshot of a machine that rxraft doesn't know. */
+export async function longestTtlInSnapshot(chunks: AsyncIterable<Uint8Array>): Promise<number> {
+  const reader = new ByteReader(watchForCheckpoint(chunks, () => "strip"));
+  try {
+    const { claims = [] } = await tablesOf(reader);
+    return claims.reduce((longest, { ttlMs }) => Math.max(longest, ttlMs), 0);
+  } catch (error) {
+    // The node judges its snapshot when it starts.
+    if (error instanceof EncodingError || error instanceof OutdatedError) return 0;
+    throw error;
+  } finally {
+    await reader.close();
+  }
+}
+
+/** See `server/kv-snapshot.ts` and `store/sessions/table-codec.ts`. */
+async function tablesOf(reader: ByteReader): Promise<{ readonly claims?: CoordinationView["claims"] | undefined }> {
+  await reader.need(8);
+  const prefix = Buffer.from(reader.bytes(8));
+  if (prefix.toString("latin1", 0, 4) === "RXKV")
+    return prefix.readUInt32BE(4) === 1 ? {} : ((await decodeSection(reader)) as CoordinationView);
+  return decodeTable(new ByteReader(rejoined(prefix, reader.rest())));
+}
+
+async function* rejoined(first: Uint8Array, rest: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  yield first;
+  yield* rest;
+}
+
+/** The longest TTL that these entries ask for, as far as a codec of rxraft has written them. */
+export function longestTtlInLog(entries: readonly Entry[]): number {
+  let longest = 0;
+  for (const { kind, payload } of entries) {
+    const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.length);
+    const command = kind === "command" && bytes.includes("ttlMs") ? commandOf(payload) : null;
+    if (!isCoordinationCommand(command) || command.type !== "locks") continue;
+    for (const step of command.steps) if (step.type === "claim") longest = Math.max(longest, step.ttlMs);
+  }
+  return longest;
+}
+
+/** Null if the bytes are those of another codec. */
+function commandOf(payload: Uint8Array): unknown {
+  for (const codec of [sessionCodec(msgpackCodec()), msgpackCodec()]) {
+    try {
+      return codec.decode(payload);
+    } catch (error) {
+      if (!(error instanceof EncodingError)) throw error;
+    }
+  }
+  return null;
+}
