@@ -5,6 +5,7 @@ import { isOwnMachine } from "../dashboard/origins.js";
 import type { LeaderReport, MembersReport } from "../ops/member-report.js";
 import { endpointUrl } from "./addresses.js";
 import { type HttpCall, type HttpClient, type HttpReply, UnsentError } from "./http-client.js";
+import { LearnedAddresses } from "./learned-addresses.js";
 import { CliError, EXIT, messageOf } from "./terminal.js";
 
 const MAX_PAUSE_MS = 200;
@@ -41,11 +42,16 @@ export interface ClusterClientOptions {
  * certain that the previous attempt had no effect.
  */
 export class ClusterClient {
+  /** Whoever sends a request past this client must `check` its endpoint first. */
+  readonly learned: LearnedAddresses;
   /** Every known address, in the order in which the client learned them. */
   readonly #endpoints: Set<string>;
 
   constructor(readonly options: ClusterClientOptions) {
     this.#endpoints = new Set(options.endpoints);
+    this.learned = new LearnedAddresses(options.endpoints, (endpoint, path, timeoutMs) =>
+      options.http.send("GET", this.urlOf(endpoint, path), { timeoutMs }),
+    );
   }
 
   /** Every known address: first those from the options, then those that the client has learned. */
@@ -169,6 +175,9 @@ export class ClusterClient {
    */
   async #send(endpoint: string, method: string, path: string, call: HttpCall): Promise<HttpReply> {
     try {
+      await this.learned.check(endpoint, call.timeoutMs ?? MAX_REQUEST_MS).catch((error: unknown) => {
+        throw new UnsentError(error);
+      });
       return await this.options.http.send(method, this.urlOf(endpoint, path), call);
     } catch (error) {
       const named = new Error(`${endpoint}: ${messageOf(error)}`, { cause: error });

@@ -24,7 +24,7 @@ import { type ClientCommand, type ClientContext, printJson } from "./client-comm
 import { AccessError, accessError, type ClusterClient, setAddressCommand } from "./cluster-client.js";
 import { EventPrinter } from "./event-line.js";
 import { eventsOf } from "./event-tail.js";
-import { metricsAt, type Survey, survey } from "./status-command.js";
+import { metricsAt, PROBE_TIMEOUT_MS, type Survey, survey } from "./status-command.js";
 import { CliError, EXIT, interruptedExit } from "./terminal.js";
 
 export const eventsCommand: ClientCommand = {
@@ -108,9 +108,10 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
 
 /** Reads the metrics, because the first release has no `/discovery.json`. */
 async function answerAt(endpoint: string, cluster: ClusterClient): Promise<Answer & { runId: string }> {
-  const { nodeId, runId, seq, term, membership } = await metricsAt(endpoint, cluster);
+  const { nodeId: node, runId, seq, term, membership } = await metricsAt(endpoint, cluster);
+  const identity = await cluster.learned.identityAt(endpoint, PROBE_TIMEOUT_MS);
   const { effective, effectiveIndex } = membership;
-  return { node: nodeId, runId, seq, term, membershipIndex: effectiveIndex, members: addressesIn(effective) };
+  return { node, ...identity, runId, seq, term, membershipIndex: effectiveIndex, members: addressesIn(effective) };
 }
 
 function addressesIn(configuration: Configuration | null): Answer["members"] {

@@ -192,7 +192,7 @@ function cellsOf(node: NodeStatus): Cell[] {
 }
 
 /** How long `survey` waits for each node. */
-const PROBE_TIMEOUT_MS = 5000;
+export const PROBE_TIMEOUT_MS = 5000;
 
 /** The state of a cluster, according to the nodes that answered. */
 export interface Survey {
@@ -215,6 +215,7 @@ export async function survey(cluster: ClusterClient): Promise<Survey> {
   const denials: AccessError[] = [];
   const ask = async (endpoint: string): Promise<void> => {
     try {
+      await cluster.learned.check(endpoint, PROBE_TIMEOUT_MS);
       const metrics = await metricsAt(endpoint, cluster);
       // Prefer the node's own address. Another endpoint may be a load balancer, which picks a node for each connection.
       const isOwn = endpoint === httpOf(ofNode(metrics.membership.effective.nodes, metrics.nodeId));

@@ -1,11 +1,13 @@
 import { hostname } from "node:os";
+import { messageOf } from "../base/errors.js";
 import { systemClock } from "../base/ports.js";
 import { HttpLink } from "../client/http-link.js";
 import type { OpenRequest } from "../client/http.js";
+import { UnsentError } from "../client/links.js";
 import { openRemoteStore } from "../client/remote-store.js";
 import { newSecret, secureRandom } from "../coordination/surroundings.js";
-import { isOwnMachine } from "../dashboard/origins.js";
 import type { MembersReport } from "../ops/member-report.js";
+import type { Link } from "../remote/protocol.js";
 import { STORE_PATH } from "../server/lock-service.js";
 import type { Store } from "../store/interface.js";
 import { type ClusterClient, jsonOf } from "./cluster-client.js";
@@ -15,25 +17,42 @@ import { openRequest } from "./http-client.js";
 export async function connectTo(cluster: ClusterClient, signal: AbortSignal): Promise<Store<unknown, never>> {
   const { http, timeoutMs } = cluster.options;
   const caller = { id: newSecret(secureRandom), owner: `${hostname()} ${process.pid}` };
-  const urls = await storeUrlsOf(cluster);
+  const { endpoints, path } = await storesOf(cluster);
   const open: OpenRequest = (url, options) => openRequest(url, { ...options, agent: false }, http.credentials);
-  const links = urls.map((url) => new HttpLink(url, caller, undefined, open));
+  const links = endpoints.map((endpoint) => {
+    const url = cluster.urlOf(endpoint, path);
+    return checkedLink(new HttpLink(url, caller, undefined, open), endpoint, cluster);
+  });
   const settings = { clock: systemClock, random: secureRandom, hasState: false, version: 0, firstLink: 0 };
   return openRemoteStore(links, { ...settings, requestTimeoutMs: timeoutMs }, { signal });
 }
 
 /**
- * The URLs of the store on all members, those of the user first. An endpoint that lists no members is taken for the URL
- * of a `storeHandler`.
+ * The endpoints of all members, those of the user first, and the path of their store. An endpoint that lists no members is
+ * taken for the URL of a `storeHandler`.
  */
-async function storeUrlsOf(cluster: ClusterClient): Promise<string[]> {
-  const { endpoints } = cluster.options;
+async function storesOf(cluster: ClusterClient): Promise<{ endpoints: readonly string[]; path: string }> {
+  const { endpoints: given, timeoutMs } = cluster.options;
   const reply = await cluster.anyNode("GET", "/members");
-  if (reply.status === 404) return endpoints.map((endpoint) => cluster.urlOf(endpoint, ""));
-  const isLocal = (endpoint: string): boolean => isOwnMachine(new URL(cluster.urlOf(endpoint, "")).origin);
-  // A remote member's loopback address may lead to another cluster, which has locks of its own.
-  const members = (jsonOf(reply) as MembersReport).effective.members
-    .flatMap(({ http }) => http ?? [])
-    .filter((endpoint) => !isLocal(endpoint) || endpoints.some(isLocal));
-  return [...new Set([...endpoints, ...members].map((endpoint) => cluster.urlOf(endpoint, STORE_PATH)))];
+  if (reply.status === 404) return { endpoints: given, path: "" };
+  const listed = (jsonOf(reply) as MembersReport).effective.members.flatMap(({ http }) => http ?? []);
+  const givenUrls = given.map((endpoint) => cluster.urlOf(endpoint, ""));
+  const learned = listed.filter((endpoint) => !givenUrls.includes(cluster.urlOf(endpoint, "")));
+  // The learned addresses are needed once the given ones fail, and then it is too late to ask those.
+  if (learned.length > 0) void cluster.learned.askGiven(timeoutMs);
+  return { endpoints: [...new Set([...given, ...learned])], path: STORE_PATH };
+}
+
+/** Another cluster has locks of its own, and would grant this one a second time. */
+function checkedLink(link: Link, endpoint: string, { learned }: ClusterClient): Link {
+  return {
+    name: link.name,
+    frames: link.frames,
+    async call(call, signal) {
+      await learned.check(endpoint, call.timeoutMs).catch((cause: unknown) => {
+        throw new UnsentError(messageOf(cause), { cause });
+      });
+      return link.call(call, signal);
+    },
+  };
 }

@@ -14,6 +14,7 @@ import type { LeaseWatch } from "./leadership.js";
  */
 export interface NodeInternals {
   readonly clock: Clock;
+  readonly clusterId?: string;
   readonly lease: Pick<LeaseWatch, "leadership" | "check">;
   readonly failures: ListenerFailures;
   /** True if the state machine has `notices`, as one from `withSessions` has. */

@@ -137,7 +137,16 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const { maxPendingProposals } = resolved.limits;
     const compareNow = comparer?.compareNow.bind(comparer);
     const others = { ...this.waits(), ended, compareNow, maxPendingProposals };
-    attachInternals(stream.metrics, { clock, lease, failures, hasSessions, encoded, restart, ...others });
+    attachInternals(stream.metrics, {
+      clock,
+      clusterId: resolved.clusterId,
+      lease,
+      failures,
+      hasSessions,
+      encoded,
+      restart,
+      ...others,
+    });
     this.comparer = comparer;
     this.stream = stream;
     this.backend = backend;

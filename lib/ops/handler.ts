@@ -1,5 +1,6 @@
 import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
 import { ConfigError, textOf } from "../base/errors.js";
+import { internalsOf } from "../events/internals.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { Reading } from "../telemetry/instruments.js";
@@ -162,12 +163,14 @@ const ROUTES: Routes = {
   ...ADMIN_ROUTES,
   ...STATUS_ROUTES,
   "/discovery.json": {
-    help: "GET: the URLs of the members, the node's clock and the client's role",
+    help: "GET: the URLs of the members, the identity of the cluster, the node's clock and the client's role",
     GET: (exchange, { node, access }, role) => {
       const { seq, term, leaderId: leader, membership } = node.metrics.value;
       exchange.set("Cache-Control", "no-store");
       exchange.json({
         node: node.id,
+        clusterId: internalsOf(node.metrics)?.clusterId,
+        history: membership.effective.identity?.history ?? 0,
         access: role,
         wallTime: Date.now(),
         seq,

@@ -2,6 +2,7 @@ import {
   catchError,
   defer,
   EMPTY,
+  filter,
   merge,
   Observable,
   type ObservableInput,
@@ -19,6 +20,7 @@ import {
 } from "rxjs";
 import { type NodeId, ofNode } from "../core/entry.js";
 import type { StreamItem } from "../events/buffer.js";
+import { GivenIdentities, type Identity, StrangerError } from "./identity.js";
 import { type Batch, type Discovery, SILENCE_MS } from "./node-client.js";
 
 /**
@@ -31,7 +33,7 @@ export function followCluster<A extends Answer>(options: FollowOptions<A>): Obse
 }
 
 /** What a node says about itself and the members. */
-export type Answer = Pick<Discovery, "node" | "seq" | "term" | "membershipIndex" | "members">;
+export type Answer = Pick<Discovery, "node" | "seq" | "term" | "membershipIndex" | "members" | keyof Identity>;
 export type Since = "start" | "now";
 
 export interface FollowOptions<A extends Answer> {
@@ -102,6 +104,7 @@ class Follower<A extends Answer> implements View<A> {
   members: Answer["members"] = {};
   /** The given URL at which each node has answered. */
   readonly #givenUrls = new Map<NodeId, string>();
+  readonly #identities = new GivenIdentities();
 
   constructor(
     private readonly options: FollowOptions<A>,
@@ -109,7 +112,9 @@ class Follower<A extends Answer> implements View<A> {
   ) {}
 
   get answers(): A[] {
-    const answers = [...this.links.values()].flatMap(({ state }) => (state instanceof Error ? [] : (state ?? [])));
+    const answers = [...this.links.values()]
+      .flatMap(({ state }) => (state instanceof Error ? [] : (state ?? [])))
+      .filter((answer) => this.#identities.vouchesFor(answer));
     return answers.sort((a, b) => b.term - a.term || b.membershipIndex - a.membershipIndex);
   }
 
@@ -117,10 +122,19 @@ class Follower<A extends Answer> implements View<A> {
     for (const url of new Set(this.options.urls)) this.subscriber.add(this.#enterAt(url).subscribe());
   }
 
-  /** Asks a given URL until a node answers, and again while no node is in reach: all members may have been replaced. */
+  /**
+   * Enters at a given URL until a node answers, and again while no node is in reach: all members may have been replaced.
+   * In between, the URL is asked only whether it still leads to the same cluster.
+   */
   #enterAt(url: string): Observable<unknown> {
     const isNeeded = (): boolean => typeof this.given.get(url) !== "string" || this.answers.length === 0;
-    return defer(() => (isNeeded() ? this.options.ask(url) : EMPTY)).pipe(
+    const isPolled = (): boolean => [...this.links.values()].some((link) => link.url === url && link.isConnected);
+    const check = (): Observable<A> =>
+      this.#askAt(url).pipe(
+        filter(isNeeded),
+        catchError(() => EMPTY), // a later attempt reports it, if the URL is needed then
+      );
+    return defer(() => (isNeeded() ? this.#askAt(url) : isPolled() ? EMPTY : check())).pipe(
       catchError((error: Error) => of(error)),
       tap((outcome) => {
         const since = this.#since;
@@ -212,7 +226,17 @@ class Follower<A extends Answer> implements View<A> {
   }
 
   #ask(node: NodeId, url: string): Observable<A> {
-    return this.options.ask(url).pipe(tap((answer) => requireNode(node, url, answer.node)));
+    return this.#askAt(url).pipe(tap((answer) => requireNode(node, url, answer.node)));
+  }
+
+  /** Fails if a URL that the user has not given leads to a stranger. */
+  #askAt(url: string): Observable<A> {
+    return this.options.ask(url).pipe(
+      tap((answer) => {
+        if (this.options.urls.includes(url)) this.#identities.note(url, answer);
+        else if (!this.#identities.vouchesFor(answer)) throw new StrangerError(`${url}: ${this.#identities.doubt}`);
+      }),
+    );
   }
 
   /** Reports the node's events and keeps polling, until the stream fails or the polls show that it is dead. */
@@ -240,8 +264,10 @@ class Follower<A extends Answer> implements View<A> {
       if (silentPolls * POLL_MS > SILENCE_MS)
         throw new Error(`${url} answers, but its events don't arrive; a proxy may be buffering them`);
     };
-    const giveUp = (error: Error): Observable<never> =>
-      isFiltered ? EMPTY : timer(LAST_EVENTS_MS).pipe(switchMap(() => throwError(() => error)));
+    const giveUp = (error: Error): Observable<never> => {
+      if (error instanceof StrangerError) throw error;
+      return isFiltered ? EMPTY : timer(LAST_EVENTS_MS).pipe(switchMap(() => throwError(() => error)));
+    };
     const polls = defer(() => this.#pause()).pipe(
       switchMap(() => this.#ask(node, url).pipe(catchError(giveUp))),
       tap((next) => this.#note(link, next)),

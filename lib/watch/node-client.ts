@@ -1,10 +1,12 @@
-import { defer, map, Observable, switchMap, take, throwError, timeout } from "rxjs";
+import { defer, map, Observable, of, switchMap, take, throwError, timeout } from "rxjs";
 import type { NodeId } from "../core/entry.js";
 import type { StreamItem } from "../events/buffer.js";
+import type { RaftMetrics } from "../events/metrics.js";
+import { historyIn, type Identity } from "./identity.js";
 import { MAX_MESSAGE_CHARACTERS, SseParser } from "./sse-parser.js";
 
 /** The response to `GET /discovery.json`. */
-export interface Discovery {
+export interface Discovery extends Identity {
   readonly node: NodeId;
   readonly access: "read" | "write" | "admin";
   readonly wallTime: number;
@@ -70,6 +72,12 @@ export class NodeClient {
         if (isDiscovery(body)) return body;
         throw new Error(`the server at ${this.url} is not an rxraft node`);
       }),
+      // Earlier releases name their history only in the metrics.
+      switchMap((discovery) =>
+        discovery.history !== undefined
+          ? of(discovery)
+          : this.get("/metrics.json").pipe(map((body) => ({ ...discovery, history: historyIn(body as RaftMetrics) }))),
+      ),
     );
   }
 

@@ -38,7 +38,7 @@ async function answer({ host, pathname }: URL, { method, headers, body }: Reques
       : Response.json({});
   }
   const usual = { node: host, access: "admin", wallTime: Date.now(), seq: 1, term: 1, leader: "a", membershipIndex: 1 };
-  if (pathname !== "/events") return Response.json({ ...usual, members, ...state });
+  if (pathname !== "/events") return Response.json({ ...usual, history: 1, members, ...state });
   const lastEventId = new Headers(headers).get("Last-Event-ID");
   const start = (stream: ReadableStreamDefaultController): void => {
     const write = (text: string): void => stream.enqueue(Buffer.from(text));
@@ -77,6 +77,7 @@ test.each([
   ["can't reach", () => (hosts["b"] = "dead")],
   ["did not answer", () => (hosts["b"] = "frozen")],
   ["events don't arrive", () => (hosts["b"] = { seq: 2 })],
+  ["another cluster", () => (hosts["b"] = { history: 2 })],
   ["load balancer", () => (hosts["b"] = { node: "a" })],
   ["JSON", () => streams.get("b")?.write("id: run:2\ndata: {\n\n")],
 ])("a lost connection is named once (%s), and resumed after its last event", async (reason, fail) => {

@@ -167,6 +167,16 @@ describe("the option secret", () => {
     ["hunt".repeat(10), "the secret is easy to guess"],
     [`${NEW},hunter2`, "secret 2 of the 2 in the list is too short"],
     ["none", '"none" is the only secret'],
+    [`// the hunters of the production cluster\n${NEW}`, "secret 1 of the 2 in the list looks like a remark"],
+    ["//the hunters, and all of the production cluster", "looks like a remark"],
+    ["/* the hunters of the production cluster */", "looks like a remark"],
+    ["; the hunters of the production cluster", "looks like a remark"],
+    [`${NEW} // for the hunters`, "begin a remark with #"],
+    [`${NEW} ${OLD}`, "the secret looks like a list; separate secrets with a comma or a line break"],
+    [`${NEW}\t${OLD}`, "looks like a list"],
+    [`RXRAFT_SECRET=${NEW}`, "the secret looks like NAME=value; give only the value"],
+    [`export RXRAFT_SECRET="the hunters of the production cluster"`, "looks like NAME=value"],
+    [`secret = "${NEW}"`, "looks like NAME=value"],
     [Array(5).fill(NEW).join(), "the list has more than 4 secrets"],
     [Buffer.from(NEW), "the secret is not a string"],
     [null, "the secret is not a string"],
@@ -180,6 +190,28 @@ describe("the option secret", () => {
     }
     expect(error).toMatchObject({ code: "RAFT_CONFIG", message: expect.stringContaining(reason) });
     expect(inspect(error, { depth: null })).not.toMatch(new RegExp(`hunt|${NEW}`));
+  });
+
+  it.each([
+    "correct horse battery staple and two more horses",
+    "energy = mass times the speed of light squared",
+    "//8Zq0m1Yw3r+T5uVx7A9bCdEfGhIjKlMnOpQrStUvW=",
+    "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567ABCDEFGHIJKLMNOPQRST====",
+    "k=7!pQ;z//Lm2$Vx9&Rt4^Wy6*Bn8(Cd1)",
+  ])("may be %s", (secret) => {
+    expect(() => new TcpTransport({ ...FAST, secret })).not.toThrow();
+  });
+
+  it.each(["bun", "deno"])("is refused on %s, with what works instead", (runtime) => {
+    Object.assign(process.versions, { [runtime]: "2.0.0" });
+    try {
+      expect(() => new TcpTransport({ ...FAST, secret: NEW })).toThrow(
+        "no pre-shared keys; run the members on Node.js",
+      );
+      expect(() => new TcpTransport({ ...FAST, secret: `${NEW},none` })).not.toThrow();
+    } finally {
+      Reflect.deleteProperty(process.versions, runtime);
+    }
   });
 
   it("excludes certificates", () => {

@@ -128,8 +128,11 @@ function secretProblems(source: SecretSource, hasTls: boolean): ConfigProblem[] 
   const problem = (allowed: string): ConfigProblem[] => [{ option: "secret", value: "(hidden)", allowed }];
   if (hasTls) return problem("either secret or tls, because each of them protects the connections alone");
   try {
-    parseSecrets(readSecret(source));
-    return [];
+    const { allowsNone } = parseSecrets(readSecret(source));
+    if (allowsNone || !("bun" in process.versions || "deno" in process.versions)) return [];
+    return problem(
+      "none on Bun and Deno, whose TLS has no pre-shared keys; run the members on Node.js, or on Deno with the option tls",
+    );
   } catch (error) {
     return problem(`${SECRET_RULE}; but ${messageOf(error)}`);
   }

@@ -166,6 +166,8 @@ export function parseSecrets(text: string): { secrets: readonly [string, ...stri
   for (const [index, part] of parts.entries()) {
     if (part === NONE) continue;
     const name = parts.length === 1 ? "the secret" : `secret ${index + 1} of the ${parts.length} in the list`;
+    const mistake = mistakeIn(part);
+    if (mistake !== null) throw new Error(`${name} ${mistake}`);
     if (part.length < MIN_LENGTH) throw new Error(`${name} is too short`);
     if (new Set(part).size < MIN_DISTINCT_CHARACTERS) throw new Error(`${name} is easy to guess`);
   }
@@ -173,4 +175,17 @@ export function parseSecrets(text: string): { secrets: readonly [string, ...stri
   if (first === undefined) throw new Error(parts.length === 0 ? "the secret is empty" : `"${NONE}" is the only secret`);
   if (others.length >= MAX_SECRETS) throw new Error(`the list has more than ${MAX_SECRETS} secrets`);
   return { secrets: [first, ...others], allowsNone: parts.includes(NONE) };
+}
+
+/** Base64 may begin with two slashes, but has no spaces. */
+const REMARK = /^(\/\/|\/\*|<!--).*\s|^(;+|--|REM)\s|\s(\/\/|\/\*)\s/;
+/** A name in capitals, or any name before a whole secret. Base64 has `=` only at its end. */
+const ASSIGNMENT = /^(export\s+)?([A-Z][A-Z\d_]{2,}=(?!=*$)|[A-Za-z_][\w.-]*\s*=\s*["']?[\w+/-]{32,}=*["']?$)/;
+
+/** Says what else a text seems to be. It would work as a secret, but anybody may know it, or no other node does. */
+function mistakeIn(part: string): string | null {
+  if (REMARK.test(part)) return "looks like a remark, or ends with one; begin a remark with #";
+  if (ASSIGNMENT.test(part)) return "looks like NAME=value; give only the value";
+  const isList = part.split(/\s+/).filter((word) => word.length >= MIN_LENGTH).length > 1;
+  return isList ? "looks like a list; separate secrets with a comma or a line break" : null;
 }

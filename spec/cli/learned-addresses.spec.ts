@@ -1,0 +1,124 @@
+import { filter, firstValueFrom, Subscription } from "rxjs";
+import { LearnedAddresses } from "../../lib/cli/learned-addresses.js";
+import { connectTo } from "../../lib/cli/store-client.js";
+import { watchCluster } from "../../lib/watch/watch-cluster.js";
+import { ClientFixture } from "../support/client-fixture.js";
+import { defined } from "../support/defined.js";
+import { type Site, TwoClusters } from "../support/two-clusters.js";
+
+let clusters: TwoClusters;
+let fixture: ClientFixture;
+let subscription: Subscription;
+
+beforeAll(async () => (clusters = await TwoClusters.open()));
+afterAll(() => clusters.close());
+beforeEach(() => {
+  clusters.reset();
+  [fixture, subscription] = [new ClientFixture(), new Subscription()];
+});
+afterEach(() => {
+  fixture.close();
+  subscription.unsubscribe();
+});
+
+const metricsOf = (sites: Map<string, Site>, id = "a") => defined(sites.get(id)).store.metrics.value;
+const run = (name: string, args: string[] = [], flags = {}) =>
+  fixture.run(name, args, [clusters.tunnel], { timeoutS: 1, ...flags });
+
+describe.each([false, true])(
+  "through a tunnel, where the listed addresses lead to another cluster (old: %s)",
+  (isOld) => {
+    beforeEach(() => (clusters.isOld = isOld));
+
+    it.each([
+      ["member remove", ["c"]],
+      ["step-down", []],
+      ["pause", ["c"]],
+    ])("`%s` changes nothing there, and says why it fails", async (name, args) => {
+      expect(await run(name, args)).toMatchObject({
+        code: 3,
+        error: expect.stringContaining("leads to another cluster"),
+      });
+      expect(metricsOf(clusters.near, "c").electionsPaused).toBe(false);
+      expect(metricsOf(clusters.near)).toMatchObject({
+        role: "leader",
+        membership: { effective: { voters: ["a", "b", "c"] } },
+      });
+    });
+
+    it("`status` shows only the node at the tunnel", async () => {
+      const stranger = { reachable: false, error: expect.stringContaining("leads to another cluster") };
+      expect(JSON.parse((await run("status", [], { json: true })).out)).toMatchObject([
+        stranger,
+        { id: "b", http: clusters.tunnel },
+        stranger,
+      ]);
+    });
+
+    it("`events` follows only the node at the tunnel", async () => {
+      const isTold = new Promise<void>((told) => {
+        fixture.onNote = (note) => void (/connection to c: .*another cluster/.test(note) && told());
+      });
+      const running = run("events", [], { json: true, all: true, since: "start" });
+      await Promise.all([isTold, new Promise((printed) => (fixture.onOutput = printed))]);
+      fixture.interrupt.abort();
+      const runIds = new Set((await running).out.match(/"runId":"[^"]+"/g));
+      expect([...runIds]).toEqual([`"runId":"${metricsOf(clusters.far, "b").runId}"`]);
+    });
+
+    it("`lock` takes no lock there when the tunnel breaks, but goes on with members of its own cluster", async () => {
+      const cluster = fixture.client([clusters.tunnel]);
+      const store = await connectTo(cluster, fixture.interrupt.signal);
+      await Promise.all(cluster.learned.askGiven(60_000));
+      clusters.routes.delete("tunnel");
+      await expect(store.tryLock("x", { timeoutMs: 1_000 })).rejects.toThrow("leads to another cluster");
+      clusters.reset(clusters.far);
+      clusters.routes.delete("tunnel");
+      expect((await store.lock("y")).held).toBe(true);
+      await store.stop();
+    });
+
+    it("a watch shows no stranger, and moves on when the tunnel leads elsewhere", async () => {
+      const { metrics } = watchCluster(clusters.tunnel);
+      subscription.add(metrics.subscribe());
+      const until = (isReached: (members: typeof metrics.value.members) => boolean) =>
+        firstValueFrom(metrics.pipe(filter(({ members }) => isReached(members))));
+      const { members } = await until(({ a, b }) => b?.connection === "live" && typeof a?.problem === "string");
+      expect(members).toMatchObject({
+        a: { metrics: null, problem: expect.stringContaining("leads to another cluster") },
+        b: { metrics: { runId: metricsOf(clusters.far, "b").runId } },
+      });
+      clusters.routes.set("tunnel", defined(clusters.near.get("b")));
+      await until(({ a }) => a?.metrics?.runId === metricsOf(clusters.near).runId);
+    });
+  },
+);
+
+it("addresses of the same cluster are used, also those of an earlier release", async () => {
+  clusters.reset(clusters.far);
+  for (clusters.isOld of [false, true]) {
+    const { out } = await run("status", [], { json: true });
+    expect(JSON.parse(out)).toMatchObject(["a", "b", "c"].map((id) => ({ id, reachable: true })));
+  }
+});
+
+it.each([
+  [{ clusterId: "one", history: 1 }, { clusterId: "one", history: 1 }, true],
+  [{ clusterId: "one", history: 1 }, { clusterId: "two", history: 1 }, false],
+  [{ clusterId: "one", history: 1 }, { history: 1 }, true],
+  [{ clusterId: "one", history: 1 }, { clusterId: "one", history: 0 }, true],
+  [{ clusterId: "one", history: 1 }, { clusterId: "two", history: 0 }, false],
+  [{ clusterId: "one", history: 0 }, { clusterId: "one", history: 1 }, false],
+  [null, { clusterId: "one", history: 1 }, false],
+])("a given %j vouches for a learned %j: %s", async (given, learned, isVouched) => {
+  const addresses = new LearnedAddresses(["given"], async (endpoint) => {
+    const identity = endpoint === "given" ? given : learned;
+    return { status: identity === null ? 502 : 200, headers: {}, body: Buffer.from(JSON.stringify(identity)) };
+  });
+  expect(
+    await addresses.check("learned", 1_000).then(
+      () => true,
+      () => false,
+    ),
+  ).toBe(isVouched);
+});
