@@ -17,6 +17,7 @@ import { EventWatch } from "./events.js";
 import type { FaultContext } from "./fault-context.js";
 import { FAULTS } from "./faults.js";
 import type { Guard } from "./guard.js";
+import { machineTime } from "./machine-time.js";
 import { Network } from "./network.js";
 import type { ChaosFlags } from "./options.js";
 import { Remotes } from "./remotes.js";
@@ -101,6 +102,7 @@ export class Chaos {
       script: scripts.remote,
       cluster: this.#cluster,
       tickets: this.#store.ledger,
+      failsIfSlow: flags.minutes !== null,
       onProblem: (sentence) => this.#problem(sentence),
     });
     this.#clients = new Clients({
@@ -182,6 +184,7 @@ export class Chaos {
   }
 
   async #take(step: Step, ending: AbortSignal): Promise<void> {
+    const begunAt = machineTime();
     await Promise.all(step.faults.map((fault) => this.#inject(step, fault, ending)));
     this.#network.heal();
     const healedAt = performance.now();
@@ -198,6 +201,7 @@ export class Chaos {
         `no write was acknowledged within ${SERVES_WITHIN_MS / 1000} s of the end of step ${step.number}`,
       );
     await this.#store.settle(SERVES_WITHIN_MS);
+    this.#remotes.excuse(begunAt, machineTime());
     for (const problem of await foldProblems(this.#cluster)) this.#problem(problem);
     this.#parts.terminal.line(
       `        repaired; the next write was acknowledged ${seconds(servedAt - healedAt)} later`,

@@ -3,6 +3,8 @@ export interface Sighting {
   readonly client: string;
   readonly lock: string;
   readonly token: number;
+  /** When the client called for the lock. Default: `before`. */
+  readonly askedAt?: number;
   readonly before: number;
   readonly after: number;
 }
@@ -11,9 +13,10 @@ export interface Sighting {
  * One grant of a lock. A lost lock never returns, so `held` was true no later than `from`, and still true no earlier than
  * `until`. A pause between a clock and `held` only narrows this interval, so it can't cause a false alarm.
  */
-interface Holding {
+export interface Holding {
   readonly client: string;
   readonly token: number;
+  readonly askedAt: number;
   readonly from: number;
   readonly until: number;
 }
@@ -30,17 +33,21 @@ export class LockLedger {
   }
 
   /** The sightings may come in any order. */
-  noteSighting({ client, lock, token, before, after }: Sighting): void {
+  noteSighting({ client, lock, token, before, after, askedAt = before }: Sighting): void {
     const holdings = this.#holdings.get(lock) ?? new Map<string, Holding>();
     const key = `${client} ${token}`;
     const { from = after, until = before } = holdings.get(key) ?? {};
-    holdings.set(key, { client, token, from: Math.min(from, after), until: Math.max(until, before) });
+    holdings.set(key, { client, token, askedAt, from: Math.min(from, after), until: Math.max(until, before) });
     this.#holdings.set(lock, holdings);
   }
 
   /** Notes a ticket that was drawn with `dispatch(action, { lock })`. */
   noteTicket(lock: string, token: number, ticket: number): void {
     this.#tickets.push({ lock, token, ticket });
+  }
+
+  holdingsOf(lock: string): Holding[] {
+    return [...(this.#holdings.get(lock)?.values() ?? [])];
   }
 
   /** In sentences. */

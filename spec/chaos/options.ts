@@ -33,6 +33,8 @@ The members compare their keys and their stores all the time. Checks that they n
 
 Remote stores, each in a process of its own, contend for the store's locks and dispatch over HTTP. They are killed, paused
 and cut off, too. Checks that no two of them hold a lock at once, that tokens grow, and that each gets a lock in the end.
+With --minutes, also checks that no lock passes on more than a second beyond its TTL, unless a fault explains it. That
+needs a quiet machine.
 
   --minutes <count>   how long faults are injected (default 5)
   --rounds <count>    instead of --minutes: how often each kind of fault occurs, one at a time

@@ -83,7 +83,10 @@ function followState(store: TicketStore): void {
 }
 
 function runJob(store: TicketStore, { name, ttlMs }: LockPlan): void {
-  whileHolding(store, name, ({ lock }) => hold(lock, ttlMs), { ttlMs, onError: judgeError });
+  let askedAt = machineTime();
+  const job = ({ lock }: { readonly lock: Lock }): Promise<void> =>
+    hold(lock, ttlMs, askedAt).finally(() => (askedAt = machineTime()));
+  whileHolding(store, name, job, { ttlMs, onError: judgeError });
 }
 
 async function takeLocks(store: TicketStore, plans: readonly LockPlan[]): Promise<void> {
@@ -93,24 +96,26 @@ async function takeLocks(store: TicketStore, plans: readonly LockPlan[]): Promis
     // Some callers give up early, so that withdrawals race with grants.
     const limit = dice.chance(0.2) ? { timeoutMs: dice.whole(10, 1000) } : {};
     const method = dice.chance(0.1) ? "tryLock" : "lock";
+    const askedAt = machineTime();
     const lock = await store[method](name, { ttlMs, signal, ...limit }).catch(judgeError);
     // The draw doesn't wait for the holder, so it may reach the cluster after the lock has passed on.
     if (lock !== null)
-      await Promise.all([hold(lock, ttlMs), sleep(dice.between(BRIEF_MS)).then(() => drawer.draw({ lock }))]);
+      await Promise.all([hold(lock, ttlMs, askedAt), sleep(dice.between(BRIEF_MS)).then(() => drawer.draw({ lock }))]);
   }
 }
 
 /** Looks at `held` again and again for a while, then releases the lock. */
-async function hold(lock: Lock, ttlMs: number): Promise<void> {
+async function hold(lock: Lock, ttlMs: number, askedAt: number): Promise<void> {
   const endAt = machineTime() + dice.between(dice.chance(LONG_CHANCE) ? [0, 2 * ttlMs] : BRIEF_MS);
-  while (look(lock) && (isClinging || machineTime() < endAt) && !signal.aborted) await sleep(LOOK_EVERY_MS);
+  while (look(lock, askedAt) && (isClinging || machineTime() < endAt) && !signal.aborted) await sleep(LOOK_EVERY_MS);
   if (!lock.held && !signal.aborted) record({ type: "lost" });
   await lock.release();
 }
 
-function look(lock: Lock): boolean {
+function look(lock: Lock, askedAt: number): boolean {
   const [before, isHeld, after] = [machineTime(), lock.held, machineTime()];
-  if (isHeld) record({ type: "held", client: options.name, lock: lock.name, token: lock.fencingToken, before, after });
+  const { name, fencingToken: token } = lock;
+  if (isHeld) record({ type: "held", client: options.name, lock: name, token, askedAt, before, after });
   return isHeld;
 }
 

@@ -4,6 +4,7 @@ import { poll } from "../../lib/cli/cluster.js";
 import { messageOf, number } from "../../lib/cli/terminal.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
+import { type Excuse, type HandOverSummary, judgeHandOvers } from "./hand-overs.js";
 import { LockLedger } from "./lock-checks.js";
 import { machineTime } from "./machine-time.js";
 import { REMOTE_FAULTS, type RemoteFaultKind } from "./remote-faults.js";
@@ -22,6 +23,8 @@ interface RemotesParts {
   readonly cluster: ChaosCluster;
   /** Shared with the members' own draws. */
   readonly tickets: TicketLedger;
+  /** False if a slow hand-over is only reported. On a busy machine, it shows nothing. */
+  readonly failsIfSlow: boolean;
   readonly onProblem: (sentence: string) => void;
 }
 
@@ -50,6 +53,7 @@ export class Remotes {
   /** When each process has last held a lock, and has last begun a draw that was answered. */
   readonly #heldAt = new Map<RemoteProcess, number>();
   readonly #drewAt = new Map<RemoteProcess, number>();
+  readonly #excuses: Excuse[] = [];
   #lost = 0;
   #dispatches = 0;
 
@@ -63,7 +67,19 @@ export class Remotes {
 
   get summary(): ChaosReport["remotes"] {
     const [grants, lost, dispatches] = [this.#locks.count, this.#lost, this.#dispatches];
-    return { processes: this.#parts.count, grants, lost, dispatches, faults: this.#faults };
+    return {
+      processes: this.#parts.count,
+      grants,
+      lost,
+      dispatches,
+      faults: this.#faults,
+      handOvers: this.#handOvers(),
+    };
+  }
+
+  /** Notes a time in which the members had a fault, or were recovering from it. */
+  excuse(from: number, until: number): void {
+    this.#excuses.push({ from, until });
   }
 
   async start(): Promise<void> {
@@ -104,7 +120,7 @@ export class Remotes {
       (error: unknown) => [`${messageOf(error)}: since the last fault, ${this.#stuck(since).join(", ")}`],
     );
     await Promise.all(this.#processes.map((remote) => remote.end("SIGTERM")));
-    const problems = [...this.#locks.problems(), ...stuck];
+    const problems = [...this.#locks.problems(), ...stuck, ...(this.#parts.failsIfSlow ? this.#handOvers().slow : [])];
     const verified = `${number(this.#locks.count)} grants of ${LOCKS.length} locks never overlapped, their tokens grew, and each of ${this.#processes.length} remote stores got a lock after the last fault`;
     return { problems, verified: problems.length === 0 ? [verified] : [] };
   }
@@ -146,10 +162,19 @@ export class Remotes {
     const remote = [victim, ...this.#processes].find((each) => !this.#repairs.has(each));
     if (remote === undefined) return;
     this.#faults[kind] = (this.#faults[kind] ?? 0) + 1;
+    const from = machineTime();
     const repair = REMOTE_FAULTS[kind](remote, last)
       .catch((error: unknown) => this.#parts.onProblem(messageOf(error)))
-      .finally(() => this.#repairs.delete(remote));
+      .finally(() => {
+        this.#repairs.delete(remote);
+        this.#excuses.push(...excusesOf(kind, remote.id, from, machineTime()));
+      });
     this.#repairs.set(remote, repair);
+  }
+
+  #handOvers(): HandOverSummary {
+    const locks = LOCKS.map((lock) => ({ ...lock, holdings: this.#locks.holdingsOf(lock.name) }));
+    return judgeHandOvers(locks, this.#excuses);
   }
 
   #stuck(since: number): string[] {
@@ -193,4 +218,16 @@ export class Remotes {
         return onProblem(record.sentence);
     }
   }
+}
+
+/**
+ * A process that falls silent may leave a claim that lasts for a TTL from then. One whose requests still arrive goes on
+ * renewing a claim whose grant it never hears of.
+ */
+function excusesOf(kind: RemoteFaultKind, of: string, from: number, until: number): Excuse[] {
+  if (kind === "lose-answers" || kind === "hold-answers") return [{ from, until }];
+  return [
+    { from, until: from },
+    { from, until, of },
+  ];
 }

@@ -1,6 +1,7 @@
 import type { Acknowledgements } from "../../lib/cli/check/writes.js";
 import { number, type Style } from "../../lib/cli/terminal.js";
 import type { Workload } from "./comparisons.js";
+import { type HandOverSummary, MARGIN_MS } from "./hand-overs.js";
 import type { RemoteFaultKind } from "./remote-faults.js";
 import type { FaultKind } from "./schedule.js";
 
@@ -29,6 +30,7 @@ export interface ChaosReport {
     readonly lost: number;
     readonly dispatches: number;
     readonly faults: Readonly<Partial<Record<RemoteFaultKind, number>>>;
+    readonly handOvers: HandOverSummary;
   };
   /** The kinds of faults that were planned. */
   readonly kinds: readonly FaultKind[];
@@ -89,6 +91,7 @@ export function reportLines(report: ChaosReport, histogram: readonly string[], s
             `${number(remotes.dispatches)} dispatches answered, ${number(remotes.grants)} locks granted, ${number(remotes.lost)} of them lost`,
           ),
           row("", countsText(remotes.faults)),
+          row("", handOversText(remotes.handOvers)),
         ]),
     row(
       "failovers",
@@ -235,4 +238,12 @@ export class Failovers {
     this.#byKind.set(kind, ofKind);
     ofKind.add(ms);
   }
+}
+
+function handOversText({ count, excused, slowestBeyondTtlMs, slow }: HandOverSummary): string {
+  const slowest =
+    slowestBeyondTtlMs === null
+      ? ""
+      : `; the slowest without a fault took its TTL ${slowestBeyondTtlMs < 0 ? "−" : "+"} ${Math.abs(slowestBeyondTtlMs)} ms`;
+  return `${number(count)} hand-overs; more than ${MARGIN_MS} ms beyond the TTL: ${excused} with a fault, ${slow.length} without${slowest}`;
 }

@@ -192,3 +192,13 @@ it("every example that subscribes has an error handler, so that a failed node do
     call.includes("error:") || subjects.some((name) => call === `.subscribe(${name});`);
   expect(calls.filter((call) => !isHandled(call))).toEqual([]);
 });
+
+it("the map of the source lists every registered symbol", () => {
+  const files = readdirSync(join(ROOT, "lib"), { recursive: true, encoding: "utf8" }).filter((file) =>
+    /\.tsx?$/.test(file),
+  );
+  const source = files.map((file) => readFileSync(join(ROOT, "lib", file), "utf8")).join("\n");
+  const used = new Set([...source.matchAll(/Symbol\.for\("rxraft\.(\w+)"\)/g)].map(([, name]) => name));
+  const listed = rowsOf("| symbol | hangs on | leads to | file |").flatMap(([names]) => codeIn(names));
+  expect(listed.toSorted()).toEqual([...used].toSorted());
+});
