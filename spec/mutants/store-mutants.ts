@@ -33,6 +33,13 @@ export const STORE_MUTANTS: readonly Mutant[] = [
     expectedFailure: /a claim lasts for its TTL/,
   },
   {
+    name: "lets a late copy make a released claim anew",
+    file: "lib/coordination/lock-table.ts",
+    edits: [["(usual.has(step) || doubtful.has(step))", "false"]],
+    circumstances: STORES,
+    expectedFailure: /a released claim never returns/,
+  },
+  {
     name: "counts the deadline of a lock from the answer to its renewal",
     file: "lib/coordination/lock.ts",
     edits: [["aborted) this.#sent = sent;", "aborted) this.#sent = momentOf(this.#parts.clock);"]],

@@ -1,7 +1,9 @@
 import type { Clock } from "../../base/ports.js";
 import type { ClaimState, LockProof } from "../../coordination/claim.js";
+import { TIDY_FORMAT } from "../../coordination/fields.js";
 import type { LockStep } from "../../coordination/lock-table.js";
 import type { HeldLock } from "../../coordination/lock.js";
+import type { CoordinationCommand } from "../../coordination/tables.js";
 import type { LogIndex } from "../../core/entry.js";
 import { must } from "../invariants.js";
 import type { SimulatedCluster } from "../simulated-cluster.js";
@@ -41,6 +43,8 @@ export class LockInvariants {
   readonly #renewals = new Map<string, LogIndex>();
   /** Every grant in the log, as the claim's id and its token. */
   readonly #grants = new Set<string>();
+  /** The ids of the claims that an entry of `TIDY_FORMAT` has released. */
+  readonly #released = new Set<string>();
   /** For each lock, the last caller that has got it. */
   readonly #holders = new Map<string, Holder>();
   /** Locks exclude each other only if the clocks run at nearly the same rate. */
@@ -61,10 +65,16 @@ export class LockInvariants {
     return this.#queueOf(name).get(id)?.token === token;
   }
 
-  /** Call this when the first server has applied an entry with these steps. */
-  applied(index: LogIndex, steps: readonly LockStep[], states: readonly ClaimState[]): void {
+  /** Call this when the first server has applied an entry of locks. */
+  applied(
+    index: LogIndex,
+    { steps, format }: Extract<CoordinationCommand, { type: "locks" }>,
+    states: readonly ClaimState[],
+  ): void {
     const released = new Set(steps.filter(({ type }) => type === "release").map(({ id }) => id));
     const refusals = steps.map((step, i) => {
+      if (format >= TIDY_FORMAT && this.#isLateCopy(step, states[i], index)) return true;
+      if (format >= TIDY_FORMAT && step.type === "release") this.#released.add(step.id);
       const isRefused = step.type === "claim" && !this.#accepts(step);
       if (!isRefused) this.#take(step, index, states[i]?.type === "absent" && !released.has(step.id));
       return isRefused;
@@ -117,7 +127,21 @@ export class LockInvariants {
     );
   }
 
-  /** A late copy of a first request may make a claim anew. The holder of the earlier one must not be told of it. */
+  /** True for a request that would make a released claim anew. An entry of an earlier format may have done so. */
+  #isLateCopy(step: LockStep, state: ClaimState | undefined, index: LogIndex): boolean {
+    const { name, id } = step;
+    if (step.type !== "claim" || step.token !== undefined) return false;
+    if (!this.#released.has(id) || this.#queueOf(name).has(id)) return false;
+    this.cluster.count("checked", "late copy of a released claim");
+    must(
+      state?.type === "absent",
+      "a released claim never returns",
+      () => `entry ${index} makes a claim of ${name} that was released before`,
+    );
+    return true;
+  }
+
+  /** A late copy of a first request may make an expired claim anew. The holder of the earlier one must not be told of it. */
   #accepts({ name, id, token, isTry }: Extract<LockStep, { type: "claim" }>): boolean {
     const queue = this.#queueOf(name);
     if (token !== undefined) return queue.get(id)?.token === token;

@@ -1,6 +1,7 @@
 import { Interruption } from "../../../base/call.js";
 import {
   ActionRefusedError,
+  ConfigError,
   FatalError,
   JobError,
   KeyReusedError,
@@ -256,7 +257,9 @@ export class Application {
 
   #jobOptions(dice: Dice): { ttlMs: number; retryDelayMs: number; onError: (error: unknown) => void } {
     const onError = (error: unknown): void => {
-      if (!(error instanceof JobError || error instanceof FatalError)) this.cluster.guard(() => this.#excuse(error));
+      // With a `ConfigError`, the members refuse a wall clock that has jumped far ahead.
+      const isUsual = [JobError, FatalError, LockLostError, ConfigError].some((kind) => error instanceof kind);
+      if (!isUsual) this.cluster.guard(() => this.#excuse(error));
     };
     return { ttlMs: dice.pick(TTLS_MS), retryDelayMs: 50, onError };
   }

@@ -133,7 +133,7 @@ export class Stores {
     if (index <= (this.#applied.at(-1) ?? 0)) return;
     this.#applied.push(index);
     const [logged, answer] = [command as LoggedCommand<unknown>, result as LoggedResult<unknown>];
-    if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged.steps, answer.states);
+    if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged, answer.states);
     if (action !== null) this.states.applied(index, action);
   }
 
