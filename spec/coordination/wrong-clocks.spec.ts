@@ -1,10 +1,10 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { ConfigError, cronCoordinator, onSchedule } from "../../lib/index.js";
+import { ConfigError, cronCoordinator, msgpackCodec, onSchedule, withSessions } from "../../lib/index.js";
 import { opsHandler } from "../../lib/ops/index.js";
-import { outcomeOf } from "../support/memory-cluster.js";
-import { type Member, StoreCluster } from "../support/store-cluster.js";
+import { MemoryCluster, outcomeOf } from "../support/memory-cluster.js";
+import { StoreCluster } from "../support/store-cluster.js";
 
 const YEAR_MS = 365 * 86_400_000;
 
@@ -12,8 +12,13 @@ const fireOf = (cluster: StoreCluster, aheadMs = 0): string =>
   `billing:${new Date(cluster.clock.wallTime() + aheadMs).toISOString()}`;
 
 /** Posts to the `opsHandler` of a member, while the cluster's time passes. */
-async function reset(cluster: StoreCluster, { store }: Member, body: object, role: "admin" | "write" = "admin") {
-  const server = createServer(opsHandler(store, { authorize: () => role })).listen(0, "127.0.0.1");
+async function reset(
+  cluster: Pick<StoreCluster, "clock">,
+  { store }: { store: object },
+  body: object,
+  role: "admin" | "write" = "admin",
+) {
+  const server = createServer(opsHandler(store as never, { authorize: () => role })).listen(0, "127.0.0.1");
   await once(server, "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/reset-schedule`;
   const posting = fetch(url, { method: "POST", body: JSON.stringify(body) }).then(async (response) => ({
@@ -102,5 +107,23 @@ test.each([
   expect(await reset(cluster, cluster.member("a"), body, role)).toEqual({
     status,
     text: expect.stringContaining(text),
+  });
+});
+
+test("a reset is refused if a wrapper has never met its kind of command", async () => {
+  const cluster = new MemoryCluster<object, unknown>({
+    isFounded: false,
+    wrap(list) {
+      const inner = withSessions(list, { resultCodec: msgpackCodec<number>() });
+      return Object.assign(inner, { apply: inner.apply.bind(inner) }) as never;
+    },
+  });
+  for (const id of cluster.ids) await cluster.start(id);
+  const { node } = await cluster.leader();
+  outcomeOf(node.propose({ type: "openSchedule", name: "s", slot: 1 }));
+  await cluster.advance(100);
+  expect(await reset(cluster, { store: node }, { name: "s" })).toMatchObject({
+    status: 409,
+    text: expect.stringContaining("wrapper or codec may not know the command"),
   });
 });
