@@ -151,13 +151,8 @@ export {
 } from "./store/sessions/client-session.js";
 export { sessionCodec } from "./store/sessions/session-codec.js";
 export type { SessionCommand, SessionId, SessionRefusal, SessionResult } from "./store/sessions/session-command.js";
-export {
-  DEFAULT_SESSION_LIMITS,
-  type SessionMachine,
-  type SessionMachineOptions,
-  withSessions,
-} from "./store/sessions/session-machine.js";
-export type { SessionLimits } from "./store/sessions/session-table.js";
+export { type SessionMachine, type SessionMachineOptions, withSessions } from "./store/sessions/session-machine.js";
+export { DEFAULT_SESSION_LIMITS, type SessionLimits } from "./store/sessions/session-limits.js";
 export type { ScheduleCommand, ScheduleProgress } from "./coordination/schedule-table.js";
 
 // # Codecs, clocks, storages and transports

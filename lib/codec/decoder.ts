@@ -1,7 +1,8 @@
 import { concatBytes } from "../base/chunks.js";
 import { EncodingError } from "../base/errors.js";
 import { EXTENSION } from "./encoder.js";
-import { MAX_DEPTH } from "./plain-data.js";
+import { bodyBytes, headerBytes, headerNumber } from "./items.js";
+import { STRICT } from "./plain-data.js";
 import type { RowsBuilder } from "./rows.js";
 
 /** An array or map whose children are being read. */
@@ -29,12 +30,6 @@ const SHORT_TEXT_BYTES = 12;
 /** Recent keys up to this length are remembered, in a table with `KEY_SLOTS` places. */
 const SHORT_KEY_BYTES = 31;
 const KEY_SLOTS = 256;
-
-/**
- * Each MessagePack item begins with a type byte, its "token". This table has the size of the item's header, token
- * included, for the tokens 0xc0 to 0xdf. The value of a number counts as part of its header.
- */
-const HEADER_BYTES = [1, 1, 1, 1, 2, 3, 5, 2, 3, 5, 5, 9, 2, 3, 5, 9, 2, 3, 5, 9, 1, 1, 1, 1, 1, 2, 3, 5, 3, 5, 3, 5];
 
 /**
  * Reads one MessagePack value from untrusted bytes. The decoder uses an explicit stack instead of recursion, so it can
@@ -69,6 +64,7 @@ export class Decoder {
     private readonly maxValues: number,
     private readonly mode: "copies" | "frozen",
     private readonly newTable?: () => RowsBuilder,
+    private readonly grammar = STRICT,
   ) {}
 
   /**
@@ -96,8 +92,8 @@ export class Decoder {
     while (this.#at < bytes.length) {
       if (this.#isComplete) throw this.#malformed("trailing bytes");
       const token = bytes[this.#at] as number;
-      const body = this.#at + (token >= 0xc0 && token < 0xe0 ? (HEADER_BYTES[token - 0xc0] as number) : 1);
-      const end = body > bytes.length ? body : body + this.#bodyBytes(token, body);
+      const body = this.#at + headerBytes(token);
+      const end = body > bytes.length ? body : body + bodyBytes(token, bytes, this.#at, body);
       if (end > bytes.length) {
         this.#missingBytes = end - bytes.length;
         return void this.#waiting.push(new Uint8Array(bytes.subarray(this.#at)));
@@ -122,21 +118,8 @@ export class Decoder {
     this.#result = undefined;
   }
 
-  #bodyBytes(token: number, body: number): number {
-    if (token < 0xc0) return token < 0xa0 ? 0 : token - 0xa0;
-    if ((token >= 0xc4 && token <= 0xc6) || (token >= 0xd9 && token <= 0xdb)) return this.#headerNumber(body);
-    // The body of an extension begins with one byte for its type.
-    if (token >= 0xc7 && token <= 0xc9) return 1 + this.#headerNumber(body);
-    return token >= 0xd4 && token <= 0xd8 ? 1 + (1 << (token - 0xd4)) : 0;
-  }
-
-  /**
-   * Reads the rest of the header after the token, as an unsigned number. `body` is the position where the header ends.
-   */
   #headerNumber(body: number): number {
-    let number = 0;
-    for (let at = this.#at + 1; at < body; at += 1) number = number * 256 + (this.#bytes[at] as number);
-    return number;
+    return headerNumber(this.#bytes, this.#at, body);
   }
 
   #readItem(token: number, body: number, end: number): void {
@@ -159,7 +142,7 @@ export class Decoder {
 
   #openContainer(isMap: boolean, count: number): void {
     const depth = (this.#open?.depth ?? 0) + 1;
-    if (depth > MAX_DEPTH) throw this.#malformed(`nested deeper than ${MAX_DEPTH}`);
+    if (depth > this.grammar.maxDepth) throw this.#malformed(`nested deeper than ${this.grammar.maxDepth}`);
     const container = isMap ? {} : new Array<unknown>(Math.min(count, MAX_PREALLOCATED));
     if (count === 0) this.#add(this.#closed(container));
     else this.#open = { parent: this.#open, depth, container, count, added: 0, key: null, rows: null };
@@ -178,7 +161,8 @@ export class Decoder {
         open.key = null;
       } else {
         if (typeof value !== "string") throw this.#malformed("map key that is not a string");
-        if (value === "__proto__") throw this.#malformed("key __proto__");
+        if (value === "__proto__") this.#addProtoKey(container);
+        else if (value.length <= 4 && value.charCodeAt(0) <= 0x39) keepSparse(open, Number(value));
         open.key = value;
         return;
       }
@@ -189,6 +173,12 @@ export class Decoder {
     }
     this.#isComplete = true;
     this.#result = value;
+  }
+
+  /** Once the object has the property, assigning to it no longer sets the prototype. */
+  #addProtoKey(container: object): void {
+    if (!this.grammar.hasProtoKey) throw this.#malformed("key __proto__");
+    Object.defineProperty(container, "__proto__", { writable: true, enumerable: true, configurable: true });
   }
 
   #closed(container: object): object {
@@ -282,6 +272,17 @@ export class Decoder {
   #malformed(what: string): Error {
     return new EncodingError(`not a valid MessagePack value: ${what} at byte ${this.#offset + this.#at}`);
   }
+}
+
+/**
+ * For `{ 999: 0 }`, V8 makes an array of 1,500 places, so six bytes would become 12 kB. An object that has had the highest
+ * index keeps such keys in a hash table instead. V8 itself does that for longer indexes, and for larger objects.
+ */
+function keepSparse({ container, count }: OpenContainer, index: number): void {
+  const HIGHEST = 2 ** 32 - 2;
+  if (!(index > 4 * count) || count >= 1024 || HIGHEST in container) return;
+  Reflect.set(container, HIGHEST, null);
+  Reflect.deleteProperty(container, HIGHEST);
 }
 
 function isSameAscii(text: string, bytes: Uint8Array, start: number, end: number): boolean {

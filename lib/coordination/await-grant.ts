@@ -2,7 +2,7 @@ import { TimeoutError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
-import { type ClaimRequest, tooManyClaims } from "./claim.js";
+import { claimantText, type ClaimRequest, tooManyClaims } from "./claim.js";
 import { confirmClaim, type ConfirmParts } from "./confirm-claim.js";
 import { attemptMsOf, type Moment, msSince, RENEWAL_SHARE } from "./lock.js";
 
@@ -48,7 +48,9 @@ export async function awaitGrant(
         diagnosis: `the cluster takes more than half the TTL of ${request.ttlMs} ms to answer; raise ttlMs`,
       });
     if (state.type === "queued" && clock.now() >= deadline)
-      throw new TimeoutError("lock", timeoutMs, { diagnosis: `${state.holder} holds ${JSON.stringify(request.name)}` });
+      throw new TimeoutError("lock", timeoutMs, {
+        diagnosis: `${claimantText(state.holder, state.user)} holds ${JSON.stringify(request.name)}`,
+      });
   }
 }
 

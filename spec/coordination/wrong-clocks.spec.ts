@@ -41,6 +41,15 @@ describe("a time far ahead of the members' clocks", () => {
     expect(await cluster.run(cronCoordinator(cluster.member("a").store).shouldRun(fireOf(cluster)))).toBe(true);
   });
 
+  test("is refused at once although a member is down", async () => {
+    const cluster = await StoreCluster.started();
+    const { store } = await cluster.connect({ hasState: false });
+    cluster.crash((await cluster.follower()).id);
+    await expect(cluster.run(cronCoordinator(store).shouldRun(fireOf(cluster, YEAR_MS)), 100)).rejects.toThrow(
+      ConfigError,
+    );
+  });
+
   test("is taken by another member, if only the first one's clock is behind", async () => {
     const cluster = await StoreCluster.started();
     cluster.member("a").clock.wallOffsetMs = -YEAR_MS;
