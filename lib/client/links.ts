@@ -96,7 +96,9 @@ export class Links {
       }
     }
     // A member that serves no store may just be older than the others. That counts only if all members say so.
-    const refusal = refusals.find((error) => !(error instanceof NoStoreError) || refusals.length === this.count);
+    // But the refusal of a schedule's time must reach its caller while a member is down, too.
+    const needsAll = type === "schedule" ? NoStoreError : ConfigError;
+    const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === this.count);
     if (refusal !== undefined) throw refusal as Error;
     this.show("stale");
     throw new TransportError(this.diagnose());

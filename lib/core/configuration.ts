@@ -57,17 +57,11 @@ export interface ClusterIdentity {
   readonly incarnations: Readonly<Record<NodeId, Incarnation>>;
   /** How many times an operator has given the stopped cluster new addresses (`move.ts`). Default 0. */
   readonly moves?: number;
-  /**
-   * Set by a recovery or a restore. The core only carries it (see `coordination/history-wait.ts`).
-   * @internal
-   */
+  /** Set by a recovery or a restore. */
   readonly lockWait?: LockWait;
 }
 
-/**
- * How long a new history grants no lock.
- * @internal
- */
+/** How long a new history grants no lock. The core only carries it (see `coordination/history-wait.ts`). */
 export interface LockWait {
   /** The last entry that the new history has taken over from the old one. */
   readonly afterIndex: LogIndex;
