@@ -161,7 +161,7 @@ export class Stores {
     if (index <= (this.#applied.at(-1) ?? 0)) return;
     this.#applied.push(index);
     const [logged, answer] = [command as LoggedCommand<unknown>, result as LoggedResult<unknown>];
-    if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged.steps, answer.states);
+    if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged, answer.states);
     if (logged.type === "initial") this.states.began(index, logged);
     if (logged.type === "migrate") this.states.migrated(index, logged);
     if (action !== null) this.states.applied(index, action, ("version" in logged ? logged.version : 0) ?? 0);
