@@ -26,7 +26,7 @@ export { RaftError } from "./base/errors.js";
 
 // # Stores
 export type { OpenReplicatedOptions } from "./open.js";
-export type { Connection, Dispatched, DispatchOptions } from "./store/interface.js";
+export type { Connection, Dispatched, DispatchOptions, RemoteStore, StoreOf } from "./store/interface.js";
 export type { ActionsOptions, CommittedAction, ReplicatedNode } from "./store/store.js";
 export { proposeTo, type Proposed, type Proposer, type ProposeToOptions } from "./store/propose-to.js";
 

@@ -1,17 +1,22 @@
 /** The page of server.ts. It has no reducer: the members send it the user's list, and then the changes. */
-import { type SubmitEvent, useCallback, useState, useSyncExternalStore } from "react";
+import { type SubmitEvent, useCallback, useMemo, useState, useSyncExternalStore } from "react";
 import { createRoot } from "react-dom/client";
-import { connect, type LiveValue, type Store } from "rxraft/client";
-import { type Action, MAX_TEXT, origins, type Todo } from "./todos.js";
+import { connect, type StoreOf } from "rxraft/client";
+import type { Observable } from "rxjs";
+import type { handler } from "./server.js";
+import { MAX_TEXT, origins } from "./todos.js";
+
+type Store = StoreOf<typeof handler>;
 
 const user = new URLSearchParams(location.search).get("user") ?? "ada";
 const urls = Object.values(origins).map((origin) => `${origin}/todos`); // behind a load balancer, just "/todos"
 const root = createRoot(document.querySelector("main") as HTMLElement);
 
-connect<readonly Todo[], Action>(urls, { token: user }).then((store) => root.render(<Todos store={store} />), fail);
+const connecting: Promise<Store> = connect(urls, { token: user, state: false });
+connecting.then((store) => root.render(<Todos store={store} />), fail);
 
-function Todos({ store }: { readonly store: Store<readonly Todo[], Action> }) {
-  const todos = useLive(store.state);
+function Todos({ store }: { readonly store: Store }) {
+  const todos = useLive(useMemo(() => store.follow("mine"), [store])) ?? [];
   const connection = useLive(store.connection);
   const [draft, setDraft] = useState(() => draftOf(""));
   const [problem, setProblem] = useState("");
@@ -61,8 +66,8 @@ function Todos({ store }: { readonly store: Store<readonly Todo[], Action> }) {
   );
 }
 
-/** The current value of `store.state` or `store.connection`. */
-function useLive<T>(live: LiveValue<T>): T {
+/** The current value of a followed query, or of `store.connection`. */
+function useLive<T>(live: Observable<unknown> & { readonly getValue: () => T }): T {
   const subscribe = useCallback(
     (onChange: () => void) => {
       const subscription = live.subscribe({ next: onChange, error: fail });

@@ -8,24 +8,28 @@
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import express from "express";
-import { openReplicated } from "rxraft";
+import { openReplicated, Table } from "rxraft";
 import { type Grant, storeHandler } from "rxraft/ops";
-import { type Action, isAction, type Lists, listOf, origins, reducer } from "./todos.js";
+import { type Action, isAction, origins, queries, reducer, type State } from "./todos.js";
 
 const peers = { a: "127.0.0.1:7801", b: "127.0.0.1:7802", c: "127.0.0.1:7803" };
 const id = (process.env.NODE_ID ?? "a") as keyof typeof peers;
+const initial: State = { todos: new Table() };
 const store = await openReplicated({
   node: { id, peers, clusterId: "todos", dataDir: `./data/todos-${id}` },
   reducer,
-  initial: {},
+  queries,
+  initial,
 });
 
 /** A user sees and changes only their own list. This example believes any name: check your session or JWT here. */
-function authorize(request: express.Request): Grant<Lists, Action> | null {
+function authorize(request: express.Request): Grant<State, Action> | null {
   const user = /^Bearer ([a-z]{1,20})$/.exec(request.headers.authorization ?? "")?.[1];
   if (user === undefined) return null;
-  return { user, view: (lists) => listOf(lists, user), allow: (action) => isAction(action) && action.user === user };
+  return { user, queries: ["mine"], allow: (action) => isAction(action) && action.user === user };
 }
+
+export const handler = storeHandler(store, { authorize, allowedOrigins: Object.values(origins) });
 
 const fileOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url));
 const page = await build({
@@ -38,7 +42,7 @@ const page = await build({
 
 const { hostname, port } = new URL(origins[id]);
 const server = express()
-  .use("/todos", storeHandler(store, { authorize, allowedOrigins: Object.values(origins) }))
+  .use("/todos", handler)
   .get("/", (_request, response) => response.sendFile("index.html", { root: fileOf(".") }))
   .get("/page.js", (_request, response) => response.type("js").send(page.outputFiles[0]?.text))
   .listen(Number(port), hostname, (error) => {

@@ -1,4 +1,6 @@
-/** The state and its actions. Only the members run the reducer; the page takes the types and the addresses. */
+/** The state, its actions and its queries. Only the members run them; the page takes the types and the addresses. */
+import type { Table } from "rxraft";
+
 export const origins = { a: "http://127.0.0.1:8801", b: "http://127.0.0.1:8802", c: "http://127.0.0.1:8803" };
 
 export interface Todo {
@@ -7,7 +9,10 @@ export interface Todo {
   readonly isDone: boolean;
 }
 
-export type Lists = Readonly<Record<string, readonly Todo[]>>;
+export interface State {
+  /** The keys sort by user, so each user's list is one range. */
+  readonly todos: Table<Todo, readonly [user: string, id: number]>;
+}
 
 export type Action =
   | { readonly type: "add"; readonly user: string; readonly text: string }
@@ -16,20 +21,22 @@ export type Action =
 export const MAX_TEXT = 200;
 const MAX_TODOS = 1_000;
 
-export function reducer(lists: Lists, action: Action): Lists {
-  const list = listOf(lists, action.user);
+export function reducer({ todos }: State, action: Action): State {
+  const { user } = action;
   if (action.type === "mark") {
-    const { user, id, isDone } = action;
-    return { ...lists, [user]: list.map((todo) => (todo.id === id ? { ...todo, isDone } : todo)) };
+    const todo = todos.get([user, action.id]);
+    if (todo === undefined) throw new Error("there is no such to-do"); // refuses the action
+    return { todos: todos.with([user, todo.id], { ...todo, isDone: action.isDone }) };
   }
-  if (list.length >= MAX_TODOS) throw new Error("the list is full"); // refuses the action
-  return { ...lists, [action.user]: [...list, { id: list.length + 1, text: action.text, isDone: false }] };
+  const id = 1 + (todos.range({ prefix: [user], reverse: true, limit: 1 })[0]?.id ?? 0);
+  if (id > MAX_TODOS) throw new Error("the list is full");
+  return { todos: todos.with([user, id], { id, text: action.text, isDone: false }) };
 }
 
-/** A user may be called "constructor". */
-export function listOf(lists: Lists, user: string): readonly Todo[] {
-  return Object.hasOwn(lists, user) ? (lists[user] ?? []) : [];
-}
+/** `user` comes from the grant, so nobody can ask for another's list. */
+export const queries = {
+  mine: ({ state, user }: { state: State; user: string }) => state.todos.range({ prefix: [user] }),
+};
 
 /** An action comes from the network, so it may be anything. */
 export function isAction(action: unknown): action is Action {

@@ -41,8 +41,10 @@ function compare(before: unknown, after: unknown, path: Path, comparison: Compar
   if (Object.is(before, after)) return;
   const { changes, known } = comparison;
   const kind = commonKind(before, after, path.length);
-  if (kind !== "array" && kind !== "object")
-    return void (isSameLeaf(kind, before, after) || changes.push(["set", path, after]));
+  if (kind !== "array" && kind !== "object") {
+    if (!isSameLeaf(kind, before, after)) changes.push(["set", path, after]);
+    return;
+  }
   const earlier = known?.get(after)?.get(before);
   if (earlier !== undefined && isSameList(earlier.path, path)) {
     for (const change of earlier.changes) changes.push(change);

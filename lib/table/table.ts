@@ -6,7 +6,7 @@ import { type Hash, type Key, Rows, type RowsBuilder } from "../codec/rows.js";
 import { type Bound, boundsOf, checkedKey, compareKeys, keptKey, type Range } from "./keys.js";
 
 /** The package is CommonJS. Node.js imports its `exports` as the default, and most bundlers the class. */
-const BTree = "default" in sortedBtree ? sortedBtree.default : (sortedBtree as never);
+const BTree = "default" in sortedBtree ? sortedBtree.default : sortedBtree;
 type Tree<V> = InstanceType<typeof BTree<Bound, V>>;
 
 const ROW: Tolerance = { has: isBuffer, name: "row" };
@@ -113,6 +113,7 @@ export class Table<V, K extends Key = Key> extends Rows implements Iterable<[K, 
   }
 
   /** @internal */
+  // eslint-disable-next-line @typescript-eslint/class-literal-property-style -- a field would be in every table
   get [Symbol.toStringTag](): string {
     return "Table";
   }
@@ -150,7 +151,7 @@ function contentsOf<V>(entries: Iterable<readonly [Key, V]>): Contents<V> {
   const contents = new Contents<V>();
   for (const entry of entries) {
     if (!Array.isArray(entry)) throw new TypeError("a Table is made of pairs [key, row], as from Object.entries()");
-    contents.set(keptKey(checkedKey(entry[0])), checkedRow(entry[1] as V, undefined));
+    contents.set(keptKey(checkedKey(entry[0])), checkedRow(entry[1], undefined));
   }
   return contents;
 }

@@ -18,8 +18,8 @@ describeInBrowser("the example of a shared to-do page", (openTab) => {
   beforeAll(() => Promise.all(["a", "b", "c"].map(start)));
 
   it("lets a user neither change the list of another, nor send what is no action", async () => {
-    await using store = await connect(`${[...members.keys()][0]}/todos`, { token: "constructor" });
-    expect(store.state.value).toEqual([]);
+    await using store = await connect(`${[...members.keys()][0]}/todos`, { token: "constructor", state: false });
+    expect(await store.query("mine")).toEqual([]);
     for (const action of [
       { type: "add", user: "ada", text: "x" },
       { type: "add", user: "constructor", text: {} },

@@ -63,7 +63,9 @@ export class FollowedQueries {
       subscriber.add(this.parts.ended.subscribe({ error: (error: unknown) => subscriber.error(error) }));
       const entry = (latest = this.entries.get(key) ?? this.add(key, question));
       let last: unknown;
-      const emit = (answer: unknown): void => void (answer !== last && subscriber.next((last = answer)));
+      const emit = (answer: unknown): void => {
+        if (answer !== last) subscriber.next((last = answer));
+      };
       entry.subscribers += 1;
       subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
       subscriber.add(entry.answers.subscribe({ next: emit, error: (error: unknown) => subscriber.error(error) }));

@@ -8,7 +8,7 @@ import type { CallOptions } from "../../base/call.js";
 export type Queries<Context = never> = Readonly<Record<string, (context: Context, argument: never) => unknown>>;
 
 /** The queries of a store that has none. */
-export type NoQueries = Readonly<Record<never, never>>;
+export type NoQueries = object;
 
 /** The queries of members whose program the compiler doesn't know. */
 export type UnknownQueries = Readonly<Record<string, (context: never, argument?: unknown) => unknown>>;

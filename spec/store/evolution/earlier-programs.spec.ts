@@ -151,7 +151,8 @@ describe("after a migration", () => {
 describe("a wrong `up`", () => {
   it("is reported once if it leaves `state` old while old members remain", async () => {
     const cluster = await withAnn();
-    const picky = (old: { dollars: Money }) => (old.dollars["bob"] === undefined ? up(old) : JSON.parse("{"));
+    const picky = (old: { dollars: Money }) =>
+      old.dollars["bob"] === undefined ? up(old) : (JSON.parse("{") as unknown);
     await cluster.rollOut(migrating({ up: picky }), ["c"]);
     cluster.store("c").state.subscribe();
     await cluster.dispatch(["bob", 1], ["cy", 1]);
