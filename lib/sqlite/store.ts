@@ -4,6 +4,7 @@ import type { CallOptions, ReadOptions } from "../base/call.js";
 import { ActionRefusedError, ConfigError, RaftError } from "../base/errors.js";
 import { guardedLike } from "../events/internals.js";
 import type { Dispatched, DispatchOptions } from "../store/interface.js";
+import type { NoQueries } from "../store/queries/interface.js";
 import {
   type ActionsOptions,
   type CommittedAction,

@@ -3,7 +3,6 @@ import type { Comparable } from "../../base/comparable.js";
 import { messageOf, RaftError } from "../../base/errors.js";
 import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Codec } from "../../base/ports.js";
-import { warn } from "../../base/warning.js";
 import { encodeCommand } from "../../codec/index.js";
 import type { Comparer } from "../../comparison/comparer.js";
 import type { Lead, Steward, TrialFailure } from "../../comparison/context.js";
@@ -42,6 +41,7 @@ interface StewardParts {
  * So the log never has one that throws or differs, and a corrected `up` has no past to contradict.
  */
 export class StoreSteward implements Steward {
+  replacedAt = 0;
   private readonly parts: StewardParts;
   private readonly beginning: Beginning;
   private readonly gate: Gate;
@@ -68,7 +68,9 @@ export class StoreSteward implements Steward {
     });
     const lifetime = machine.current.subscribe(({ index }) => index > 0 && this.noteState());
     lifetime.add(
-      machine.evolution.changes.subscribe(({ change: { type, version }, index }) => {
+      machine.evolution.changes.subscribe(({ change, index }) => {
+        const { type, version } = change;
+        if (change.type === "initial" && change.state !== null) this.replacedAt = index;
         if (!comparer.isRunning) return;
         if (type === "migrate") comparer.report({ type: "StateMigrated", version, index });
         else comparer.forgetDigest();
@@ -167,7 +169,7 @@ export class StoreSteward implements Steward {
     this.judged = evolution.origin;
     this.beginning.end();
     this.gate.review();
-    if (evolution.pending === null && (evolution.origin?.initial ?? evolution.initial) !== evolution.initial)
+    if (evolution.pending === null && ![undefined, "", evolution.initial].includes(evolution.origin?.initial))
       this.warnOfInitial();
   }
 
@@ -180,7 +182,7 @@ export class StoreSteward implements Steward {
       : "ignores its option `initial`, because the cluster began with another";
     const message = `${node.metrics.value.nodeId} ${problem}. To change the shape of the state, raise \`version\` above ${this.version ?? 0}, and add a migration`;
     comparer.report({ type: "InitialIgnored", message });
-    warn("RXRAFT_INITIAL_IGNORED", message);
+    comparer.warn("RXRAFT_INITIAL_IGNORED", message);
   }
 
   /** Only a member of the lowest version gets past the wait for its version, so every member can use its `initial`. */
@@ -201,8 +203,9 @@ export class StoreSteward implements Steward {
   private async logState(lead: Lead, limits: Limits): Promise<void> {
     const { codec, machine } = this.parts;
     const changeOf = (state: Uint8Array | null): StateChange => {
-      const fields = this.fieldsOf(0, state === null ? null : this.triedAt);
-      return { ...fields, type: "initial", stateVersion: machine.evolution.version, state };
+      const stateVersion = machine.evolution.version;
+      const fields = this.fieldsOf(0, state === null ? null : this.triedAt, stateVersion);
+      return { ...fields, type: "initial", stateVersion, state };
     };
     const encodedState = (): Uint8Array | null => this.encoded(machine.stored().state);
     if (lead.isIncomparable || encodedState() === null) return this.propose(changeOf(null), limits);
@@ -236,11 +239,13 @@ export class StoreSteward implements Steward {
   private reportFailure(version: number, reason: TrialFailure["reason"], message: string): void {
     const { comparer } = this.parts;
     comparer.report({ type: "MigrationFailed", version, reason, message });
-    warn("RXRAFT_MIGRATION_FAILED", message);
+    comparer.warn("RXRAFT_MIGRATION_FAILED", message);
   }
 
-  private fieldsOf(version: number, after: number | null): Omit<StateChange, "type"> {
-    return { format: EVOLUTION_FORMAT, version, after, initial: this.parts.machine.evolution.initial };
+  /** A program with a later migration has the `initial` of a later shape, by which no member should judge its own. */
+  private fieldsOf(version: number, after: number | null, stateVersion = version): Omit<StateChange, "type"> {
+    const { initial, newest } = this.parts.machine.evolution;
+    return { format: EVOLUTION_FORMAT, version, after, initial: stateVersion < newest ? "" : initial };
   }
 
   /** Null if the state doesn't fit into an entry, or can't be encoded. A snapshot then fails too, and says why. */

@@ -1,11 +1,13 @@
 import type { Committed } from "../../../base/ports.js";
 import { requireDesk } from "../../../coordination/desk.js";
 import type { LogIndex, NodeId } from "../../../core/entry.js";
+import { DEFAULT_LIMITS } from "../../../engine/options.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../../../remote/service.js";
 import type { LoggedCommand, LoggedResult } from "../../../store/sessions/session-command.js";
 import { ReplicatedStore } from "../../../store/store.js";
 import { LockInvariants } from "../../invariants/locks.js";
 import { type DispatchedAction, StoreInvariants } from "../../invariants/stores.js";
+import { WrongReducer } from "../../invariants/wrong-reducer.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import { type ObservedMachine, type TaggedCommand, taggedCodecOf } from "../machines.js";
 import { Dice } from "../plan.js";
@@ -13,6 +15,7 @@ import type { ServerRun } from "../run.js";
 import { Application } from "./application.js";
 import type { ServingMember } from "./link.js";
 import type { Counted, Counts } from "./lists.js";
+import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
 
 type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts>;
@@ -33,6 +36,8 @@ const SETTLE_MS = 60_000;
 export class Stores {
   readonly locks: LockInvariants;
   readonly states: StoreInvariants;
+  readonly programs: Programs;
+  readonly wrongReducer: WrongReducer | null;
   /** The actions that have a key, for others to repeat. */
   readonly keyed: DispatchedAction[] = [];
   /** The longest pause between two tasks of a client. */
@@ -46,15 +51,29 @@ export class Stores {
   constructor(private readonly cluster: SimulatedCluster) {
     this.#dice = new Dice(cluster.seed, "stores");
     this.locks = new LockInvariants(cluster);
-    this.states = new StoreInvariants(cluster, this.locks);
+    this.programs = new Programs(cluster, this);
+    const { initial, wrongId } = this.programs;
+    this.states = new StoreInvariants(cluster, this.locks, initial);
+    this.wrongReducer = wrongId === null ? null : new WrongReducer(cluster, wrongId);
     this.gapMs = this.#dice.pick([200, 500, 1500]);
     const length = this.#dice.whole(2, 5);
     this.#clients = Array.from({ length }, (_, i) => new RemoteClient(`c${i + 1}`, cluster, this));
   }
 
+  /** How long a leader may hold back commands for a trial whose message a fault has lost. */
+  get holdMs(): number {
+    return this.cluster.plan.node.requestTimeoutMs ?? DEFAULT_LIMITS.requestTimeoutMs;
+  }
+
+  /** The longest hold, and the leader's rest after it. */
+  get retrialMs(): number {
+    return 11 * this.holdMs;
+  }
+
   begin(): void {
     for (const client of this.#clients) client.boot();
     if (this.cluster.plan.faults.length > 0) this.#injectLater(this.#dice.pick([200, 600, 2000]));
+    this.programs.begin();
   }
 
   /** Call this when the faults end. */
@@ -78,6 +97,7 @@ export class Stores {
     for (const { application } of this.#clients) application?.prove();
     for (const { run, application } of members()) run.inApplication(() => application.prove());
     await this.#await(backlog);
+    await this.#await(() => this.programs.missingEntry, SETTLE_MS + this.retrialMs);
     let running = this.#clients.length;
     for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
     await this.#await(() => (running > 0 ? "a client does not stop" : this.locks.hasClaims ? "a claim is left" : null));
@@ -90,7 +110,7 @@ export class Stores {
   }
 
   /** Gives a node that has started its store, as `openReplicated` does. */
-  open(run: ServerRun, { layers }: ObservedMachine): void {
+  open(run: ServerRun, { layers, versioning }: ObservedMachine): void {
     const { cluster } = this;
     const dice = new Dice(cluster.seed, `store of ${run.id}`);
     const store: MemberStore = new ReplicatedStore({
@@ -115,7 +135,15 @@ export class Stores {
       isAlive: () => run.process.isAlive,
       isPunctual: () => !run.wasJustPaused && run.thread?.isFree !== false,
     };
-    const application = new Application(cluster, this, { host, store, user: "", hasState: true, isRemote: false });
+    const { version } = versioning;
+    const application = new Application(cluster, this, {
+      host,
+      store,
+      user: "",
+      hasState: true,
+      isRemote: false,
+      version,
+    });
     this.#members.set(run, { run, store, service, application });
   }
 
@@ -133,16 +161,24 @@ export class Stores {
     if (index <= (this.#applied.at(-1) ?? 0)) return;
     this.#applied.push(index);
     const [logged, answer] = [command as LoggedCommand<unknown>, result as LoggedResult<unknown>];
-    if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged.steps, answer.states);
-    if (action !== null) this.states.applied(index, action);
+    if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged, answer.states);
+    if (logged.type === "initial") this.states.began(index, logged);
+    if (logged.type === "migrate") this.states.migrated(index, logged);
+    if (action !== null) this.states.applied(index, action, ("version" in logged ? logged.version : 0) ?? 0);
   }
 
   /** Call this when a server has applied or restored everything through `index`. */
   observeTables(id: NodeId, index: LogIndex, { layers }: ObservedMachine): void {
+    const { states, wrongReducer } = this;
     const last = this.#applied.findLast((each) => each <= index) ?? 0;
-    this.states
-      .replicasAreEqual(id, last, layers.sessions.snapshot())
-      .catch((error: unknown) => this.cluster.fail(error));
+    const stored = (layers.inner as ListsMachine).stored();
+    const right = states.stateAt(stored.index);
+    wrongReducer?.observeState(id, stored.state, right);
+    if (wrongReducer !== null && stored.state.removals.bob !== right.removals.bob) return;
+    // Until the entry `initial`, a later version replays the log from its own.
+    if (stored.state.shape > 0 && last < (states.origin?.index ?? Infinity)) return;
+    states.isRight(id, stored);
+    states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error: unknown) => this.cluster.fail(error));
   }
 
   #injectLater(gapMs: number): void {
@@ -169,11 +205,11 @@ export class Stores {
   }
 
   /** Runs until `problem` returns null. */
-  async #await(problem: () => string | null): Promise<void> {
+  async #await(problem: () => string | null, limitMs = SETTLE_MS): Promise<void> {
     const { cluster } = this;
-    const deadline = cluster.clock.now() + SETTLE_MS;
+    const deadline = cluster.clock.now() + limitMs;
     await cluster.runUntil(() => problem() === null || cluster.clock.now() > deadline);
     const text = problem();
-    if (text !== null) throw new Error(`liveness: after ${SETTLE_MS} ms without faults, ${text}`);
+    if (text !== null) throw new Error(`liveness: after ${limitMs} ms without faults, ${text}`);
   }
 }

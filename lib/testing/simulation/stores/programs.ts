@@ -1,0 +1,127 @@
+import type { Committed } from "../../../base/ports.js";
+import type { NodeId } from "../../../core/entry.js";
+import { type Evolving, type Reducer, storeMachine } from "../../../store/replicated-machine.js";
+import type { SimulatedCluster } from "../../simulated-cluster.js";
+import { isRefusal } from "../clients.js";
+import type { TaggedCommand, TaggedMachine } from "../machines.js";
+import { Dice } from "../plan.js";
+import { countsOf, type ListAction, type Lists, listsAfter, migrated, NO_LISTS, wrongListsAfter } from "./lists.js";
+import type { Stores } from "./stores.js";
+
+type SimulatedServer = SimulatedCluster["servers"][number];
+
+export type ListsMachine = TaggedMachine & Evolving<Lists, TaggedCommand>;
+
+/** The program that each server of the `store` workload starts with: its reducer, its `initial` and its migrations. */
+export class Programs {
+  /** The server whose reducer is wrong in one rare case; null for none. */
+  readonly wrongId: NodeId | null;
+  /** The `initial` of version 0. In some runs with small frames, it is too large for the log. */
+  readonly initial: Lists;
+  /**
+   * The version with which rollouts begin. From 1 on, no action can come before `initial`, so founders may have different
+   * versions. With 0, an action goes first if there is no leader yet, or no agreement on the format.
+   */
+  readonly firstVersion: 0 | 1;
+  readonly #lacksInitial: boolean;
+  readonly #dice: Dice;
+  /** The servers whose latest run is of an earlier release, which logs no `initial`. */
+  readonly #earlier = new Set<NodeId>();
+  #hasSnapshots = false;
+
+  constructor(
+    private readonly cluster: SimulatedCluster,
+    private readonly stores: Pick<Stores, "states">,
+  ) {
+    const { seed, plan, servers, maxPayloadBytes } = cluster;
+    const dice = (this.#dice = new Dice(seed, "programs"));
+    const isLarge = dice.chance(0.5) && maxPayloadBytes < Infinity;
+    this.wrongId = plan.hasWrongReducer === true ? dice.pick(servers).id : null;
+    this.initial = isLarge ? { ...NO_LISTS, padding: "-".repeat(maxPayloadBytes) } : NO_LISTS;
+    this.#lacksInitial = plan.lacksInitial === true;
+    this.firstVersion = dice.chance(0.5) && !isLarge && !this.#lacksInitial && this.wrongId === null ? 1 : 0;
+  }
+
+  /** A new version has another `initial`. So it must wait until the log or the snapshots have made the old one needless. */
+  mayUpgrade({ disk: { image } }: SimulatedServer): boolean {
+    const { origin } = this.stores.states;
+    if (this.firstVersion > 0) return true;
+    if (origin === null || this.wrongId !== null) return false;
+    if (origin.hasState) return (image.commit?.last.index ?? Infinity) >= origin.index;
+    return (this.#hasSnapshots ||= this.cluster.servers.every(({ disk }) => disk.image.snapshot !== null));
+  }
+
+  /** True while no action can be logged unless all members are up, because they must agree on the version of `initial`. */
+  get needsAllMembers(): boolean {
+    return this.cluster.rollouts.floor > 0 && this.stores.states.origin === null;
+  }
+
+  /** Names the entry that the members should log once the faults have ended; null for none. */
+  get missingEntry(): string | null {
+    const { origin, state } = this.stores.states;
+    if (this.wrongId !== null || this.cluster.members.some(({ id }) => this.#earlier.has(id))) return null;
+    if (origin === null) return "`initial` is not logged";
+    return state.shape < this.cluster.rollouts.floor ? `migration ${state.shape + 1} is not logged` : null;
+  }
+
+  /**
+   * An operator replaces the servers of an earlier release, and then raises the format, which `initial` needs. A new
+   * cluster may lack it too, if it was founded without a founder's report.
+   */
+  begin(): void {
+    const { cluster } = this;
+    cluster.clock.schedule(this.#dice.between([0, 2 * cluster.electionTimeoutMs]), () => {
+      const earlier = cluster.members.find(({ id }) => this.#earlier.has(id));
+      if (cluster.isEnding || (earlier === undefined && this.stores.states.origin !== null)) return;
+      if (earlier === undefined) this.#raiseFormat();
+      else if (this.#logsInitial && !cluster.faults.isOver) earlier.callable?.server.stop();
+      this.begin();
+    });
+  }
+
+  /** False while servers start with an earlier release. */
+  get #logsInitial(): boolean {
+    return !this.#lacksInitial || this.stores.states.changedAt > 0;
+  }
+
+  /** @param onAction gets each action that reaches the reducer. */
+  machineOf({ id }: SimulatedServer, version: number, onAction: (action: Committed<unknown>) => void): ListsMachine {
+    this.#earlier[this.#logsInitial ? "delete" : "add"](id);
+    const after = id === this.wrongId ? wrongListsAfter : listsAfter;
+    const reducerOf =
+      (of: number): Reducer<Lists, TaggedCommand> =>
+      (state, { command }) =>
+        after(state, command as ListAction, of);
+    const migrations = Array.from(
+      { length: version },
+      (_, from) => [from + 1, { before: reducerOf(from), up: (old: Lists) => migrated(old, from + 1) }] as const,
+    );
+    const machine = storeMachine<Lists, TaggedCommand>({
+      reducer: reducerOf(version),
+      initial: { ...this.initial, shape: version },
+      version,
+      migrations: Object.fromEntries(migrations),
+      result: (state, { command }) => countsOf(state, command as ListAction),
+      logsInitial: this.#logsInitial,
+      probe: (action, apply) => {
+        onAction(action);
+        return apply();
+      },
+    });
+    const tryOut = machine.comparableAfter.bind(machine);
+    machine.comparableAfter = (migration) => {
+      this.stores.states.tried(id, migration, machine.stored().index);
+      return tryOut(migration);
+    };
+    return machine;
+  }
+
+  #raiseFormat(): void {
+    const { cluster } = this;
+    const run = cluster.servers.find(({ isLeading }) => isLeading)?.callable;
+    const onError = (error: unknown): void => {
+      if (!isRefusal(error)) cluster.fail(error);
+    };
+    run?.follow("upgrade", run.node.upgrade({ timeoutMs: 1000 }), () => undefined, onError);
+  }
+}
