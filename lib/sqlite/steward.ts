@@ -40,6 +40,7 @@ export interface StewardParts {
  */
 export class SqliteSteward implements Steward, CommandGate {
   readonly needsSnapshot = false;
+  readonly replacedAt = 0;
   private readonly internals: Required<NodeInternals>;
   private readonly gate: Gate;
   private readonly editedVersions = new Set<number>();

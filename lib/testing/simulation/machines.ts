@@ -22,6 +22,7 @@ import { CheckedApply } from "../purity/checked-apply.js";
 import type { Dice } from "./plan.js";
 import { type Process, wait } from "./process.js";
 import { type SimulatedServer, SnapshotFault } from "./server.js";
+import { StoreOnDisk } from "./stores/store-on-disk.js";
 
 /**
  * A state machine for `simulate` to run on every node, and the calls that its clients make. The clients propose
@@ -105,9 +106,12 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
   readonly versioning: Versioning<SessionCommand<TaggedCommand>>;
   /** The machine under test, and the same with sessions. */
   readonly layers: Readonly<Record<"inner" | "sessions", Pick<StateMachine<never, never>, "snapshot">>>;
+  /** Resolves once the invariants have heard of the latest batch. A database may answer it later than it shows its state. */
+  latestBatch: Promise<unknown> = Promise.resolve();
   /** The commands that reached the machine under test during the last batch, by index. Retries never get there. */
   readonly #applied = new Map<LogIndex, TaggedCommand>();
   readonly #sessions: StateMachine<SessionCommand<TaggedCommand>, unknown, unknown, unknown>;
+  readonly #onDisk: StoreOnDisk | null;
 
   constructor(
     machine: AnyMachine,
@@ -121,9 +125,11 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     const version = server.cluster.rollouts.versionAtStart(server);
     const onCommand = ({ index, command }: Committed<unknown>): void =>
       void this.#applied.set(index, command as TaggedCommand);
+    const { database } = server;
+    const store = server.cluster.stores?.programs.machineOf(server, version, database === null ? onCommand : null);
+    this.#onDisk = store && database ? new StoreOnDisk(store, database.wrap(store, clock), onCommand) : null;
     const inner =
-      server.cluster.stores?.programs.machineOf(server, version, onCommand) ??
-      new UntaggingMachine(machine.create(), server, clock, version, onCommand);
+      this.#onDisk?.machine ?? store ?? new UntaggingMachine(machine.create(), server, clock, version, onCommand);
     const sessions = withSessions(inner, {
       resultCodec: machine.valueCodec ?? msgpackCodec(),
       version,
@@ -172,6 +178,12 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
     return this.#sessions.reset();
   }
 
+  /** What a member in memory would save after the entry at `index`; null while the database is ahead of that entry. */
+  peek(index: LogIndex): AsyncIterable<Uint8Array> | null {
+    if ((this.server.database?.files.reached ?? 0) > index) return null;
+    return this.#onDisk?.peek(this.#sessions) ?? this.#sessions.snapshot();
+  }
+
   async *#untilFault(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     yield* chunks;
     if (this.server.isSnapshotFailing) throw new SnapshotFault("on purpose, at the end of a snapshot");
@@ -180,9 +192,10 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
   #apply(batch: readonly SessionEntry[]): readonly unknown[] | Promise<readonly unknown[]> {
     this.#applied.clear();
     const results = this.#sessions.apply(batch);
-    return isPromise(results)
-      ? results.then((late: readonly unknown[]) => this.#observed(batch, late))
-      : this.#observed(batch, results);
+    if (!isPromise(results)) return this.#observed(batch, results);
+    const observed = results.then((late: readonly unknown[]) => this.#observed(batch, late));
+    this.latestBatch = observed.catch(() => undefined); // the node gets the error
+    return observed;
   }
 
   #observed(batch: readonly SessionEntry[], results: readonly unknown[]): readonly unknown[] {

@@ -8,7 +8,7 @@ import { Dice } from "./plan.js";
 import { wait } from "./process.js";
 import type { SimulatedServer } from "./server.js";
 
-type AnyStateMachine = StateMachine<unknown, unknown, unknown, unknown>;
+type AnyStateMachine<C> = StateMachine<C, unknown, unknown, unknown>;
 
 /** The share of starts at which the operator has put the wrong database in place, while there are faults. */
 const MISTAKE_SHARE = 0.15;
@@ -45,11 +45,11 @@ export class ServerDatabase {
   }
 
   /** The state machine of a run. */
-  wrap(machine: AnyStateMachine, clock: Clock): AnyStateMachine {
+  wrap<C>(machine: AnyStateMachine<C>, clock: Clock): AnyStateMachine<C> {
     const { cluster } = this.server;
     const delay = (): Promise<void> => wait(clock, this.#dice.between(cluster.plan.syncLatencyMs));
     const onMark = (mark: string): void => cluster.guard(() => this.#markIsDurable(mark));
-    return onDisk(new DatabaseMachine(this.#wrong ?? this.files, machine, { delay, onMark }));
+    return onDisk(new DatabaseMachine((this.#wrong ?? this.files) as SimulatedDatabase<C>, machine, { delay, onMark }));
   }
 
   crash(): void {

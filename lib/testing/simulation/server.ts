@@ -79,8 +79,7 @@ export class SimulatedServer {
     this.dice = new Dice(cluster.seed, `server ${id}`);
     this.disk = this.#newDisk();
     const { seed, plan, hasBuiltInMachine } = cluster;
-    const mayHaveDatabase = hasBuiltInMachine && plan.workload !== "store";
-    const hasDatabase = mayHaveDatabase && new Dice(seed, `state of ${id}`).chance(plan.databaseShare ?? 0);
+    const hasDatabase = hasBuiltInMachine && new Dice(seed, `state of ${id}`).chance(plan.databaseShare ?? 0);
     this.database = hasDatabase ? new ServerDatabase(this) : null;
   }
 

@@ -32,6 +32,8 @@ export interface ApplicationParts {
   readonly user: User | "";
   readonly hasState: boolean;
   readonly isRemote: boolean;
+  /** See `ObservedMachine.latestBatch`. Only a member has it. */
+  readonly latestBatch?: () => Promise<unknown>;
   /** The version of a member's program; null for a client. */
   readonly version: number | null;
 }
@@ -117,7 +119,8 @@ export class Application {
     };
     store.state.subscribe({
       // A member shows a state before the invariants have heard of its batch.
-      next: (view) => queueMicrotask(() => cluster.guard(() => check(view))),
+      next: (view) =>
+        void (this.parts.latestBatch?.() ?? Promise.resolve()).then(() => cluster.guard(() => check(view))),
       error: (error: unknown) => {
         if (isRemote) cluster.fail(error); // `SimulatedServer` handles the error of a failed node
       },

@@ -85,7 +85,11 @@ export class Programs {
   }
 
   /** @param onAction gets each action that reaches the reducer. */
-  machineOf({ id }: SimulatedServer, version: number, onAction: (action: Committed<unknown>) => void): ListsMachine {
+  machineOf(
+    { id }: SimulatedServer,
+    version: number,
+    onAction: ((action: Committed<unknown>) => void) | null,
+  ): ListsMachine {
     this.#earlier[this.#logsInitial ? "delete" : "add"](id);
     const after = id === this.wrongId ? wrongListsAfter : listsAfter;
     const reducerOf =
@@ -104,7 +108,7 @@ export class Programs {
       result: (state, { command }) => countsOf(state, command as ListAction),
       logsInitial: this.#logsInitial,
       probe: (action, apply) => {
-        onAction(action);
+        onAction?.(action);
         return apply();
       },
     });

@@ -110,7 +110,8 @@ export class Stores {
   }
 
   /** Gives a node that has started its store, as `openReplicated` does. */
-  open(run: ServerRun, { layers, versioning }: ObservedMachine): void {
+  open(run: ServerRun, machine: ObservedMachine): void {
+    const { layers, versioning } = machine;
     const { cluster } = this;
     const dice = new Dice(cluster.seed, `store of ${run.id}`);
     const store: MemberStore = new ReplicatedStore({
@@ -142,6 +143,7 @@ export class Stores {
       user: "",
       hasState: true,
       isRemote: false,
+      latestBatch: () => machine.latestBatch,
       version,
     });
     this.#members.set(run, { run, store, service, application });
@@ -168,17 +170,19 @@ export class Stores {
   }
 
   /** Call this when a server has applied or restored everything through `index`. */
-  observeTables(id: NodeId, index: LogIndex, { layers }: ObservedMachine): void {
+  observeTables(id: NodeId, index: LogIndex, machine: ObservedMachine): void {
     const { states, wrongReducer } = this;
     const last = this.#applied.findLast((each) => each <= index) ?? 0;
-    const stored = (layers.inner as ListsMachine).stored();
+    const stored = (machine.layers.inner as ListsMachine).stored();
     const right = states.stateAt(stored.index);
     wrongReducer?.observeState(id, stored.state, right);
     if (wrongReducer !== null && stored.state.removals.bob !== right.removals.bob) return;
     // Until the entry `initial`, a later version replays the log from its own.
     if (stored.state.shape > 0 && last < (states.origin?.index ?? Infinity)) return;
     states.isRight(id, stored);
-    states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error: unknown) => this.cluster.fail(error));
+    const snapshot = machine.peek(index);
+    if (snapshot !== null)
+      states.replicasAreEqual(id, last, snapshot).catch((error: unknown) => this.cluster.fail(error));
   }
 
   #injectLater(gapMs: number): void {
