@@ -43,7 +43,7 @@ export class SimulatedDatabase<C = unknown> {
 
 export interface DatabaseMachineOptions {
   /** Awaited before `open`, `sync`, `close` and the end of a `restore` take effect. Default: no delay. */
-  readonly delay?: () => Promise<void>;
+  readonly delay?: (call?: Transaction<unknown>["type"]) => Promise<void> | undefined;
   /** Called before a mark is stored. */
   readonly onMark?: (mark: string) => void;
 }
@@ -148,7 +148,7 @@ export class DatabaseMachine<C, R, Q, A> implements DiskMachine<C, R, Q, A> {
   }
 
   async #commit(transaction: Transaction<C>): Promise<void> {
-    await this.options.delay?.();
+    await this.options.delay?.(transaction.type);
     this.#store(transaction);
     await this.#perform(transaction);
   }

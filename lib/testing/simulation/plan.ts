@@ -118,7 +118,7 @@ export interface SimulationPlan {
   readonly threadShare?: number;
   /**
    * The probability that a server keeps its state in a database (`onDisk`), of which a crash loses any suffix of the
-   * unsynced transactions. Does not apply to a `machine` of your own. Default 0.
+   * unsynced transactions. Applies neither to a `machine` of your own, nor to stores with rollouts. Default 0.
    */
   readonly databaseShare?: number;
   /** True if every node runs jobs on schedules. Default false. */

@@ -47,7 +47,11 @@ export class ServerDatabase {
   /** The state machine of a run. */
   wrap<C>(machine: AnyStateMachine<C>, clock: Clock): AnyStateMachine<C> {
     const { cluster } = this.server;
-    const delay = (): Promise<void> => wait(clock, this.#dice.between(cluster.plan.syncLatencyMs));
+    // The database of a store syncs without a pause, as SQLite does. So no batch waits after the sessions have judged it.
+    const delay = (call?: string): Promise<void> | undefined =>
+      call === "sync" && cluster.plan.workload === "store"
+        ? undefined
+        : wait(clock, this.#dice.between(cluster.plan.syncLatencyMs));
     const onMark = (mark: string): void => cluster.guard(() => this.#markIsDurable(mark));
     return onDisk(new DatabaseMachine((this.#wrong ?? this.files) as SimulatedDatabase<C>, machine, { delay, onMark }));
   }

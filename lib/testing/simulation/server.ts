@@ -79,7 +79,9 @@ export class SimulatedServer {
     this.dice = new Dice(cluster.seed, `server ${id}`);
     this.disk = this.#newDisk();
     const { seed, plan, hasBuiltInMachine } = cluster;
-    const hasDatabase = hasBuiltInMachine && new Dice(seed, `state of ${id}`).chance(plan.databaseShare ?? 0);
+    // A simulated database replays its past with the current program, which a migration of a reducer would notice.
+    const mayHaveDatabase = hasBuiltInMachine && !(plan.workload === "store" && plan.hasRollouts === true);
+    const hasDatabase = mayHaveDatabase && new Dice(seed, `state of ${id}`).chance(plan.databaseShare ?? 0);
     this.database = hasDatabase ? new ServerDatabase(this) : null;
   }
 

@@ -113,6 +113,7 @@ export class Stores {
   open(run: ServerRun, machine: ObservedMachine): void {
     const { layers, versioning } = machine;
     const { cluster } = this;
+    if (run.server.database !== null) cluster.count("checked", "store on disk");
     const dice = new Dice(cluster.seed, `store of ${run.id}`);
     const store: MemberStore = new ReplicatedStore({
       node: run.node as StoreParts["node"],
