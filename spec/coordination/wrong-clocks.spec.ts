@@ -124,7 +124,7 @@ test("a reset is refused if a wrapper has never met its kind of command", async 
     isFounded: false,
     wrap(list) {
       const inner = withSessions(list, { resultCodec: msgpackCodec<number>() });
-      return Object.assign(inner, { apply: inner.apply.bind(inner) }) as never;
+      return Object.assign(inner, { apply: inner.apply.bind(inner) });
     },
   });
   for (const id of cluster.ids) await cluster.start(id);
