@@ -47,7 +47,7 @@ async function storesOf(cluster: ClusterClient): Promise<{ endpoints: readonly s
 function checkedLink(link: Link, endpoint: string, { learned }: ClusterClient): Link {
   return {
     name: link.name,
-    frames: link.frames,
+    frames: (following) => link.frames(following),
     async call(call, signal) {
       await learned.check(endpoint, call.timeoutMs).catch((cause: unknown) => {
         throw new UnsentError(messageOf(cause), { cause });
