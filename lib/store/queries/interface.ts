@@ -45,7 +45,7 @@ export interface Querying<Q> {
    * Follows a query while it has a subscriber. The first answer is that of `query`. Later ones never go back, and
    * `dispatch` resolves once they include its action. The errors of `query` end the stream, except for a timeout.
    * @example
-   * page$.pipe(switchMap((page) => store.follow('todos', page))).subscribe(render);
+   * page$.pipe(switchMap((page) => store.follow('todos', page))).subscribe({ next: render, error: showError });
    */
   follow<Name extends keyof Q & string>(name: Name, ...argument: ArgumentOf<Q[Name]>): LiveAnswer<AnswerOf<Q[Name]>>;
 }
