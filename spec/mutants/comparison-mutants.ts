@@ -66,7 +66,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
   {
     name: "logs a migration, but leaves the state as it is",
     file: "lib/store/evolution/evolution.ts",
-    edits: [["this.adopted(state, change.state) : this.tryNext(state)", "this.adopted(state, change.state) : state"]],
+    edits: [["this.adopted(state, change) : this.tryNext(state)", "this.adopted(state, change) : state"]],
     circumstances: MIGRATIONS,
     expectedFailure: /each migration runs once/,
   },

@@ -40,8 +40,8 @@ export class StoreInvariants {
   state: Lists;
   /** The last action or change that has reached the state. */
   changedAt: LogIndex = 0;
-  /** The `initial` entry that has taken effect, and the state's count then. */
-  origin: { readonly index: LogIndex; readonly count: number; readonly hasState: boolean } | null = null;
+  /** The `initial` entry that has taken effect. */
+  origin: LogIndex | null = null;
   readonly #actions = new Map<number, DispatchedAction>();
   /** The id of the action that has taken effect, by user and key. */
   readonly #keys = new Map<string, number>();
@@ -106,7 +106,7 @@ export class StoreInvariants {
   began(index: LogIndex, { after, state, stateVersion }: StateChange & { readonly type: "initial" }): void {
     const { cluster, changedAt } = this;
     if (this.origin !== null || (after ?? changedAt) !== changedAt) return;
-    this.origin = { index, count: this.state.count, hasState: state !== null };
+    this.origin = index;
     if (changedAt === 0) this.state = { ...this.state, shape: stateVersion };
     const name = `initial ${changedAt === 0 ? "before" : "after"} actions${state === null ? ", without a state" : ""}`;
     cluster.count("checked", name);
@@ -142,7 +142,7 @@ export class StoreInvariants {
   isRight(id: NodeId, { state, index }: { readonly state: Lists; readonly index: LogIndex }): void {
     const { shape, trail } = this.stateAt(index);
     must(
-      index === 0 || (state.shape === shape && state.trail === trail),
+      state.shape === shape && state.trail === trail,
       STATE_FOLLOWS_LOG,
       () =>
         `after entry ${index}, ${id} has version ${state.shape} and trail ${state.trail}, not ${shape} and ${trail}`,
@@ -208,9 +208,9 @@ export class StoreInvariants {
     );
   }
 
-  /** What `seen` should be. A state from before `initial` may stem from the `initial` of another version. */
+  /** What `seen` should be. */
   #shown(state: Lists, seen: Lists, version: number | null): Lists {
-    const shape = version === null || state.count <= (this.origin?.count ?? 0) ? seen.shape : version;
+    const shape = version ?? seen.shape;
     let shown = this.cluster.plan.hasWrongReducer === true ? { ...state, removals: seen.removals } : state;
     while (shown.shape < shape) shown = migrated(shown, shown.shape + 1);
     return shown;

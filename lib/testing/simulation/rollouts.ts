@@ -77,7 +77,7 @@ export class Rollouts {
     const { id } = server;
     const next = floor + 1;
     const others = cluster.servers.filter((other) => other !== server);
-    const mayUpgrade = !this.#isCalledOff && cluster.stores?.programs.mayUpgrade(server) !== false;
+    const mayUpgrade = !this.#isCalledOff && cluster.stores?.programs.mayUpgrade !== false;
     const isLast = cluster.servers[next % cluster.servers.length]?.id === id;
     const isUpgraded = isLast ? others.every((other) => this.#versions.get(other.id) === next) : this.#dice.chance(0.8);
     const version = isUpgraded && mayUpgrade ? next : floor;

@@ -1,11 +1,21 @@
 import type { Committed } from "../../../base/ports.js";
 import type { NodeId } from "../../../core/entry.js";
+import type { Migration } from "../../../store/evolution/migrations.js";
 import { type Evolving, type Reducer, storeMachine } from "../../../store/replicated-machine.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import { isRefusal } from "../clients.js";
 import type { TaggedCommand, TaggedMachine } from "../machines.js";
 import { Dice } from "../plan.js";
-import { countsOf, type ListAction, type Lists, listsAfter, migrated, NO_LISTS, wrongListsAfter } from "./lists.js";
+import {
+  type Counts,
+  countsOf,
+  type ListAction,
+  type Lists,
+  listsAfter,
+  migrated,
+  NO_LISTS,
+  wrongListsAfter,
+} from "./lists.js";
 import type { Stores } from "./stores.js";
 
 type SimulatedServer = SimulatedCluster["servers"][number];
@@ -18,16 +28,12 @@ export class Programs {
   readonly wrongId: NodeId | null;
   /** The `initial` of version 0. In some runs with small frames, it is too large for the log. */
   readonly initial: Lists;
-  /**
-   * The version with which rollouts begin. From 1 on, no action can come before `initial`, so founders may have different
-   * versions. With 0, an action goes first if there is no leader yet, or no agreement on the format.
-   */
+  /** The version with which rollouts begin. Only with 0 can an action come before `initial`. */
   readonly firstVersion: 0 | 1;
   readonly #lacksInitial: boolean;
   readonly #dice: Dice;
   /** The servers whose latest run is of an earlier release, which logs no `initial`. */
   readonly #earlier = new Set<NodeId>();
-  #hasSnapshots = false;
 
   constructor(
     private readonly cluster: SimulatedCluster,
@@ -39,16 +45,12 @@ export class Programs {
     this.wrongId = plan.hasWrongReducer === true ? dice.pick(servers).id : null;
     this.initial = isLarge ? { ...NO_LISTS, padding: "-".repeat(maxPayloadBytes) } : NO_LISTS;
     this.#lacksInitial = plan.lacksInitial === true;
-    this.firstVersion = dice.chance(0.5) && !isLarge && !this.#lacksInitial && this.wrongId === null ? 1 : 0;
+    this.firstVersion = dice.chance(0.3) && !this.#lacksInitial && this.wrongId === null ? 1 : 0;
   }
 
-  /** A new version has another `initial`. So it must wait until the log or the snapshots have made the old one needless. */
-  mayUpgrade({ disk: { image } }: SimulatedServer): boolean {
-    const { origin } = this.stores.states;
-    if (this.firstVersion > 0) return true;
-    if (origin === null || this.wrongId !== null) return false;
-    if (origin.hasState) return (image.commit?.last.index ?? Infinity) >= origin.index;
-    return (this.#hasSnapshots ||= this.cluster.servers.every(({ disk }) => disk.image.snapshot !== null));
+  /** An earlier release has no migrations, and none would run while states differ. */
+  get mayUpgrade(): boolean {
+    return this.#logsInitial && this.wrongId === null;
   }
 
   /** True while no action can be logged unless all members are up, because they must agree on the version of `initial`. */
@@ -92,16 +94,21 @@ export class Programs {
       (of: number): Reducer<Lists, TaggedCommand> =>
       (state, { command }) =>
         after(state, command as ListAction, of);
-    const migrations = Array.from(
-      { length: version },
-      (_, from) => [from + 1, { before: reducerOf(from), up: (old: Lists) => migrated(old, from + 1) }] as const,
-    );
+    const result = (state: Lists, { command }: TaggedCommand): Counts => countsOf(state, command as ListAction);
+    const hasOldResults = this.#dice.chance(0.5);
+    const migrationFrom = (from: number): Migration => ({
+      before: reducerOf(from),
+      up: (old: Lists) => migrated(old, from + 1),
+      initial: { ...this.initial, shape: from },
+      ...(hasOldResults && { result }),
+    });
+    const migrations = Array.from({ length: version }, (_, from) => [from + 1, migrationFrom(from)] as const);
     const machine = storeMachine<Lists, TaggedCommand>({
       reducer: reducerOf(version),
       initial: { ...this.initial, shape: version },
       version,
       migrations: Object.fromEntries(migrations),
-      result: (state, { command }) => countsOf(state, command as ListAction),
+      result,
       logsInitial: this.#logsInitial,
       probe: (action, apply) => {
         onAction(action);

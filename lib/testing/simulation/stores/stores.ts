@@ -175,8 +175,8 @@ export class Stores {
     const right = states.stateAt(stored.index);
     wrongReducer?.observeState(id, stored.state, right);
     if (wrongReducer !== null && stored.state.removals.bob !== right.removals.bob) return;
-    // Until the entry `initial`, a later version replays the log from its own.
-    if (stored.state.shape > 0 && last < (states.origin?.index ?? Infinity)) return;
+    // Until the first action or `initial`, each version has its own option.
+    if (stored.index === 0 && this.cluster.plan.hasRollouts === true) return;
     states.isRight(id, stored);
     states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error: unknown) => this.cluster.fail(error));
   }
