@@ -11,7 +11,7 @@ import type { StateChange } from "./evolution/changes.js";
 import { Evolution, type Program } from "./evolution/evolution.js";
 import { ShownState } from "./evolution/shown-state.js";
 import { RecentExceptions } from "./recent-exceptions.js";
-import { readHead, withHead } from "./snapshot-head.js";
+import { MERE_INITIAL, readHead, withHead } from "./snapshot-head.js";
 import { StateGuard } from "./unchecked-state.js";
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
@@ -209,12 +209,14 @@ export function storeMachine<S, A>(
     },
     snapshot() {
       evolution.requireRightBeginning(); // a snapshot would keep the wrong state for good
-      return withHead({ index, lineage: evolution.lineage }, evolution.formOf().slicesOf(stored().state));
+      const head = { index: index === 0 && evolution.newest > 0 ? MERE_INITIAL : index, lineage: evolution.lineage };
+      return withHead(head, evolution.formOf().slicesOf(stored().state));
     },
     async restore(chunks: AsyncIterable<Uint8Array>) {
       const reader = new ByteReader(chunks);
       try {
         const head = await readHead(reader);
+        if (Object.is(head.index, MERE_INITIAL)) return await machine.reset();
         evolution.restore(head.lineage);
         [state, index] = [await evolution.formOf().restore(reader.rest()), head.index];
         guard.reset();

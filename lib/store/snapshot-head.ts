@@ -16,6 +16,8 @@ interface Head {
 }
 
 const HAS_LINEAGE = -1;
+/** The index of a state that is only its writer's option `initial`, in the shape of a migration. Older builds read 0. */
+export const MERE_INITIAL = -0;
 
 export async function* withHead(head: Head, state: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const bytes = new Uint8Array(8);

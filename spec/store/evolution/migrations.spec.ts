@@ -155,6 +155,18 @@ describe("a migration", () => {
     expect(await cluster.run(cluster.store("a").read())).toEqual({ todos: ["milk", "tea"] });
   });
 
+  it("lets a node go back that has taken a snapshot before `initial` or any action", async () => {
+    const cluster = new RolloutCluster();
+    const a = await cluster.start("a", NEW);
+    for (const id of ["b", "c"]) await cluster.start(id, OLD);
+    cluster.network.intercept((_from, _to, message) =>
+      message.type === "forwardRequest" && message.operation === "propose" ? "drop" : "deliver",
+    );
+    await cluster.until(() => a.metrics.value.applied.index > 1);
+    await cluster.run(a.node.takeSnapshot());
+    expect((await cluster.start("a", OLD)).state.value).toEqual(OLD.initial);
+  });
+
   it("stops a node that goes back after it, from its log or from its snapshot", async () => {
     const cluster = await withMilk();
     await cluster.rollOut(NEW);
