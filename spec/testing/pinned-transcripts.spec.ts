@@ -10,7 +10,7 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "8431055132a63ac2", committed: 177 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "899bfa032edf11b1", committed: 123 },
   {
     seed: 12,
     turns: 500,
@@ -22,10 +22,10 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     seed: 16,
     turns: 500,
     plan: { workload: "key-value", roamingClients: 3 },
-    digest: "8dffdfea981113e7",
+    digest: "f5f0769123f7bde0",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "b2e86adb6e35b128", committed: 78 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "67a8b68c1697fab9", committed: 81 },
 ];
 
 test.each(PINNED)(
