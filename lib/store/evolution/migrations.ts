@@ -9,7 +9,7 @@ export interface Migration {
   readonly before: (state: never, action: never) => unknown;
   /** Returns the state in the new shape. Like a reducer, it must be deterministic and leave its argument as it is. */
   readonly up: (old: never) => unknown;
-  /** The `initial` of the version before. Needed only if the log lacks it, because rxraft 0.1.0 has founded the cluster. */
+  /** The `initial` of the version before. Needed if the log doesn't begin with it, as in a cluster that 0.1.0 has founded. */
   readonly initial?: unknown;
   /** The `result` of the version before. Without it, `result` gets `up(state)`, so each old action runs `up`. */
   readonly result?: (state: never, action: never, previous: never) => unknown;
