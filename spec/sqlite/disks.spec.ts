@@ -29,7 +29,7 @@ describeWithSqlite("the disk of a SQLite store", () => {
   afterEach(() => jest.restoreAllMocks());
 
   /** The comparison would meet the damage first. */
-  async function withDamagedLeader() {
+  async function withDamage() {
     const members = await cluster("a", "b", "c");
     const all = await members.openAll(PROGRAM, { compare: false });
     await all[0].run("fill", 400, 1_000);
@@ -40,7 +40,7 @@ describeWithSqlite("the disk of a SQLite store", () => {
   }
 
   it("makes a member unfit whose query meets a damaged page, so that it hands over", async () => {
-    const { a } = await withDamagedLeader();
+    const { a } = await withDamage();
     await lead(a);
     await expect(a.read(total)).rejects.toThrow(StorageError);
     await until(a, ({ unfitReason, role }) => unfitReason === "damaged" && role === "follower");
@@ -49,8 +49,16 @@ describeWithSqlite("the disk of a SQLite store", () => {
     ]);
   });
 
+  it("stops only the member on which a transaction needs a damaged page", async () => {
+    const { a, c } = await withDamage();
+    const failed = expect(a.state.forEach(() => undefined)).rejects.toThrow("is damaged");
+    await c.run("fill", 400, 999);
+    await failed;
+    expect(await c.read(total)).toBe(399_600);
+  });
+
   it("never gives a new member a damaged copy, even if no query has met the damage", async () => {
-    const { members, a, c } = await withDamagedLeader();
+    const { members, a, c } = await withDamage();
     await lead(a);
     await members.wipe("b");
     const b = await members.open("b", PROGRAM, { compare: false });
