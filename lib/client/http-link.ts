@@ -2,7 +2,7 @@ import { createParser } from "eventsource-parser";
 import { Observable, type Subscriber } from "rxjs";
 import { fromBase64, toBase64 } from "../base/base64.js";
 import { Interruption } from "../base/call.js";
-import { TransportError } from "../base/errors.js";
+import { EncodingError, TransportError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import { msgpackCodec } from "../codec/index.js";
@@ -93,7 +93,10 @@ export class HttpLink implements Link {
       if (Array.isArray(answers) && answers.length === calls.length) return answers as Answer[];
       throw new Error("the answers don't fit the calls");
     } catch (error) {
-      throw transportError(error);
+      // The calls may have taken effect, and an `EncodingError` would say that they have not.
+      throw error instanceof EncodingError
+        ? new TransportError(error.message, { cause: error })
+        : transportError(error);
     }
   }
 

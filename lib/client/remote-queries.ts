@@ -35,6 +35,11 @@ export class RemoteQueries {
     return this.followed.all.some(({ answer }) => answer === undefined);
   }
 
+  /** True if these answers were requested before a query that has its first answer by now. */
+  wouldLeaveBehind(answers: ReadonlyMap<number, unknown> | null): boolean {
+    return this.followed.all.some(({ id, answer }) => answer !== undefined && answers?.has(id) !== true);
+  }
+
   /**
    * Like `FollowedQueries.show`. A query ends with an `OutdatedError` only once every member has lacked it.
    * @returns true if the next member should be tried.

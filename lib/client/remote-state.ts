@@ -37,7 +37,7 @@ import type { Surroundings } from "../coordination/surroundings.js";
 import type { LogIndex } from "../core/entry.js";
 import { patchBetween, patched } from "../codec/patch.js";
 import type { ListenerFailures } from "../events/failures.js";
-import type { Calls, Link } from "../remote/protocol.js";
+import { type Calls, type Link, RENEWAL_MS } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
 import type { Connection } from "../store/interface.js";
 import { type Question, withoutQueries } from "../store/queries/question.js";
@@ -75,6 +75,8 @@ export class RemoteState {
   private following: Subscription | null = null;
   /** `receiving`: a frame has arrived in part. `none`: the views come by polling, or not at all. */
   private stream: "none" | "waiting" | "receiving" = "none";
+  /** When the view was last requested whatever its index. */
+  private wholeAt: number;
   private fetching: Promise<unknown> | null = null;
   private readonly stopped = new Interruption();
 
@@ -83,6 +85,7 @@ export class RemoteState {
     private readonly surroundings: Surroundings & { readonly requestTimeoutMs: number; readonly hasState: boolean },
     failures: ListenerFailures,
   ) {
+    this.wholeAt = surroundings.clock.now();
     this.queries = new RemoteQueries(links.count, { ended: this.ended, failures });
     this.reader = new FrameReader((id) => this.queries.followed.all.some((query) => query.id === id));
   }
@@ -147,7 +150,7 @@ export class RemoteState {
     const wait = (ms: number): Promise<void> =>
       pause(Math.min(ms, limits.deadline - clock.now()), clock, done, limits.signal);
     if (this.stream !== "none") await wait(LATE_MS);
-    while (!done.aborted && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
+    while (!done.aborted && this.isFollowing && limits.signal?.aborted !== true && clock.now() < limits.deadline) {
       // On a slow link, a whole view would only hold up the frame that is arriving.
       if (this.stream !== "receiving")
         this.fetching ??= this.read({ ...limits, signal: this.stopped }, this.refreshRequest())
@@ -300,7 +303,12 @@ export class RemoteState {
   private refreshRequest(): Calls["read"][0] {
     const { current } = this;
     const request = this.readRequest(this.surroundings.hasState);
-    return current === null || this.queries.hasUnanswered ? request : { ...request, known: current.index };
+    const now = this.surroundings.clock.now();
+    // The client's rights may have changed, and with them its view.
+    if (current !== null && !this.queries.hasUnanswered && now < this.wholeAt + RENEWAL_MS)
+      return { ...request, known: current.index };
+    this.wholeAt = now;
+    return request;
   }
 
   private persistently<T extends "read" | "query">(
@@ -331,6 +339,7 @@ export class RemoteState {
    */
   private show({ index, view, answers }: Received, floor: LogIndex): boolean {
     if (index < (this.current?.index ?? 0) && index >= floor) return false;
+    if (this.queries.wouldLeaveBehind(answers)) return false;
     return this.queries.show(
       (id) => answers?.get(id),
       () => this.shown.next({ index, view }),

@@ -7,8 +7,15 @@ export interface Hash {
   readonly low: number;
 }
 
+/** A copy of a table's fields has no rows. This field makes such a copy fail, or be refused as a state. */
+export function aTableCannotBeCopied(): void {
+  // only its identity counts
+}
+
 /** What encoder and digest know of a `Table`. They don't import the class, so that no client loads its tree. */
 export abstract class Rows {
+  /** @internal */
+  readonly mark = aTableCannotBeCopied;
   /** The number of rows. */
   abstract readonly size: number;
   /**

@@ -42,3 +42,13 @@ function weightOf(token: number, length: number): number {
 function isContainer(token: number): boolean {
   return (token >= 0x80 && token < 0xa0) || (token >= 0xdc && token < 0xe0);
 }
+
+/** Estimates the memory that plain data needs beside the state, whose frozen arrays and objects it may contain. */
+export function unsharedBytes(value: unknown): number {
+  if (typeof value === "string") return 32 + value.length;
+  if (ArrayBuffer.isView(value)) return 200 + value.byteLength;
+  if (typeof value !== "object" || Object.isFrozen(value)) return 8;
+  let bytes = 64;
+  for (const child of Array.isArray(value) ? value : Object.values(value as object)) bytes += unsharedBytes(child);
+  return bytes;
+}

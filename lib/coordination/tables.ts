@@ -111,7 +111,10 @@ export class CoordinationTables {
     const { step, claim, next } = command;
     const asker = command.format === TIDY_FORMAT ? command.user : null;
     // In the earlier format, users have no share. So a request, which may come from a client, must not drop anything.
-    const limit = schedules.makeRoomFor(step.name, asker ?? "", (name) => asker !== null && this.isFree(name));
+    // A user must not drop a schedule of the service: that of a leader holds no lock, and would miss its slot.
+    const mayDrop = (name: string): boolean =>
+      asker !== null && this.isFree(name) && (asker === "" || (schedules.get(name)?.user ?? "") !== "");
+    const limit = schedules.makeRoomFor(step.name, asker ?? "", mayDrop);
     if (limit !== null) return { type: "slots", progress: null, limit };
     // A schedule counts for the user who has created it, until a member or a client with a role uses it.
     const known = schedules.get(step.name);

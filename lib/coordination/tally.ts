@@ -20,6 +20,10 @@ export class Tally {
     return this.size + count > this.capacity.all ? "all" : null;
   }
 
+  countOf(user: string): number {
+    return this.users.get(user) ?? 0;
+  }
+
   add(user: string, count = 1): void {
     this.size += count;
     this.users.set(user, (this.users.get(user) ?? 0) + count);

@@ -174,10 +174,12 @@ export class Connections {
   }
 
   #hold(outgoing: ServerResponse, user: string, bytes: number): void {
+    const isFresh = this.#unread.bytesOf(outgoing) === 0;
     this.#unread.set(outgoing, user, this.#unread.bytesOf(outgoing) + bytes);
     this.#unreadBytes += bytes;
     while (this.#unreadBytes > this.maxUnreadBytes) {
       const first = this.#unread.firstToGo() as ServerResponse;
+      if (this.#unread.bytesOf(first) === this.#unreadBytes && isFresh) return; // one response may exceed the limit
       this.#close(first.req.socket);
       this.#release(first);
     }

@@ -1,5 +1,7 @@
 import { AccessError, EncodingError, OverloadedError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
+import type { Clock } from "../base/ports.js";
+import { unsharedBytes } from "../codec/weight.js";
 import type { Tally } from "../coordination/tally.js";
 import { keyOfQuestion, type Question } from "../store/queries/question.js";
 import type { QueryRunner } from "../store/queries/runner.js";
@@ -10,12 +12,19 @@ import { toWire, type WireError } from "./wire-errors.js";
 
 type News = Extract<Frame, { type: "answers" }>["answers"][number];
 
+/**
+ * A client's queries run without a pause, so that they are of one index. Those beyond this time are ended. One query
+ * counts for a part of it at most, because a pause of the process may have hit it.
+ */
+const UPDATE_MS = { all: 500, ofOne: 100 };
+
 export interface AnswersParts {
   readonly runner: QueryRunner;
   readonly views: Views;
-  /** The bytes of the answers that all streams remember. */
+  readonly clock: Pick<Clock, "now">;
+  /** The memory of the views and answers that all streams remember. */
   readonly kept: Tally;
-  readonly limits: { readonly maxViewBytes: number; readonly maxAnswerBytes: number };
+  readonly limits: { readonly maxViewBytes: number; readonly maxKeptBytes: number };
   readonly onError: (error: unknown) => void;
 }
 
@@ -31,6 +40,8 @@ interface Asked extends AskedQuery {
   sent: SentView | null;
   /** The length of the whole answer when it was last encoded. Patches make `sent.maxBytes` grow beyond it. */
   measuredBytes: number;
+  /** What `sent` counts in `kept`. */
+  keptBytes: number;
 }
 
 /** The queries that one client follows, and the answers that it has been sent. A query that fails is dropped. */
@@ -60,7 +71,15 @@ export class Answers {
     for (const id of this.failures.keys()) if (!ids.has(id)) this.failures.delete(id);
     for (const { id, name, argument } of queries) {
       if (this.asked.has(id)) continue;
-      const query = { id, name, argument, key: keyOfQuestion({ name, argument }), sent: null, measuredBytes: 0 };
+      const query = {
+        id,
+        name,
+        argument,
+        key: keyOfQuestion({ name, argument }),
+        sent: null,
+        measuredBytes: 0,
+        keptBytes: 0,
+      };
       this.asked.set(id, query);
       this.checkRight(query, rights);
     }
@@ -77,7 +96,14 @@ export class Answers {
   update(viewBytes: ViewBytes): News[] {
     const frames = new Map<number, Uint8Array>();
     const done: Asked[] = [];
-    for (const query of this.asked.values())
+    let spentMs = 0;
+    for (const query of this.asked.values()) {
+      if (spentMs > UPDATE_MS.all) {
+        const advice = "follow fewer queries, or let them read fewer rows";
+        this.fail(query, new OverloadedError("ms for the queries of one client", UPDATE_MS.all, advice, "cluster"));
+        continue;
+      }
+      const startedAt = this.parts.clock.now();
       try {
         const update = this.run(query, query.sent ?? undefined);
         this.keep(query, update);
@@ -87,6 +113,8 @@ export class Answers {
       } catch (error) {
         this.fail(query, failureOf(query.name, error, this.parts));
       }
+      spentMs += Math.min(UPDATE_MS.ofOne, this.parts.clock.now() - startedAt);
+    }
     const news = [...new Map<number, News[1]>([...frames, ...this.failures])];
     this.failures.clear();
     return news;
@@ -127,7 +155,7 @@ export class Answers {
     for (const query of bySize.filter(({ sent }) => sent !== null))
       if (isFull(view.exactly())) this.fail(query, failureOf(query.name, new TooLargeError(""), this.parts));
       else if (isOverloaded())
-        this.fail(query, new OverloadedError("maxAnswerBytes", limits.maxAnswerBytes, advice, "cluster"));
+        this.fail(query, new OverloadedError("maxKeptBytes", limits.maxKeptBytes, advice, "cluster"));
   }
 
   private measure(query: Asked): void {
@@ -137,11 +165,12 @@ export class Answers {
   }
 
   private count(query: Asked, sent: SentView | null): void {
-    const [before, now] = [query.sent?.maxBytes ?? 0, sent?.maxBytes ?? 0];
-    query.sent = sent;
-    this.bytes += now - before;
-    if (now > before) this.parts.kept.add(this.user, now - before);
-    else if (now < before) this.parts.kept.remove(this.user, before - now);
+    const keptBytes =
+      sent === null ? 0 : sent.value === query.sent?.value ? query.keptBytes : unsharedBytes(sent.value);
+    this.bytes += (sent?.maxBytes ?? 0) - (query.sent?.maxBytes ?? 0);
+    this.parts.kept.add(this.user, keptBytes);
+    this.parts.kept.remove(this.user, query.keptBytes);
+    [query.sent, query.keptBytes] = [sent, keptBytes];
   }
 
   private fail(query: Asked, error: unknown): void {

@@ -1,3 +1,5 @@
+import { OverloadedError } from "../base/errors.js";
+import { unsharedBytes } from "../codec/weight.js";
 import type { LogIndex } from "../core/entry.js";
 import { Answers, type AnswersParts } from "./answers.js";
 import type { Following, Frame, QueryList } from "./protocol.js";
@@ -10,6 +12,8 @@ export class Picture {
   index: LogIndex | null = null;
   readonly hasView: boolean;
   private view: SentView | undefined;
+  /** What the view counts in `kept`. */
+  private keptBytes = 0;
   /** Null while the client has followed no query. */
   private answers: Answers | null = null;
 
@@ -49,7 +53,7 @@ export class Picture {
     const isFirst = this.index === null;
     const view = this.hasView ? views.update(viewOf(this.rights), this.view) : null;
     const index = (this.index = views.currentIndex);
-    if (view !== null) this.view = { value: view.value, maxBytes: view.maxBytes };
+    if (view !== null) this.keep(view);
     if (view !== null && this.answers === null) return view;
     const exactly = (): number => (view === null ? 0 : views.update(viewOf(this.rights)).maxBytes);
     const answers = this.answers?.update({ atMost: view?.maxBytes ?? 0, exactly }) ?? [];
@@ -65,6 +69,26 @@ export class Picture {
 
   close(): void {
     this.answers?.close();
+    this.parts.kept.remove(this.rights.user, this.keptBytes);
+    this.keptBytes = 0;
+  }
+
+  /**
+   * A view that copies the state takes memory for each stream. Only a user's share limits that, and never a single view.
+   * @throws {OverloadedError}
+   */
+  private keep({ value, maxBytes }: SentView): void {
+    const { kept, limits } = this.parts;
+    const { user } = this.rights;
+    const isSame = this.view !== undefined && value === this.view.value;
+    this.view = { value, maxBytes };
+    if (user === "" || isSame) return;
+    const bytes = unsharedBytes(value);
+    kept.remove(user, this.keptBytes);
+    this.keptBytes = 0;
+    if (kept.countOf(user) > 0 && kept.exceeded(user, bytes) === "ofUser")
+      throw new OverloadedError("maxKeptBytes", limits.maxKeptBytes, "one user gets an eighth for views that copy");
+    kept.add(user, (this.keptBytes = bytes));
   }
 
   private makeDue(): void {

@@ -27,8 +27,8 @@ import { fromWire, misconfigured, toWire, unavailable, type WireError } from "./
 export interface ServiceLimits extends StreamLimits {
   /** The largest view of the state together with the answers of a client's queries, encoded. Default 4 MiB. */
   readonly maxViewBytes: number;
-  /** The answers of followed queries that a handler remembers, encoded. One user gets an eighth. Default 64 MiB. */
-  readonly maxAnswerBytes: number;
+  /** The memory for views and answers, as far as they are no parts of the state. One user gets an eighth. Default 128 MiB. */
+  readonly maxKeptBytes: number;
   /**
    * The actions that one user may dispatch through this member in a minute, or at once after an idle minute. A further
    * one gets an `OverloadedError` with `retryAfterMs`. Clients with a role don't count as a user. Default: no limit.
@@ -38,7 +38,7 @@ export interface ServiceLimits extends StreamLimits {
 
 export const DEFAULT_SERVICE_LIMITS: Omit<ServiceLimits, "maxActionsPerMinute"> = {
   maxViewBytes: 4 << 20,
-  maxAnswerBytes: 64 << 20,
+  maxKeptBytes: 128 << 20,
   maxStreams: 10_000,
   maxStreamsPerUser: 32,
   maxUnreadBytes: 64 << 20,
@@ -155,8 +155,8 @@ export class StoreService {
   private partsOf(store: ServedStore): StateParts {
     const { desk, limits, onError } = this.parts;
     const views = new Views(store.served, limits.maxViewBytes);
-    const kept = new Tally({ all: limits.maxAnswerBytes, ofUser: USER_SHARE * limits.maxAnswerBytes });
-    const answering = { runner: store.served.queries, views, kept, limits, onError };
+    const kept = new Tally({ all: limits.maxKeptBytes, ofUser: USER_SHARE * limits.maxKeptBytes });
+    const answering = { runner: store.served.queries, views, kept, limits, onError, clock: desk.clock };
     const turns = new Turns(desk.clock);
     const streams = new Streams({
       clock: desk.clock,
@@ -262,9 +262,10 @@ export class StoreService {
     const exceeded = this.reads.exceeded(user);
     if (exceeded !== null) throw tooManyStreams(exceeded, this.parts.limits);
     this.reads.add(user);
+    const limits = this.desk.limitsOf("read", { timeoutMs, signal: undefined });
     try {
       await store.read({ timeoutMs });
-      return await turns.result(user, work);
+      return await turns.result(user, limits, work);
     } finally {
       this.reads.remove(user);
       if (streams.isEmpty) answering.views.forget(); // otherwise the streams do that

@@ -1,3 +1,5 @@
+import { TimeoutError } from "../base/errors.js";
+import type { Limits } from "../base/limits.js";
 import type { Clock } from "../base/ports.js";
 import { Queue } from "../core/queue.js";
 
@@ -11,6 +13,8 @@ const SLICE_MS = 4;
 const HALF_LIFE_MS = 1_000;
 /** Users who have cost less simply take turns. */
 const CHEAP_MS = 2;
+/** They may also go on this long while the costly ones wait for their rest to end. */
+const CHEAP_CREDIT_MS = 1_000;
 
 /**
  * Runs the views and queries of clients so that they starve neither the member nor each other. The user who has cost
@@ -24,13 +28,13 @@ export class Turns {
   private halvedAt = 0;
   /** The work since the thread was last free. */
   private sliceMs = 0;
-  private isPlanned = false;
+  private planned: { readonly at: number; readonly cancel: () => void } | null = null;
 
   constructor(private readonly clock: Clock) {}
 
   /** Runs the job now, if nobody waits and there is time. @param job must not throw. */
   run(user: string, job: () => void): void {
-    if (!this.isPlanned && this.hasTime()) return this.carryOut(user, job);
+    if (this.waiting.size === 0 && this.hasTime(user)) return this.carryOut(user, job);
     this.add(user, job);
   }
 
@@ -39,40 +43,49 @@ export class Turns {
     const jobs = this.waiting.get(user) ?? new Queue();
     this.waiting.set(user, jobs);
     jobs.push(job);
-    this.plan();
+    this.plan(user);
   }
 
-  /** Like `run`, for work with a result. */
-  result<T>(user: string, work: () => T): Promise<T> {
-    return new Promise((resolve) => this.run(user, () => resolve(new Promise<T>((done) => done(work())))));
+  /** Like `run`, for work with a result. @throws {TimeoutError} if its turn comes too late. */
+  result<T>(user: string, { operation, deadline, timeoutMs }: Limits, work: () => T): Promise<T> {
+    const inTime = (): T => {
+      if (this.clock.now() <= deadline) return work();
+      throw new TimeoutError(operation, timeoutMs, { diagnosis: "the member is busy with views and queries" });
+    };
+    return new Promise((resolve) => this.run(user, () => resolve(new Promise<T>((done) => done(inTime())))));
   }
 
-  private plan(): void {
-    if (this.isPlanned) return;
-    this.isPlanned = true;
-    this.clock.schedule(Math.max(0, Math.ceil(-this.creditMs / SHARE)), () => this.resume());
+  private plan(user: string): void {
+    const at = this.clock.now() + Math.max(0, Math.ceil(-this.creditOf(user) / SHARE));
+    if (at >= (this.planned?.at ?? Infinity)) return;
+    this.planned?.cancel();
+    this.planned = { at, cancel: this.clock.schedule(at - this.clock.now(), () => this.resume()) };
   }
 
   private resume(): void {
+    this.planned = null;
     this.sliceMs = 0;
-    while (this.waiting.size > 0 && this.hasTime()) {
+    while (this.waiting.size > 0) {
       const user = this.nextUser();
+      if (!this.hasTime(user)) return this.plan(user);
       const jobs = this.waiting.get(user) as Queue<() => void>;
       const job = jobs.shift() as () => void;
       this.waiting.delete(user);
       if (jobs.length > 0) this.waiting.set(user, jobs);
       this.carryOut(user, job);
     }
-    this.isPlanned = false;
-    if (this.waiting.size > 0) this.plan();
   }
 
-  private hasTime(): boolean {
+  private hasTime(user: string): boolean {
+    return this.creditOf(user) >= 0 && this.sliceMs < SLICE_MS;
+  }
+
+  private creditOf(user: string): number {
     const now = this.clock.now();
     this.creditMs = Math.min(MAX_CREDIT_MS, this.creditMs + SHARE * (now - this.creditedAt));
     this.creditedAt = now;
     if (now - this.halvedAt >= HALF_LIFE_MS) this.forgetCosts(now);
-    return this.creditMs >= 0 && this.sliceMs < SLICE_MS;
+    return this.creditMs + ((this.costs.get(user) ?? 0) < CHEAP_MS ? CHEAP_CREDIT_MS : 0);
   }
 
   private nextUser(): string {

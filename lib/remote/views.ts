@@ -53,8 +53,9 @@ export class Views {
     const { state, index } = this.served.shown.value;
     if (index !== this.index || this.keptBytes > KEPT_VIEWS * this.maxViewBytes) this.forget(index);
     const { value } = this.values.get(key) ?? { value: this.compute(view, state) };
-    this.values.set(key, { value });
-    return this.updateTo(value, previous);
+    const update = this.updateTo(value, previous);
+    this.values.set(key, { value }); // only now, because `keptBytes` has no value that was too large
+    return update;
   }
 
   get currentIndex(): LogIndex {
@@ -76,11 +77,11 @@ export class Views {
   }
 
   private updateTo(value: unknown, previous: SentView): Update {
-    const byPrevious = this.updates.get(value) ?? new Map<unknown, Update>();
-    this.updates.set(value, byPrevious);
-    const update = byPrevious.get(previous.value) ?? this.encodeUpdate(value, previous);
-    if (!byPrevious.has(previous.value)) this.keptBytes += update.frame.length;
-    byPrevious.set(previous.value, update);
+    const known = this.updates.get(value)?.get(previous.value);
+    if (known !== undefined) return known;
+    const update = this.encodeUpdate(value, previous);
+    this.updates.set(value, (this.updates.get(value) ?? new Map<unknown, Update>()).set(previous.value, update));
+    this.keptBytes += Math.max(update.frame.length, Object.isFrozen(value) ? 0 : update.maxBytes);
     return update;
   }
 

@@ -53,6 +53,7 @@ export class Table<V, K extends Key = Key> extends Rows implements Iterable<[K, 
   /** @throws like `with`. */
   constructor(entries: Iterable<readonly [K, V]> = []) {
     super();
+    if (new.target !== Table) throw new TypeError("a Table has no subclasses, because a snapshot would lose them");
     const contents = entries instanceof Contents ? (entries as Contents<V>) : contentsOf(entries);
     this.size = contents.tree.size;
     this.sum = contents.sum;

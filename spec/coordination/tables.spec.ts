@@ -31,6 +31,14 @@ describe("a full table of schedules", () => {
     expect(has(tables, "0", "1", "2", "3", "new")).toEqual([true, true, false, true, true]);
   });
 
+  test("drops only a user's name for a user, because the schedule of a leader holds no lock", () => {
+    const tables = filled(1, "ann", filled(9_999));
+    open(tables, "first", "bob");
+    hold(tables, "first");
+    expect(open(tables, "second", "bob")).toMatchObject({ progress: null, limit: "all" });
+    expect(has(tables, "0", "ann0", "first")).toEqual([true, false, true]);
+  });
+
   test("refuses a new name in an entry of format 2, as it always has", () => {
     const tables = filled(10_000);
     expect(open(tables, "new", "", 2)).toMatchObject({ progress: null });

@@ -1,4 +1,4 @@
-import { BehaviorSubject, firstValueFrom, NEVER, throwError } from "rxjs";
+import { BehaviorSubject, firstValueFrom, NEVER, of, throwError } from "rxjs";
 import { openRemoteStore } from "../../lib/client/remote-store.js";
 import { AccessError, EncodingError, OverloadedError } from "../../lib/index.js";
 import type { Link } from "../../lib/remote/protocol.js";
@@ -26,6 +26,7 @@ const QUERIES = {
     cluster.clock.block(40);
     return state.length;
   },
+  average: () => NaN,
   secret: () => JSON.parse("a secret") as unknown,
 };
 const grantOf = (user: string, queries: Grant["queries"] = Object.keys(QUERIES)) => ({ user, queries, allow: true });
@@ -76,6 +77,14 @@ describe("followed queries", () => {
     await cluster.clock.advance(100);
     expect(runs.sort()).toEqual(["ann", "bob"]);
     expect(seen.map(({ notes }) => notes.length)).toEqual([2, 2, 1]);
+  });
+
+  it("emit an unchanged NaN once", async () => {
+    const { notes } = recorded((await pageOf("ann")).store.follow("average"));
+    await cluster.clock.advance(100);
+    await write("word");
+    await cluster.clock.advance(3_000);
+    expect(notes).toEqual([NaN]);
   });
 
   it("go on through another member, without a repeated answer", async () => {
@@ -151,6 +160,49 @@ describe("followed queries", () => {
   });
 });
 
+describe("a client that polls", () => {
+  /** @param isSlow true for a call that takes 300 ms to reach the member. */
+  function pollingClient(grant: () => unknown, isSlow = (): boolean => false) {
+    const call: Link["call"] = async (request, signal) => {
+      if (isSlow()) await new Promise<void>((resolve) => cluster.clock.schedule(300, resolve));
+      return linkTo("a", grant()).call(request, signal);
+    };
+    return clientOf({ name: "a", mayStream: of(false), frames: () => NEVER, call }, true);
+  }
+
+  it("keeps a query up to date that it has begun to follow during a read", async () => {
+    const isSlow = jest.fn(() => false);
+    const store = await pollingClient(() => "write", isSlow);
+    isSlow.mockReturnValueOnce(true);
+    const reading = store.read();
+    const { notes } = recorded(store.follow("at", 0));
+    await cluster.clock.advance(50);
+    await write("word");
+    await cluster.run(reading);
+    await cluster.clock.advance(1_000);
+    expect([notes, store.state.value]).toEqual([[null, "word"], ["word"]]);
+  });
+
+  it("gets the view of its current login within a renewal, although the state stays", async () => {
+    let user = "ann";
+    const store = await pollingClient(() => ({ user, view: () => [user] }));
+    user = "bob";
+    await cluster.clock.advance(16_000);
+    expect(store.state.value).toEqual(["bob"]);
+  });
+
+  it("does not let dispatch wait for a query that is left meanwhile", async () => {
+    const { store, network } = await pageOf("ann", { isShown: of(false) });
+    const subscription = store.follow("mine").subscribe();
+    await cluster.clock.advance(500);
+    network.fateOf = ({ type }) => (type === "read" ? "loseAnswer" : "deliver");
+    const dispatching = store.dispatch("ann");
+    await cluster.until(() => network.calls.some(({ call }) => call.type === "read"));
+    subscription.unsubscribe();
+    expect(await cluster.run(dispatching, 300)).toMatchObject({ value: 1 });
+  });
+});
+
 describe("the rights to queries", () => {
   it.each<[string, Grant["queries"] | null]>([
     ["a grant without `queries`", null],
@@ -199,7 +251,7 @@ describe("the limits of queries", () => {
   });
 
   it("give each user a share of what a member remembers, which is free again afterwards", async () => {
-    await start({ maxAnswerBytes: 80_000 });
+    await start({ maxKeptBytes: 80_000 });
     await write("word");
     const [ann, again, bob] = [await pageOf("ann"), await pageOf("ann"), await pageOf("bob")];
     const subscription = ann.store.follow("padded", 6_000).subscribe();
@@ -209,6 +261,33 @@ describe("the limits of queries", () => {
     subscription.unsubscribe();
     await cluster.clock.advance(100);
     expect(await cluster.run(firstValueFrom(again.store.follow("padded", 6_000)))).toHaveLength(6_000);
+  });
+
+  it("count a view that copies the state, but neither a part of the state nor a user's only view", async () => {
+    await start({ maxKeptBytes: 8_000 });
+    await write("x".repeat(2_000));
+    const [copying, sharing] = [(words: Words) => [...words], (words: Words) => ({ words })];
+    for (let tab = 0; tab < 3; tab += 1)
+      await cluster.connect({ members: ["a"], grant: { user: "bob", view: sharing } });
+    const tabOfAnn = () => cluster.connect({ members: ["a"], grant: { user: "ann", view: copying } });
+    const first = await tabOfAnn();
+    await expect(tabOfAnn()).rejects.toThrow("maxKeptBytes");
+    await cluster.run(first.store.stop());
+    expect((await tabOfAnn()).store.state.value).toHaveLength(1);
+  });
+
+  it("end those that one client's update has no time for, and keep no other user waiting for its rest", async () => {
+    const mine = (await pageOf("ann")).store.follow("mine");
+    mine.subscribe();
+    const { store } = await pageOf("eve");
+    const all = Array.from({ length: 100 }, (_, copy) => recorded(store.follow("costly", copy)));
+    await cluster.clock.advance(5_000);
+    expect(all.filter(({ notes }) => notes[0] === 0)).toHaveLength(13);
+    expect(all.at(-1)?.notes).toEqual([expect.stringContaining("ms for the queries of one client")]);
+    for (let count = 1; count <= 10; count += 1) {
+      await write(`ann ${count}`);
+      expect(await cluster.until(() => (mine.value as Words).length === count)).toBeLessThan(650);
+    }
   });
 
   it("allow 100 for each store", async () => {

@@ -72,6 +72,16 @@ describe("a Table in a store", () => {
     expect([table?.size, table?.range({ from: "k2", limit: 1 }), table?.get("k3")]).toEqual([3_000, [2], 3]);
   });
 
+  it.each<[string, (state: State) => unknown]>([
+    ["structuredClone", (state) => structuredClone(state)],
+    // eslint-disable-next-line @typescript-eslint/no-misused-spread -- this is the mistake
+    ["a spread", ({ todos }) => ({ todos: { ...todos, more: 1 } })],
+  ])("keeps its rows if a reducer copies it with %s", async (_, reducer) => {
+    const cluster = await RolloutCluster.started({ ...PROGRAM, reducer }, {}, ["a"]);
+    await expect(cluster.dispatch(1)).rejects.toThrow("Table");
+    expect(usersOn(cluster)).toEqual([["nobody"]]);
+  });
+
   it("is refused as an action and as a result, and a wrong key refuses its action", async () => {
     const cluster = await RolloutCluster.started({ ...PROGRAM, result: ({ todos }: State) => todos }, {}, ["a"]);
     await expect(cluster.dispatch({ todos: new Table() })).rejects.toThrow(EncodingError);

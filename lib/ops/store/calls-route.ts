@@ -20,7 +20,7 @@ interface Batch {
 }
 
 /** A request may need this many times `maxBodyBytes` of memory. Rows of small objects need about ten times their bytes. */
-const MAX_GROWTH = 32;
+const MAX_DECODED_FACTOR = 32;
 /** The memory of a request whose call travels alone. The longest names fit; a list of queries gets more. */
 const MAX_LONE_BYTES = 8 << 10;
 const MAX_QUERIES_BYTES = 192 << 10;
@@ -38,7 +38,7 @@ export async function answerCalls(exchange: Exchange, routes: StoreRoutes, right
   const startedAt = clock.now();
   const answers = await admission.admit(rights.user, exchange.declaredLength(maxBodyBytes), async (growTo) => {
     const body = await exchange.readBody(maxBodyBytes, DEFAULT_OPS_LIMITS.bodyTimeoutMs, growTo);
-    const { caller, calls, bytes } = batchIn(body, MAX_GROWTH * maxBodyBytes);
+    const { caller, calls, bytes } = batchIn(body, MAX_DECODED_FACTOR * maxBodyBytes);
     growTo(bytes);
     if (calls.some(hasQueries)) requireFresh(clock.now() - startedAt);
     const { type } = calls.length === 1 ? fieldsOf(calls[0]) : fieldsOf(null);
@@ -97,7 +97,11 @@ function batchIn(body: Uint8Array, maxBytes: number): Batch {
   const weigh = (encoded: Uint8Array): void => {
     bytes += decodedBytes(encoded);
     if (bytes > maxBytes)
-      throw new HttpProblem(413, "too_large", `decoded, it would need more than ${MAX_GROWTH} times maxBodyBytes`);
+      throw new HttpProblem(
+        413,
+        "too_large",
+        `decoded, it would need more than ${MAX_DECODED_FACTOR} times maxBodyBytes`,
+      );
   };
   const encoded = orMalformed(() => fromBase64(new TextDecoder().decode(body)));
   weigh(encoded);

@@ -64,7 +64,7 @@ export class FollowedQueries {
       const entry = (latest = this.entries.get(key) ?? this.add(key, question));
       let last: unknown;
       const emit = (answer: unknown): void => {
-        if (answer !== last) subscriber.next((last = answer));
+        if (!Object.is(answer, last)) subscriber.next((last = answer));
       };
       entry.subscribers += 1;
       subscriber.add(() => (entry.subscribers -= 1) === 0 && this.remove(entry));
