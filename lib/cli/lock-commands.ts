@@ -2,7 +2,8 @@ import { filter, firstValueFrom, fromEvent, map, merge, type Observable, of, sha
 import { AccessError, RaftError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
 import { printable } from "../base/printable.js";
-import { claimantText, TTL_MS } from "../coordination/claim.js";
+import { TTL_MS } from "../coordination/claim.js";
+import { claimantText } from "../events/words.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { type Lock, TRUSTED_SHARE } from "../coordination/lock.js";
 import type { ApplicationOverview, Excerpt, LockOverview } from "../coordination/overview.js";

@@ -2,7 +2,8 @@ import { TimeoutError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
-import { claimantText, type ClaimRequest, tooManyClaims } from "./claim.js";
+import { claimantText } from "../events/words.js";
+import { type ClaimRequest, tooManyClaims } from "./claim.js";
 import { confirmClaim, type ConfirmParts } from "./confirm-claim.js";
 import { attemptMsOf, type Moment, msSince, RENEWAL_SHARE } from "./lock.js";
 

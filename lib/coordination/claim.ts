@@ -1,5 +1,4 @@
 import { OverloadedError } from "../base/errors.js";
-import { printable } from "../base/printable.js";
 import type { LogIndex } from "../core/entry.js";
 import { fieldsOf, isCount, isName, isOptionalCount, isSecret } from "./fields.js";
 import type { Capacity } from "./tally.js";
@@ -60,11 +59,6 @@ export function isClaimRequest(value: unknown): value is ClaimRequest {
 
 export function isLockProof(value: unknown): value is LockProof {
   return isClaimId(value) && isCount(fieldsOf(value)["token"]);
-}
-
-/** Names a claimant for people. A client chooses its `owner` freely, so the user that the member has checked comes first. */
-export function claimantText(owner: string, user?: string | null): string {
-  return printable(user ? `user ${user} (${JSON.stringify(owner)})` : owner);
 }
 
 export function tooManyClaims(limit: keyof Capacity): OverloadedError {

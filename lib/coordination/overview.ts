@@ -1,4 +1,4 @@
-import { claimantText } from "./claim.js";
+import { claimantText } from "../events/words.js";
 import type { ConnectedClient, Desk } from "./desk.js";
 import { HISTORY_LOCK } from "./history-wait.js";
 import type { Claim } from "./lock-table.js";

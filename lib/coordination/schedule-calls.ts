@@ -1,9 +1,10 @@
 /** What a member does for the schedules of its callers and clients. */
 import { ConfigError, OverloadedError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
+import { timeText } from "../events/words.js";
 import type { Desk } from "./desk.js";
 import { TIDY_FORMAT } from "./fields.js";
-import { MAX_SCHEDULES, type ScheduleProgress, type ScheduleStep, timeText } from "./schedule-table.js";
+import { MAX_SCHEDULES, type ScheduleProgress, type ScheduleStep } from "./schedule-table.js";
 import type { ScheduleRequest } from "./tables.js";
 import type { Capacity } from "./tally.js";
 

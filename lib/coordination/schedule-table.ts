@@ -64,12 +64,6 @@ export function lockOfSchedule(name: string): string {
   return `schedule/${name}`;
 }
 
-/** A time in ms since 1970, for a message. A client may have chosen one that no date can hold. */
-export function timeText(time: number): string {
-  const date = new Date(time);
-  return Number.isNaN(date.getTime()) ? `${time} ms since 1970` : date.toISOString();
-}
-
 /** The schedules, as part of the replicated state. */
 export class ScheduleTable {
   /** Least recently used first. */

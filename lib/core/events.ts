@@ -1,3 +1,4 @@
+import type { ApplicationEventBodies } from "./application-events.js";
 import type { Configuration, Versions } from "./configuration.js";
 import type { Incarnation, LogId, LogIndex, NodeId, Term } from "./entry.js";
 
@@ -18,7 +19,7 @@ export type ReplicationState = "probe" | "replicate" | "snapshot";
  * If a kind is marked ⊞, one event can cover many entries, messages or calls. This keeps the number of events small
  * under load. A minor version may add kinds, so a `switch` over `type` needs a default branch.
  */
-export interface EventBodies {
+export interface EventBodies extends ApplicationEventBodies {
   // — The node —
   /** The node has started with this state, which it read from storage. */
   NodeStarted: {

@@ -1,6 +1,7 @@
 import { type OperatorFunction, scan } from "rxjs";
 import type { LogId, NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
+import { NO_APPLICATION_METRICS } from "./application-metrics.js";
 import { ruleFor } from "./metrics-rules.js";
 import {
   initialMetrics,
@@ -113,6 +114,7 @@ function draftOf(metrics: RaftMetrics): MetricsDraft {
     unreachable: metrics.unreachable,
     exposedAddress: metrics.exposedAddress ?? null,
     lastQuorumAckAt: metrics.lastQuorumAckAt,
+    application: metrics.application ?? NO_APPLICATION_METRICS,
     eventLoopStallMaxMs: metrics.eventLoopStallMaxMs,
     peers: new Map(Object.entries(replication).map(([id, peer]) => [id, { ...peer }])),
     counters: { ...counters },
@@ -170,6 +172,7 @@ function seal(draft: MetricsDraft, previous: RaftMetrics): RaftMetrics {
     unreachable: draft.unreachable,
     exposedAddress: draft.exposedAddress,
     lastQuorumAckAt: draft.lastQuorumAckAt,
+    application: draft.application,
     counters: sealCounters(counters, previous.counters),
     latencies: sealLatencies(draft.latencies, previous.latencies),
     pendingProposals: counters.proposalsAccepted - counters.proposalsCommitted - counters.proposalsDropped,

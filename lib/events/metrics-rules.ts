@@ -1,7 +1,9 @@
+import type { ApplicationEventBodies } from "../core/application-events.js";
 import { type Configuration, membersOf } from "../core/configuration.js";
 import type { LogIndex, NodeId, Term } from "../core/entry.js";
 import type { EventBodies, EventType, RaftEventBody } from "../core/events.js";
 import { NO_VERSIONS, versionsOf } from "../core/versions.js";
+import { AFTER_THE_END, APPLICATION_RULES, withNumbers } from "./application-metrics.js";
 import { addLatency, deepFrozen, type MetricsDraft } from "./metrics-fold.js";
 import type { Leadership, MembershipMetrics } from "./metrics.js";
 
@@ -19,8 +21,8 @@ function changesNothing(): void {
   // Nothing to fold.
 }
 
-/** The rule for each kind of event. The compiler reports a missing rule. */
-const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
+/** The rule for each kind of event that `APPLICATION_RULES` lacks. The compiler reports a missing rule. */
+const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodies>]: FoldRule<K> } = {
   // — The node, its storage and the members of the cluster —
 
   /** Sets all metrics that are restored from storage. At startup, the whole log is on disk. */
@@ -61,6 +63,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   },
   NodeStopped(draft, event) {
     if (draft.runningState !== "failed") draft.runningState = event.reason === "fatalError" ? "failed" : "stopped";
+    draft.application = withNumbers(draft.application, AFTER_THE_END);
   },
   EventLoopStalled(draft, event) {
     if (event.stalledMs > draft.eventLoopStallMaxMs) draft.eventLoopStallMaxMs = event.stalledMs;
@@ -312,12 +315,17 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
 };
 
 /**
- * `FOLD_RULES` as a `Map`, so that an unknown event type never finds a rule. In a plain object, a type such as
+ * All rules as a `Map`, so that an unknown event type never finds a rule. In a plain object, a type such as
  * "constructor" would find an inherited property.
  */
-const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map(
-  Object.entries(FOLD_RULES) as [string, FoldRule<EventType>][],
-);
+const RULE_OF: ReadonlyMap<string, FoldRule<EventType>> = new Map([
+  ...(Object.entries(FOLD_RULES) as [string, FoldRule<EventType>][]),
+  ...Object.entries(APPLICATION_RULES).map(([type, numbersOf]): [string, FoldRule<EventType>] => [
+    type,
+    (draft, event) =>
+      (draft.application = withNumbers(draft.application, numbersOf(draft.application, event as never))),
+  ]),
+]);
 
 /**
  * Returns the rule for a kind of event. Returns undefined for an unknown kind, which a newer version may have added.

@@ -3,6 +3,7 @@ import { type Configuration, NO_CONFIGURATION, type Versions } from "../core/con
 import { type LogId, type LogIndex, type NodeId, ORIGIN, type Term } from "../core/entry.js";
 import type { Comparison, EventBodies, ReplicationState, Role, UnfitReason } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
+import { type ApplicationMetrics, NO_APPLICATION_METRICS } from "./application-metrics.js";
 
 /**
  * The state of one node as a plain frozen object. Every field is computed from the node's events, so a recording of the
@@ -75,6 +76,8 @@ export interface RaftMetrics {
    * answered. Null before the first such round, and while this node does not lead.
    */
   readonly lastQuorumAckAt: number | null;
+  /** Locks, jobs and clients. Missing only in metrics that an older version of rxraft has produced. */
+  readonly application?: ApplicationMetrics;
   readonly counters: RaftCounters;
   readonly latencies: RaftLatencies;
   /** The number of proposals made on this node that are in the leader's log but have no result yet. */
@@ -229,6 +232,7 @@ export function initialMetrics(nodeId: NodeId = "", runId = ""): RaftMetrics {
     unreachable: Object.freeze({}),
     exposedAddress: null,
     lastQuorumAckAt: null,
+    application: NO_APPLICATION_METRICS,
     counters: ZERO_COUNTERS,
     latencies: Object.freeze({ append: NO_LATENCY, commit: NO_LATENCY, apply: NO_LATENCY, forward: NO_LATENCY }),
     pendingProposals: 0,

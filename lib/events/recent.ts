@@ -248,6 +248,12 @@ const ROUTINE_EVENTS: ReadonlySet<EventType> = new Set([
   "SessionClosed",
   "SnapshotReceived",
   "MessagesDropped",
+  "LocksChanged",
+  "SlotsChanged",
+  "TablesCounted",
+  "StreamsChanged",
+  "OwnLocksChanged",
+  "JobStarted",
 ]);
 /** Clients or unknown senders can flood a node with these events. The summary keeps one per kind per second. */
 const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
@@ -257,6 +263,10 @@ const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
   "ProposalsDropped",
   "MembershipRejected",
   "TransferRejected",
+  "LockExpired",
+  "LockLost",
+  "JobEnded",
+  "RequestsDenied",
 ]);
 const SAMPLE_EVERY_MS = 1000;
 /** A lower bound on `estimatedBytes` of any event. */

@@ -2,7 +2,9 @@ import { refuseWithout } from "../base/check.js";
 import { printable } from "../base/printable.js";
 import { type Configuration, isJoint } from "../core/configuration.js";
 import type { EventOf, EventType, RaftEvent, Role, UnfitReason } from "../core/events.js";
+import { APPLICATION_KINDS } from "./application-text.js";
 import { describeComparison, describeDifference } from "./comparison-text.js";
+import { type Kind, ms, some, warnIf } from "./words.js";
 
 /**
  * How much an event matters. Each severity is also the name of a method of `console` and of `pino`.
@@ -55,8 +57,6 @@ function kindOf(event: RaftEvent): Kind<RaftEvent> | undefined {
   const { type } = event;
   return isEventType(type) ? (KINDS[type] as Kind<RaftEvent>) : undefined;
 }
-
-type Kind<E> = readonly [severity: Severity | ((event: E) => Severity), sentence: (event: E, node: string) => string];
 
 const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
   // — The node —
@@ -322,6 +322,8 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     "error",
     (e, node) => `an event listener of node ${node} threw ${some(e.count, "error")}: ${e.error}`,
   ],
+
+  ...APPLICATION_KINDS,
 };
 
 /** Every kind of event. */
@@ -433,10 +435,6 @@ function becauseText(reason: string): string {
   return Object.hasOwn(REASONS, reason) ? `, because ${REASONS[reason as keyof typeof REASONS]}` : `: ${reason}`;
 }
 
-function warnIf(isWrong: boolean): Severity {
-  return isWrong ? "warn" : "info";
-}
-
 function vote(isGranted: boolean, isPreVote: boolean): string {
   if (isPreVote) return isGranted ? "would vote" : "would not vote";
   return isGranted ? "voted" : "did not vote";
@@ -454,14 +452,6 @@ function list(ids: readonly string[]): string {
 
 function entries(first: number, last: number): string {
   return first === last ? `entry ${first}` : `entries ${first} to ${last}`;
-}
-
-function some(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? "" : "s"}`;
-}
-
-function ms(duration: number): string {
-  return `${duration < 10 ? duration.toFixed(1) : Math.round(duration)} ms`;
 }
 
 const ENVELOPE: ReadonlySet<string> = new Set(["type", "seq", "runId", "nodeId", "at", "wallTime", "term"]);

@@ -178,4 +178,39 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   ExposureChanged: { exposedAddress: "0.0.0.0:7101" },
   MessagesDropped: { count: 5, queue: "outbound" },
   SubscriberFailed: { error: "boom", count: 1 },
+  LocksChanged: {
+    changes: [
+      { index: 9, name: "outbox", change: "granted", place: 0, owner: "r1", user: null, token: 9, ttlMs: 10_000 },
+    ],
+  },
+  LockExpired: { index: 12, name: "outbox", owner: "r1", user: null, token: 9 },
+  SlotsChanged: {
+    changes: [
+      {
+        index: 9,
+        name: "report",
+        before: { lastSlot: null, attempt: 0, nextSlot: null },
+        after: { lastSlot: TEST_EPOCH_MS, attempt: 1, nextSlot: null },
+      },
+    ],
+    plans: [],
+  },
+  TablesCounted: {
+    index: 9,
+    isLoaded: false,
+    locks: 1,
+    claims: 2,
+    schedules: 1,
+    sessions: 1,
+    keys: 0,
+    fullness: 0.0002,
+  },
+  SlotsOverdue: { count: 1, slots: [{ name: "report", slot: TEST_EPOCH_MS }] },
+  StreamsChanged: { streams: 1, changes: [{ change: "opened", client: "5f0c2a9e41d7b386", owner: "r1", user: null }] },
+  RequestsDenied: { reason: "unauthorized", count: 1 },
+  ConnectionChanged: { connection: "live", member: "a", reason: null },
+  OwnLocksChanged: { locksHeld: 1, changes: [{ change: "granted", name: "outbox", token: 9, waitedMs: 4 }] },
+  LockLost: { name: "outbox", token: 9, reason: "the cluster has ended its claim", locksHeld: 0 },
+  JobStarted: { name: "report", slot: null, attempt: 1, token: 9 },
+  JobEnded: { name: "report", slot: null, attempt: 1, token: 9, outcome: "finished", error: null, ms: 20 },
 };

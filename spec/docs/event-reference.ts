@@ -10,9 +10,9 @@ export function eventReference(root: string): string {
   const path = join(root, SOURCE);
   const program = ts.createProgram([path], { module: ts.ModuleKind.NodeNext, lib: ["lib.es5.d.ts"], types: [] });
   const page = new Page(program.getTypeChecker());
+  const interfaces = program.getSourceFiles().flatMap(({ statements }) => statements.filter(ts.isInterfaceDeclaration));
   const declared = (name: string): ts.InterfaceDeclaration => {
-    const interfaces = program.getSourceFile(path)?.statements.filter(ts.isInterfaceDeclaration);
-    const found = interfaces?.find((each) => each.name.text === name);
+    const found = interfaces.find((each) => each.name.text === name);
     if (found === undefined) throw new Error(`${SOURCE} has no interface ${name}`);
     return found;
   };
@@ -24,7 +24,7 @@ export function eventReference(root: string): string {
     page.commentOf(bodies).replace(/^Maps /, "The type `EventBodies` maps "),
     "## Fields of every event",
     `- \`type\`: the name of the kind.\n${page.fieldsOf(envelope)}`,
-    ...bodies.members.flatMap((kind) => page.kind(kind)),
+    ...[...bodies.members, ...declared("ApplicationEventBodies").members].flatMap((kind) => page.kind(kind)),
     "## Types of fields",
     ...page.namedTypes(),
   ];

@@ -2,20 +2,14 @@
 import { judge } from "../../base/judgement.js";
 import { limitsOf } from "../../base/limits.js";
 import type { CallSignal } from "../../base/ports.js";
-import {
-  claimantText,
-  type ClaimId,
-  type ClaimRequest,
-  type ClaimState,
-  tooManyClaims,
-  TTL_MS,
-} from "../../coordination/claim.js";
+import { type ClaimId, type ClaimRequest, type ClaimState, tooManyClaims, TTL_MS } from "../../coordination/claim.js";
 import type { Attempt } from "../../coordination/coordinator.js";
 import { isName, isSecret, MAX_NAME, SECRET_RULE } from "../../coordination/fields.js";
 import { RENEWAL_SHARE, TRUSTED_SHARE } from "../../coordination/lock.js";
 import { locksOf } from "../../coordination/overview.js";
 import { persist } from "../../coordination/retrying.js";
 import { secureRandom } from "../../coordination/surroundings.js";
+import { claimantText } from "../../events/words.js";
 import type { Rights } from "../../remote/rights.js";
 import { badParameter, choiceParam, decodePercent, type Exchange, HttpProblem, paramsOf } from "../exchange.js";
 import { DEFAULT_OPS_LIMITS } from "../limits.js";

@@ -1,8 +1,9 @@
 import { concat, isObservable, Observable, Subscription } from "rxjs";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { JobError } from "../../base/errors.js";
-import { type ScheduleCommand, type ScheduleProgress, timeText } from "../../coordination/schedule-table.js";
+import type { ScheduleCommand, ScheduleProgress } from "../../coordination/schedule-table.js";
 import { aborted } from "../../events/operators.js";
+import { timeText } from "../../events/words.js";
 import { classify, completion, isSubscription, iterate } from "./job-result.js";
 import { isAbort } from "./job-runner.js";
 import type { JobSettings } from "./job-settings.js";

@@ -93,6 +93,23 @@ const EFFECTS: Partial<Record<EventType, Record<string, unknown>>> = {
   MessageRejected: { "counters.messagesRejected": 1 },
   MessagesDropped: { "counters.messagesDropped": 5 },
   SubscriberFailed: { "counters.subscriberErrors": 1 },
+  LocksChanged: { "application.locksGranted": 1 },
+  LockExpired: { "application.locksExpired": 1 },
+  TablesCounted: {
+    "application.locks": 1,
+    "application.claims": 2,
+    "application.schedules": 1,
+    "application.sessions": 1,
+    "application.fullness": 0.0002,
+  },
+  SlotsOverdue: { "application.overdueSlots": 1 },
+  StreamsChanged: { "application.streams": 1 },
+  RequestsDenied: { "application.requestsDenied.unauthorized": 1 },
+  ConnectionChanged: { "application.connection": "live" },
+  OwnLocksChanged: { "application.locksHeld": 1 },
+  LockLost: { "application.locksLost": 1 },
+  JobStarted: { "application.jobsStarted": 1 },
+  JobEnded: { "application.jobsFinished": 1 },
 };
 
 describe("the effect of each kind of event on the metrics", () => {
@@ -115,6 +132,18 @@ describe("the effect of each kind of event on the metrics", () => {
     const { unfitReason: _, ...old } = after(...LEADING);
     const next = defined(stampedAll([...LEADING, body("StorageFreed", {})]).at(-1));
     expect(reduceMetrics(old, next)).toMatchObject({ role: "leader", unfitReason: null });
+  });
+
+  test("metrics of a version that knows no application go on from zero", () => {
+    const { application: _, ...old } = after(...LEADING);
+    const next = defined(stampedAll([...LEADING, body("JobEnded", { outcome: "failed" })]).at(-1));
+    expect(reduceMetrics(old, next).application).toMatchObject({ jobsFailed: 1, jobsFinished: 0, locks: 0 });
+  });
+
+  test("a node that has stopped is stale, and has no locks of its own and no streams", () => {
+    const busy = [body("ConnectionChanged", {}), body("OwnLocksChanged", {}), body("StreamsChanged", {})];
+    const { application } = after(...LEADING, ...busy, body("NodeStopped", {}));
+    expect(application).toMatchObject({ connection: "stale", locksHeld: 0, streams: 0 });
   });
 
   test("NodeStarted sets every metric that a node restores from its disk", () => {

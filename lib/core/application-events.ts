@@ -1,0 +1,163 @@
+import type { LogIndex, NodeId } from "./entry.js";
+
+/**
+ * The kinds of event about locks, jobs and clients. The core emits none of them. None has the id of a claim or of a
+ * client, a credential, a key or an action.
+ */
+export interface ApplicationEventBodies {
+  // — Locks and schedules, on every member —
+  /**
+   * ⊞ Applied entries have changed the holders or the queues of locks. All members report the same `changes` for an
+   * entry. A renewal is no change. A start or a snapshot reports none; after a crash, the last ones may come again.
+   * More than 500 changes take several events.
+   */
+  LocksChanged: { readonly changes: readonly LockChange[] };
+  /** The holder of a lock has stopped renewing it, so the entry at `index` has taken the lock away. */
+  LockExpired: {
+    readonly index: LogIndex;
+    readonly name: string;
+    readonly owner: string;
+    readonly user: string | null;
+    readonly token: number;
+  };
+  /** ⊞ Applied entries have changed the progress of schedules. The rules of `LocksChanged` apply to `changes`. */
+  SlotsChanged: {
+    readonly changes: readonly SlotChange[];
+    /** The next slots of those changed schedules that this member has called `onSchedule` for. */
+    readonly plans: readonly ScheduleSlot[];
+  };
+  /** ⊞ The sizes of the replicated tables after the entry at `index`. Comes when one of them has changed. */
+  TablesCounted: TableSizes & {
+    readonly index: LogIndex;
+    /** True after a start or a snapshot. The tables have then changed without `LocksChanged` or `SlotsChanged`. */
+    readonly isLoaded: boolean;
+  };
+  /**
+   * By this member's clock, `count` slots have not started a minute after their time: no process runs the schedule, or an
+   * earlier run hangs. `slots` has the first 500. Comes whenever they change, also when none is left.
+   */
+  SlotsOverdue: { readonly count: number; readonly slots: readonly ScheduleSlot[] };
+
+  // — The clients of one member —
+  /** ⊞ Remote stores have opened or closed their streams of the state. `streams` are open now. */
+  StreamsChanged: { readonly streams: number; readonly changes: readonly StreamChange[] };
+  /** ⊞ The member's HTTP handlers have denied requests, or calls of remote stores. */
+  RequestsDenied: { readonly reason: Denial; readonly count: number };
+
+  // — Any store, of itself —
+  /** The store's `connection` has a new value, or a remote store has moved to another member. */
+  ConnectionChanged: {
+    readonly connection: "live" | "stale";
+    /** While live: the URL that a remote store uses, or the id of a member's own node. */
+    readonly member: NodeId | null;
+    /** While stale: why. */
+    readonly reason: string | null;
+  };
+  /** ⊞ This store has got or released locks, and now has `locksHeld`. Comes up to 50 ms after the first change. */
+  OwnLocksChanged: { readonly locksHeld: number; readonly changes: readonly OwnLockChange[] };
+  /** This store has lost a lock that it has not released, and now has `locksHeld`. */
+  LockLost: { readonly name: string; readonly token: number; readonly reason: string; readonly locksHeld: number };
+  /** A run of a job of `whileLeader`, `whileHolding` or `onSchedule` has begun in this process. */
+  JobStarted: JobRun;
+  /** Follows each `JobStarted` once, unless the node, the remote store or the process ends first. */
+  JobEnded: JobRun & {
+    /** `aborted`: the run was told to end, and has ended without an error of its own. */
+    readonly outcome: "finished" | "failed" | "aborted";
+    /** The first 500 characters of the message of what a failed job has thrown. */
+    readonly error: string | null;
+    readonly ms: number;
+  };
+}
+
+/** One change of a lock, which has a holder and a queue. It has all that is needed to undo it. */
+export interface LockChange {
+  /** The entry that has made the change. */
+  readonly index: LogIndex;
+  readonly name: string;
+  /** `released` and `expired` end the claim of a holder or of a waiting caller. */
+  readonly change: "queued" | "granted" | "released" | "expired";
+  /** 0 for the holder, 1 for the first of the queue, and so on. A grant has 1 if the claim has waited, otherwise 0. */
+  readonly place: number;
+  /** The id of a member, or the `name` of a remote store. */
+  readonly owner: string;
+  /** Null for a member, and for a client that has a role. */
+  readonly user: string | null;
+  /** The fencing token; null for a claim that waits. */
+  readonly token: number | null;
+  /** A renewal may raise it unreported. */
+  readonly ttlMs: number;
+}
+
+/** One change of a schedule. `before` is null for a new schedule, and `after` for one that has made room for another. */
+export interface SlotChange {
+  /** The entry that has made the change. */
+  readonly index: LogIndex;
+  readonly name: string;
+  readonly before: SlotProgress | null;
+  readonly after: SlotProgress | null;
+}
+
+/** Where a schedule stands. Times are in ms since 1970. */
+export interface SlotProgress {
+  /** The slot that has started last; null before the first. */
+  readonly lastSlot: number | null;
+  /** The attempt at `lastSlot` that has not finished; 0 if the slot has finished. */
+  readonly attempt: number;
+  /** The log has it only for a schedule with `anywhere`. */
+  readonly nextSlot: number | null;
+}
+
+/** A slot of the schedule `name`, in ms since 1970. */
+export interface ScheduleSlot {
+  readonly name: string;
+  readonly slot: number;
+}
+
+/** The sizes of the tables that every member has beside the state. */
+export interface TableSizes {
+  /** The locks that somebody holds. */
+  readonly locks: number;
+  /** Holders and waiting callers. */
+  readonly claims: number;
+  readonly schedules: number;
+  readonly sessions: number;
+  /** The remembered keys of `dispatch`. */
+  readonly keys: number;
+  /** From 0 to 1: how near the claims, the schedules, the remote sessions or the keys are to their limit. */
+  readonly fullness: number;
+}
+
+/** A stream of a remote store. */
+export interface StreamChange {
+  readonly change: "opened" | "closed";
+  /** A hash that is the same on every member. */
+  readonly client: string;
+  /** The `name` of the remote store. */
+  readonly owner: string;
+  /** Null for a client that has a role. */
+  readonly user: string | null;
+}
+
+/** Why a request was denied, as the `code` of its response. */
+export type Denial = "unauthorized" | "forbidden" | "host_not_allowed" | "cross_origin";
+
+/** A change of a lock that this store holds. */
+export interface OwnLockChange {
+  readonly change: "granted" | "released";
+  readonly name: string;
+  readonly token: number;
+  /** The time from the call until the grant. */
+  readonly waitedMs: number;
+}
+
+/** One call of a job. */
+export interface JobRun {
+  /** The name of the schedule or of the lock, or the option `name` of `whileLeader`. */
+  readonly name: string;
+  /** The slot of a schedule, in ms since 1970; null for another job. */
+  readonly slot: number | null;
+  /** From 1. Counts the attempts at a slot, or the runs of another job that have failed in a row, plus one. */
+  readonly attempt: number;
+  /** The fencing token. */
+  readonly token: number;
+}

@@ -1,0 +1,62 @@
+import type { ApplicationEventBodies, Denial, TableSizes } from "../core/application-events.js";
+import { NO_OWN_METRICS, OWN_RULES, type OwnMetrics, type Rules } from "./own-metrics.js";
+
+/** The numbers of a member's locks, jobs and clients. The counters begin at 0 when the node is created. */
+export interface ApplicationMetrics extends OwnMetrics, TableSizes {
+  /** These two count for the whole cluster, as far as this node has applied the entries since its start. */
+  readonly locksGranted: number;
+  readonly locksExpired: number;
+  /** The `count` of the latest `SlotsOverdue`. */
+  readonly overdueSlots: number;
+  /** The open streams of this member's remote stores. */
+  readonly streams: number;
+  /** Counts `RequestsDenied` for each reason. */
+  readonly requestsDenied: Readonly<Record<Denial, number>>;
+}
+
+export const NO_APPLICATION_METRICS: ApplicationMetrics = Object.freeze({
+  ...NO_OWN_METRICS,
+  locks: 0,
+  claims: 0,
+  schedules: 0,
+  sessions: 0,
+  keys: 0,
+  fullness: 0,
+  locksGranted: 0,
+  locksExpired: 0,
+  overdueSlots: 0,
+  streams: 0,
+  requestsDenied: Object.freeze({ unauthorized: 0, forbidden: 0, host_not_allowed: 0, cross_origin: 0 }),
+});
+
+export const APPLICATION_RULES: Rules<ApplicationMetrics, keyof ApplicationEventBodies> = {
+  ...OWN_RULES,
+  LocksChanged: ({ locksGranted }, { changes }) => ({
+    locksGranted: changes.reduce((sum, { change }) => (change === "granted" ? sum + 1 : sum), locksGranted),
+  }),
+  LockExpired: ({ locksExpired }) => ({ locksExpired: locksExpired + 1 }),
+  SlotsChanged: () => ({}),
+  TablesCounted: (_, { locks, claims, schedules, sessions, keys, fullness }) => ({
+    locks,
+    claims,
+    schedules,
+    sessions,
+    keys,
+    fullness,
+  }),
+  SlotsOverdue: (_, { count }) => ({ overdueSlots: count }),
+  StreamsChanged: (_, { streams }) => ({ streams }),
+  RequestsDenied: ({ requestsDenied }, { reason, count }) => ({
+    requestsDenied: Object.freeze({ ...requestsDenied, [reason]: (requestsDenied[reason] ?? 0) + count }),
+  }),
+};
+
+/** What ends with the node. No event can follow `NodeStopped` to say so. */
+export const AFTER_THE_END: Partial<ApplicationMetrics> = { connection: "stale", locksHeld: 0, streams: 0 };
+
+/** Returns the same object if no number changes. */
+export function withNumbers(metrics: ApplicationMetrics, numbers: Partial<ApplicationMetrics>): ApplicationMetrics {
+  let name: keyof ApplicationMetrics;
+  for (name in numbers) if (numbers[name] !== metrics[name]) return Object.freeze({ ...metrics, ...numbers });
+  return metrics;
+}

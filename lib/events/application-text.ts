@@ -1,0 +1,94 @@
+import type {
+  ApplicationEventBodies,
+  JobRun,
+  LockChange,
+  ScheduleSlot,
+  SlotChange,
+} from "../core/application-events.js";
+import type { EventOf } from "../core/events.js";
+import { claimantText, type Kind, ms, some, timeText, warnIf } from "./words.js";
+
+export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: Kind<EventOf<K>> } = {
+  // — Locks and schedules, on every member —
+  LocksChanged: ["debug", (e) => firstOf(e.changes, describeLockChange)],
+  LockExpired: [
+    "warn",
+    (e) => `${claimantText(e.owner, e.user)} has stopped renewing the lock ${quoted(e.name)}, and has lost it`,
+  ],
+  SlotsChanged: ["debug", (e) => firstOf(e.changes, describeSlotChange)],
+  TablesCounted: [
+    "debug",
+    (e, node) =>
+      `${node} has ${e.isLoaded ? "loaded " : ""}${some(e.locks, "lock")}, ${some(e.claims, "claim")}, ${some(e.schedules, "schedule")}, ${some(e.sessions, "session")} and ${some(e.keys, "key")}`,
+  ],
+  SlotsOverdue: [
+    (e) => warnIf(e.count > 0),
+    (e) => (e.count === 0 ? "no slot is overdue any more" : firstOf(e.slots, describeOverdue, e.count)),
+  ],
+
+  // — The clients of one member —
+  StreamsChanged: [
+    "debug",
+    (e, node) =>
+      `${node} has ${some(e.streams, "stream")}: ${firstOf(e.changes, ({ owner, user, change }) => `that of ${claimantText(owner, user)} was ${change}`)}`,
+  ],
+  // Anybody can cause it, so it must not fill a log.
+  RequestsDenied: ["debug", (e, node) => `${node} denied ${some(e.count, "request")} as ${e.reason}`],
+
+  // — Any store, of itself —
+  // On a member, `LeaderLost` and `NewLeader` have told it already. Only a remote store has the term 0.
+  ConnectionChanged: [
+    (e) => (e.term > 0 ? "debug" : "info"),
+    (e, node) =>
+      e.connection === "live"
+        ? `the store of ${node} is live${e.member === node ? "" : ` through ${e.member}`}`
+        : `the store of ${node} is stale: ${e.reason}`,
+  ],
+  OwnLocksChanged: [
+    "debug",
+    (e, node) =>
+      `${node} holds ${some(e.locksHeld, "lock")}: ${firstOf(e.changes, ({ name, change }) => `${quoted(name)} was ${change}`)}`,
+  ],
+  LockLost: ["warn", (e, node) => `${node} has lost the lock ${quoted(e.name)}: ${e.reason}`],
+  JobStarted: ["debug", (e, node) => `${describeRun(e)} has started on ${node}`],
+  JobEnded: [
+    (e) => (e.outcome === "failed" ? "warn" : "debug"),
+    (e, node) =>
+      `${describeRun(e)} ${e.outcome === "aborted" ? "was" : "has"} ${e.outcome} on ${node} after ${ms(e.ms)}${e.error === null ? "" : `: ${e.error}`}`,
+  ],
+};
+
+function describeLockChange({ name, change, owner, user, token }: LockChange): string {
+  const [who, lock] = [claimantText(owner, user), `the lock ${quoted(name)}`];
+  if (change === "queued") return `${who} waits for ${lock}`;
+  if (change === "granted") return `${who} holds ${lock}`;
+  if (token === null) return `${who} no longer waits for ${lock}`;
+  return `${who} has ${change === "released" ? "released" : "lost"} ${lock}`;
+}
+
+function describeSlotChange({ name, after }: SlotChange): string {
+  const schedule = `the schedule ${quoted(name)}`;
+  if (after === null) return `${schedule} has made room for another`;
+  if (after.lastSlot === null) return `${schedule} waits for its first slot`;
+  const step = after.attempt === 0 ? "is done with" : `makes attempt ${after.attempt} at`;
+  return `${schedule} ${step} the slot ${timeText(after.lastSlot)}`;
+}
+
+function describeOverdue({ name, slot }: ScheduleSlot): string {
+  return `the schedule ${quoted(name)} has not started its slot ${timeText(slot)}`;
+}
+
+function describeRun({ name, slot, attempt }: JobRun): string {
+  return `the job ${quoted(name)} (${slot === null ? "" : `slot ${timeText(slot)}, `}attempt ${attempt})`;
+}
+
+const MAX_DESCRIBED = 3;
+
+function firstOf<T>(items: readonly T[], describe: (item: T) => string, count = items.length): string {
+  const others = count > MAX_DESCRIBED ? [`and ${count - MAX_DESCRIBED} more`] : [];
+  return [...items.slice(0, MAX_DESCRIBED).map(describe), ...others].join("; ");
+}
+
+function quoted(name: string): string {
+  return JSON.stringify(name);
+}

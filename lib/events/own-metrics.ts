@@ -1,0 +1,43 @@
+import type { EventBodies } from "../core/events.js";
+
+/** What a store, remote or not, knows of itself. The counters begin at 0 when it is opened. */
+export interface OwnMetrics {
+  /** Stays `stale` on a node without a store. */
+  readonly connection: "live" | "stale";
+  /** The locks that this store holds, as of 50 ms ago at most. */
+  readonly locksHeld: number;
+  /** Counts `LockLost`. */
+  readonly locksLost: number;
+  /** These three count the runs of this process's jobs. */
+  readonly jobsStarted: number;
+  readonly jobsFinished: number;
+  readonly jobsFailed: number;
+}
+
+export const NO_OWN_METRICS: OwnMetrics = {
+  connection: "stale",
+  locksHeld: 0,
+  locksLost: 0,
+  jobsStarted: 0,
+  jobsFinished: 0,
+  jobsFailed: 0,
+};
+
+/** For each kind of event: returns the numbers that it changes. Totals are set, never added up, so they can't drift. */
+export type Rules<M, K extends keyof EventBodies> = {
+  readonly [T in K]: (metrics: M, event: EventBodies[T]) => Partial<M>;
+};
+
+export type OwnKind = "ConnectionChanged" | "OwnLocksChanged" | "LockLost" | "JobStarted" | "JobEnded";
+
+/** The fold of a node and that of a remote store share these rules. */
+export const OWN_RULES: Rules<OwnMetrics, OwnKind> = {
+  ConnectionChanged: (_, { connection }) => ({ connection }),
+  OwnLocksChanged: (_, { locksHeld }) => ({ locksHeld }),
+  LockLost: ({ locksLost }, { locksHeld }) => ({ locksHeld, locksLost: locksLost + 1 }),
+  JobStarted: ({ jobsStarted }) => ({ jobsStarted: jobsStarted + 1 }),
+  JobEnded: ({ jobsFinished, jobsFailed }, { outcome }) => ({
+    jobsFinished: jobsFinished + Number(outcome === "finished"),
+    jobsFailed: jobsFailed + Number(outcome === "failed"),
+  }),
+};

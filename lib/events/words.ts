@@ -1,0 +1,32 @@
+/** The parts from which the texts of events are made. */
+import { printable } from "../base/printable.js";
+import type { Severity } from "./text.js";
+
+/** The severity and the sentence of one kind of event. */
+export type Kind<E> = readonly [
+  severity: Severity | ((event: E) => Severity),
+  sentence: (event: E, node: string) => string,
+];
+
+export function warnIf(isWrong: boolean): Severity {
+  return isWrong ? "warn" : "info";
+}
+
+export function some(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+export function ms(duration: number): string {
+  return `${duration < 10 ? duration.toFixed(1) : Math.round(duration)} ms`;
+}
+
+/** A time in ms since 1970, for a message. A client may have chosen one that no date can hold. */
+export function timeText(time: number): string {
+  const date = new Date(time);
+  return Number.isNaN(date.getTime()) ? `${time} ms since 1970` : date.toISOString();
+}
+
+/** Names a claimant for people. A client chooses its `owner` freely, so the user that the member has checked comes first. */
+export function claimantText(owner: string, user?: string | null): string {
+  return printable(user ? `user ${user} (${JSON.stringify(owner)})` : owner);
+}
