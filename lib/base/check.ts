@@ -111,10 +111,10 @@ export type NodeOrStore<N> = N | { readonly node: N };
  * @throws {ConfigError} if the node lacks `member`, for example because the user passed a promise.
  */
 export function nodeOf<N>(source: NodeOrStore<N>, member: keyof N & string): N {
-  const isNode = member in Object(source) && !isStore(source);
+  const isRemote = isRemoteStore(source);
+  const isNode = member in Object(source) && !isStore(source) && !isRemote;
   const node = isNode ? source : (source as { readonly node?: N } | null | undefined)?.node;
   if (member in Object(node)) return node as N;
-  const isRemote = "dispatch" in Object(source) && !isStore(source);
   const allowed = isRemote
     ? "a node, or the store of a member; a remote store has no node"
     : "a node or a store; await the call that opens it";
@@ -124,6 +124,11 @@ export function nodeOf<N>(source: NodeOrStore<N>, member: keyof N & string): N {
 /** True for a replicated store. Not `instanceof`, because the store may come from another copy of the package. */
 export function isStore(value: unknown): boolean {
   return "dispatch" in Object(value) && "node" in Object(value);
+}
+
+/** True for a store of `connect`. It has `events` and `metrics` too, but not those of a node. */
+export function isRemoteStore(value: unknown): boolean {
+  return "locker" in Object(value) && !("node" in Object(value));
 }
 
 /** Runs `check`. If it throws a ConfigError, adds the error's problems to `problems` and returns null. */

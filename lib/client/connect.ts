@@ -3,12 +3,13 @@ import { anything, checked, positive, rule, whole } from "../base/check.js";
 import type { ConfigProblem } from "../base/errors.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { newSecret, secureRandom } from "../coordination/surroundings.js";
+import type { Reporter } from "../events/reporter.js";
 import type { RemoteStore, Store } from "../store/interface.js";
 import type { UnknownQueries } from "../store/queries/interface.js";
 import { credentialProblems, type Credentials } from "./credentials.js";
 import { HttpLink } from "./http-link.js";
 import { clientClock, isPageShown, pageUrl, processName } from "./page.js";
-import { openRemoteStore, UNHANDLED_ERROR_OPTION } from "./remote-store.js";
+import { openRemoteStore, LISTENER_OPTIONS } from "./remote-store.js";
 
 /** `timeoutMs` and `signal` apply only to `connect` itself. */
 export interface ConnectOptions extends CallOptions, Credentials {
@@ -19,10 +20,12 @@ export interface ConnectOptions extends CallOptions, Credentials {
    * `OutdatedError`. Default 0.
    */
   readonly version?: number;
-  /** Names this client in the lists of locks and clients. Default: the variable `HOSTNAME`, and the id of the process. */
+  /** Names this client in events, and in the lists of locks and clients. Default: the variable `HOSTNAME`, and the id of the process. */
   readonly name?: string;
   /** The time limit of calls that have no `timeoutMs`, and for how long `state` bears refusals. Default 10 000. */
   readonly requestTimeoutMs?: number;
+  /** Receives every event of the store, from the first. An Observer completes when the store stops, or `connect` fails. */
+  readonly reporter?: Reporter;
   /**
    * Called with the first exception of each subscriber of the store's streams and jobs. Default: RxJS's
    * `config.onUnhandledError` if set, else `console.error`.
@@ -72,9 +75,16 @@ export async function connect(
     version: whole({ min: 0 }, 0),
     name: rule(`1 to ${MAX_NAME} characters`, isName, processName()),
     requestTimeoutMs: positive(10_000),
-    onUnhandledError: UNHANDLED_ERROR_OPTION,
+    ...LISTENER_OPTIONS,
   };
-  const { state: hasState, version, name, requestTimeoutMs, onUnhandledError } = checked(options, rules, problems);
+  const {
+    state: hasState,
+    version,
+    name,
+    requestTimeoutMs,
+    reporter,
+    onUnhandledError,
+  } = checked(options, rules, problems);
   const caller = { id: newSecret(secureRandom), owner: name };
   const links = bases.map((base) => new HttpLink(base, caller, { token, headers }));
   const settings = {
@@ -84,6 +94,8 @@ export async function connect(
     hasState,
     version,
     requestTimeoutMs,
+    name,
+    reporter,
     onUnhandledError,
   };
   return openRemoteStore(links, settings, { timeoutMs, signal } as CallOptions);

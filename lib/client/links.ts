@@ -7,7 +7,6 @@ import { diagnosisOf } from "../coordination/retrying.js";
 import type { Surroundings } from "../coordination/surroundings.js";
 import type { Answer, Call, Calls, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
-import type { Connection } from "../store/interface.js";
 
 /** A link's error for a call that has certainly reached no member, such as after a refused connection. */
 export class UnsentError extends TransportError {}
@@ -36,8 +35,8 @@ export const TOO_SLOW = "the data is still under way on a slow link; raise timeo
 
 /** The links to all members. A client uses one of them until it fails, then the next. */
 export class Links {
-  /** Whether the latest call has found a member that could answer it. */
-  readonly connection = new BehaviorSubject<Connection>("live");
+  /** Emits the link that has answered the latest call; null if none could. */
+  readonly answering = new BehaviorSubject<Link | null>(null);
   private position: number;
   /** Why each link has failed last, until it works again. */
   private readonly problems = new Map<Link, string>();
@@ -100,7 +99,7 @@ export class Links {
     const needsAll = type === "schedule" ? NoStoreError : ConfigError;
     const refusal = refusals.find((error) => !(error instanceof needsAll) || refusals.length === this.count);
     if (refusal !== undefined) throw refusal as Error;
-    this.show("stale");
+    this.answering.next(null);
     throw new TransportError(this.diagnose());
   }
 
@@ -128,7 +127,7 @@ export class Links {
   noteSuccess(link: Link): void {
     this.hasWorked = true;
     this.problems.delete(link);
-    this.show("live");
+    this.answering.next(link === this.current ? link : (this.answering.value ?? link)); // a late answer is no move;
   }
 
   /** Moves on to the next link, unless another failure has done that already. */
@@ -146,12 +145,8 @@ export class Links {
   /** Moves on from a link whose answer may still come, and says what is known of all links. */
   private passOver(link: Link, afterMs: number): string {
     this.noteFailure(link, this.problems.get(link) ?? `no answer within ${afterMs} ms`);
-    this.show("stale");
+    this.answering.next(null);
     return this.diagnose();
-  }
-
-  private show(connection: Connection): void {
-    if (this.connection.value !== connection) this.connection.next(connection);
   }
 
   private send(link: Link, call: Call, { timeoutMs, signal, deadline = -Infinity }: LinkAttempt): Promise<Answer> {

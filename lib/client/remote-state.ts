@@ -27,7 +27,7 @@ import {
   throwError,
 } from "rxjs";
 import { Interruption } from "../base/call.js";
-import { OutdatedError, TransportError } from "../base/errors.js";
+import { messageOf, OutdatedError, TransportError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
 import { after, pause } from "../base/waits.js";
 import type { Attempt } from "../coordination/coordinator.js";
@@ -36,13 +36,13 @@ import { persist } from "../coordination/retrying.js";
 import type { Surroundings } from "../coordination/surroundings.js";
 import type { LogIndex } from "../core/entry.js";
 import { patchBetween, patched } from "../codec/patch.js";
-import type { ListenerFailures } from "../events/failures.js";
+import type { EventStream } from "../events/stream.js";
 import type { Calls, Link } from "../remote/protocol.js";
 import { fromWire } from "../remote/wire-errors.js";
-import type { Connection } from "../store/interface.js";
 import { type Question, withoutQueries } from "../store/queries/question.js";
 import { FrameReader, type Received } from "./frames.js";
 import { answerTo, type Links, TOO_SLOW } from "./links.js";
+import type { RemoteFold } from "./remote-fold.js";
 import { RemoteQueries } from "./remote-queries.js";
 import { renewedFrames } from "./renewals.js";
 import { StreamRetries } from "./stream-retries.js";
@@ -52,6 +52,9 @@ export interface Shown {
   readonly index: LogIndex;
   readonly view: unknown;
 }
+
+/** The link that keeps the store live, or why there is none. */
+type Contact = Link | string;
 
 /** A link that is silent for this long has failed. */
 const SILENCE_MS = 5_000;
@@ -69,21 +72,22 @@ export class RemoteState {
   readonly shown = new BehaviorSubject<Shown | null>(null);
   /** Completes when the store stops. Errors when the members refuse the client for good. */
   readonly ended = new Subject<never>();
-  readonly connection = new BehaviorSubject<Connection>("stale");
   readonly queries: RemoteQueries;
   private readonly reader: FrameReader;
   private following: Subscription | null = null;
   /** `receiving`: a frame has arrived in part. `none`: the views come by polling, or not at all. */
   private stream: "none" | "waiting" | "receiving" = "none";
+  /** That of the latest `ConnectionChanged`. */
+  private member: string | null = null;
   private fetching: Promise<unknown> | null = null;
   private readonly stopped = new Interruption();
 
   constructor(
     private readonly links: Links,
     private readonly surroundings: Surroundings & { readonly requestTimeoutMs: number; readonly hasState: boolean },
-    failures: ListenerFailures,
+    private readonly events: Pick<EventStream<RemoteFold>, "failures" | "outbox">,
   ) {
-    this.queries = new RemoteQueries(links.count, { ended: this.ended, failures });
+    this.queries = new RemoteQueries(links.count, { ended: this.ended, failures: events.failures });
     this.reader = new FrameReader((id) => this.queries.followed.all.some((query) => query.id === id));
   }
 
@@ -100,8 +104,8 @@ export class RemoteState {
     const { hasState } = this.surroundings;
     const { queries } = this;
     const sources = {
-      unused: this.links.connection,
-      hidden: of<Connection>("stale"),
+      unused: this.links.answering.pipe(map((link) => link ?? this.links.diagnose())),
+      hidden: of("the page is hidden"),
       streaming: defer(() => this.throughAnyLink()),
     };
     this.following = combineLatest([isWanted, this.shown, queries.changes.pipe(startWith(null))])
@@ -113,7 +117,7 @@ export class RemoteState {
         distinctUntilChanged(),
         switchMap((source) => sources[source]),
       )
-      .subscribe({ next: (connection) => this.setConnection(connection), error: (error: unknown) => this.end(error) });
+      .subscribe({ next: (contact) => this.report(contact), error: (error: unknown) => this.end(error) });
   }
 
   /** Fetches the view once, and with it the answers of the followed queries. */
@@ -167,17 +171,16 @@ export class RemoteState {
   end(error?: unknown): void {
     this.following?.unsubscribe();
     this.stopped.abort(error);
-    this.setConnection("stale");
-    this.connection.complete();
+    this.report(error === undefined ? "the store is stopped" : messageOf(error));
     if (error === undefined) this.ended.complete();
     else this.ended.error(error);
   }
 
   /** Tries one link after another. Errors once the members keep refusing the client. */
-  private throughAnyLink(): Observable<Connection> {
+  private throughAnyLink(): Observable<Contact> {
     const { links, surroundings } = this;
     const retries = new StreamRetries(links.count, surroundings);
-    const next = (link: Link, error: unknown): Observable<Connection> => {
+    const next = (link: Link, error: unknown): Observable<Contact> => {
       // A member that knows no queries may still show the view.
       if (error instanceof OutdatedError && this.queries.followed.size > 0) {
         if (!this.queries.show(() => ({ error }))) return EMPTY;
@@ -188,7 +191,7 @@ export class RemoteState {
       const pauseMs = retries.after(error, this.current === null ? 0 : surroundings.requestTimeoutMs);
       if (pauseMs === null && surroundings.hasState) return throwError(() => error);
       if (pauseMs === null) this.queries.followed.show(() => ({ error })); // the store's calls may still work
-      return after(pauseMs ?? 0, surroundings.clock).pipe(ignoreElements(), startWith("stale" as const));
+      return after(pauseMs ?? 0, surroundings.clock).pipe(ignoreElements(), startWith(links.diagnose()));
     };
     return defer(() => {
       const link = links.current;
@@ -207,7 +210,7 @@ export class RemoteState {
    * Shows the views of one member, and emits whenever it confirms the view. Errors when the member falls silent,
    * and completes if the stream must be opened anew.
    */
-  private through(link: Link, mayStream: boolean): Observable<"live"> {
+  private through(link: Link, mayStream: boolean): Observable<Link> {
     const { clock } = this.surroundings;
     const floor = this.current?.index ?? 0;
     const { edition } = this.queries.list;
@@ -245,7 +248,7 @@ export class RemoteState {
     );
     return merge(streamed, polls).pipe(
       startWith(null),
-      switchMap((confirmed) => (confirmed === null ? silence : silence.pipe(startWith("live" as const)))),
+      switchMap((confirmed) => (confirmed === null ? silence : silence.pipe(startWith(link)))),
       takeUntil(misses),
     );
   }
@@ -337,7 +340,12 @@ export class RemoteState {
     );
   }
 
-  private setConnection(connection: Connection): void {
-    if (this.connection.value !== connection) this.connection.next(connection);
+  private report(contact: Contact): void {
+    const [member, reason] = typeof contact === "string" ? [null, contact] : [contact.name, null];
+    if (member === this.member) return;
+    this.member = member;
+    const { outbox } = this.events;
+    outbox.report({ type: "ConnectionChanged", connection: member === null ? "stale" : "live", member, reason });
+    outbox.flush();
   }
 }

@@ -1,4 +1,4 @@
-import { defer, distinctUntilChanged, firstValueFrom, map, NEVER, type Observable, of } from "rxjs";
+import { defer, distinctUntilChanged, endWith, firstValueFrom, map, NEVER, type Observable, of, takeUntil } from "rxjs";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
 import { rule } from "../base/check.js";
 import { StoppedError } from "../base/errors.js";
@@ -7,9 +7,11 @@ import { within } from "../base/waits.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
 import { Locker } from "../coordination/locker.js";
 import { persist } from "../coordination/retrying.js";
-import type { Surroundings } from "../coordination/surroundings.js";
-import { ListenerFailures } from "../events/failures.js";
+import { newSecret, secureRandom, type Surroundings } from "../coordination/surroundings.js";
+import type { RaftEvent } from "../core/events.js";
 import type { LiveValue } from "../events/metrics.js";
+import { isReporter, type Reporter } from "../events/reporter.js";
+import { EventStream } from "../events/stream.js";
 import type { Link } from "../remote/protocol.js";
 import { misconfigured } from "../remote/wire-errors.js";
 import {
@@ -17,6 +19,7 @@ import {
   DISPATCH_OPTIONS,
   type Dispatched,
   type DispatchOptions,
+  type RemoteMetrics,
   type RemoteStore,
 } from "../store/interface.js";
 import type { LiveAnswer, UnknownQueries } from "../store/queries/interface.js";
@@ -24,6 +27,7 @@ import { questionOf } from "../store/queries/question.js";
 import { conditionsOf } from "../store/sessions/terms.js";
 import { storeStreams } from "../store/streams.js";
 import { Links } from "./links.js";
+import { RemoteFold } from "./remote-fold.js";
 import { RemoteSession } from "./remote-session.js";
 import { RemoteState } from "./remote-state.js";
 
@@ -31,6 +35,9 @@ export interface RemoteSettings extends Surroundings {
   readonly hasState: boolean;
   readonly version: number;
   readonly requestTimeoutMs: number;
+  /** The `nodeId` of the events. Default: `client`. */
+  readonly name?: string;
+  readonly reporter?: Reporter | undefined;
   readonly onUnhandledError?: ((error: unknown) => void) | undefined;
   /** The position of the link to begin with. Default: a random one. */
   readonly firstLink?: number;
@@ -38,11 +45,15 @@ export interface RemoteSettings extends Surroundings {
   readonly isShown?: Observable<boolean>;
 }
 
-export const UNHANDLED_ERROR_OPTION = rule<RemoteSettings["onUnhandledError"]>(
-  "a function",
-  (value) => typeof value === "function",
-  undefined,
-);
+/** The options that a remote store has in common with a node. */
+export const LISTENER_OPTIONS = {
+  reporter: rule<Reporter | undefined>("an Observer, a function or a RaftReporter", isReporter, undefined),
+  onUnhandledError: rule<RemoteSettings["onUnhandledError"]>(
+    "a function",
+    (value) => typeof value === "function",
+    undefined,
+  ),
+};
 
 /** Opens a store on links of any kind. Resolves once a member has accepted the client, and has sent the view. */
 export async function openRemoteStore<S, A, R = never, Q = UnknownQueries>(
@@ -65,7 +76,10 @@ export async function openRemoteStore<S, A, R = never, Q = UnknownQueries>(
 class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   readonly state: LiveValue<S>;
   readonly connection: LiveValue<Connection>;
+  readonly events: Observable<RaftEvent>;
+  readonly metrics: LiveValue<RemoteMetrics>;
   readonly locker: Locker;
+  private readonly stream: EventStream<RemoteFold>;
   private readonly remoteState: RemoteState;
   private readonly session: RemoteSession;
   /** Aborts once the jobs have ended, so that they can still dispatch while they stop. */
@@ -76,26 +90,31 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     private readonly links: Links,
     private readonly settings: RemoteSettings,
   ) {
-    const { clock, random, hasState, requestTimeoutMs } = settings;
-    const failures = new ListenerFailures(settings.onUnhandledError, () => undefined);
-    const remoteState = (this.remoteState = new RemoteState(links, settings, failures));
-    this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs, failures);
+    const { clock, random, hasState, requestTimeoutMs, name: nodeId = "client" } = settings;
+    const runId = `${nodeId}-${newSecret(secureRandom).slice(0, 8)}`;
+    const stream = (this.stream = new EventStream(new RemoteFold(nodeId, runId), { ...settings, nodeId, runId }));
+    const { failures, metrics } = stream;
+    const remoteState = (this.remoteState = new RemoteState(links, settings, stream));
+    this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs, failures, stream.outbox);
     this.session = new RemoteSession({ ...settings, links, stopped: this.stopped.signal });
     const views = remoteState.shown.pipe(
       map((shown) => shown?.view as S),
       distinctUntilChanged(),
     );
-    const { connection } = remoteState;
+    const connection = (): Connection => metrics.value.application.connection;
+    const connections = metrics.pipe(map(connection), takeUntil(remoteState.ended.pipe(endWith(null))));
     const streams = storeStreams({
       state: hasState
         ? { values: views, current: () => remoteState.shown.value?.view as S }
         : { values: NEVER, current: throwNoState },
-      connection: { values: connection, current: () => connection.value },
+      connection: { values: connections, current: connection },
       ended: hasState ? remoteState.ended : defer(throwNoState),
       failures,
     });
     this.state = streams.state;
     this.connection = streams.connection;
+    this.events = stream.events;
+    this.metrics = metrics;
   }
 
   async open(limits: Limits): Promise<void> {
@@ -170,6 +189,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     this.stopped.abort(reason);
     this.remoteState.end();
     await closing;
+    this.stream.outbox.flush();
+    this.stream.end(null);
   }
 }
 

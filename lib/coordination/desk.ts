@@ -11,6 +11,7 @@ import {
 import { type Limits, limitsOf } from "../base/limits.js";
 import { type Clock, systemClock } from "../base/ports.js";
 import { within } from "../base/waits.js";
+import type { LogIndex } from "../core/entry.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
 import type { LiveValue, ObservableValue, RaftMetrics } from "../events/metrics.js";
@@ -19,8 +20,11 @@ import type { Attempt, Coordinator, WaitRequest } from "./coordinator.js";
 import { Countdown, type CountdownRule, type Lapsing } from "./countdown.js";
 import { COORDINATION_FORMAT, type CoordinationFormat, TIDY_FORMAT } from "./fields.js";
 import { HistoryWait } from "./history-wait.js";
+import type { Journal } from "./journal.js";
 import { LockEntries } from "./lock-entries.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
+import { OpenStreams } from "./open-streams.js";
+import { watchOverdueSlots } from "./overdue-slots.js";
 import { recordStep } from "./schedule-calls.js";
 import type { CoordinationCommand, CoordinationResult, CoordinationTables } from "./tables.js";
 
@@ -36,6 +40,7 @@ export interface CoordinatedMachine {
   readonly coordination: CoordinationTables;
   /** Emits after a batch that has changed the locks, and after a restore. */
   readonly locksChanged: Observable<void>;
+  readonly journal: Journal;
 }
 
 /** A client of this member, as the dashboard lists it. */
@@ -75,6 +80,7 @@ export class Desk {
   readonly plans = new Map<string, (after: number) => number>();
   /** Each of them lists the clients of one handler. */
   readonly clientLists = new Set<() => Iterable<ConnectedClient>>();
+  readonly streams: OpenStreams;
   private readonly entries: LockEntries;
   private readonly historyWait: HistoryWait;
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
@@ -98,6 +104,10 @@ export class Desk {
     internals?.ended?.subscribe({ error: end, complete: end });
     this.lifetime.add(machine.locksChanged.subscribe(() => this.tellHolders()));
     this.lifetime.add(() => this.endWaits());
+    const stream = internals?.stream;
+    this.streams = new OpenStreams(stream?.outbox);
+    this.lifetime.add(stream && machine.journal.publishIn(stream, this.plans));
+    this.lifetime.add(stream && watchOverdueSlots(this, stream));
     this.countDown<Claim>(machine.locksChanged, {
       maxTickMs: TICK_MS,
       items: () => this.historyWait.lapsing(),
@@ -108,6 +118,11 @@ export class Desk {
   /** The tables as this member has applied them. */
   get tables(): CoordinationTables {
     return this.machine.coordination;
+  }
+
+  /** `tables` include the entries up to this one, and no later one. */
+  get index(): LogIndex {
+    return Math.max(this.node.metrics.value.applied.index, this.machine.journal.lastIndex);
   }
 
   /** The format of the next entry for the tables. */

@@ -61,7 +61,7 @@ export class HistoryWait {
   keeps({ name, id, user, index, token }: Claim): boolean {
     const wait = this.unrecordedWait();
     if (wait === undefined || token === null || !this.isCounting()) return false;
-    if (id === STAND_IN.id && user === STAND_IN.user) return this.locks().lengthOf(name) > 1;
+    if (isStandIn({ id, user })) return this.locks().lengthOf(name) > 1;
     return Math.max(index, token) <= wait.afterIndex;
   }
 
@@ -87,6 +87,10 @@ export class HistoryWait {
     const wait = waitOf(this.metrics.value);
     return wait === undefined || this.locks().find(recordOf(wait))?.user === "" ? undefined : wait;
   }
+}
+
+export function isStandIn({ id, user }: Pick<Claim, "id" | "user">): boolean {
+  return id === STAND_IN.id && user === STAND_IN.user;
 }
 
 function waitOf({ membership }: RaftMetrics): LockWait | undefined {

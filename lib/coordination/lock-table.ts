@@ -1,3 +1,4 @@
+import type { LockChange } from "../core/application-events.js";
 import type { LogIndex } from "../core/entry.js";
 import { invariant } from "../core/invariant.js";
 import {
@@ -43,6 +44,11 @@ export interface LocksView {
   readonly released?: { readonly usual: readonly ReleasedRow[]; readonly doubtful: readonly ReleasedRow[] } | undefined;
 }
 
+/** Hears of each change but a renewal. `place` is that of a `LockChange`. */
+export interface LockWitness {
+  noteLock(change: LockChange["change"], claim: Claim, place: number, index: LogIndex): void;
+}
+
 export function isLockStep(value: unknown): value is LockStep {
   const { type, user, owner, index } = fieldsOf(value);
   if (type === "claim") return isClaimRequest(value) && isUser(user) && isName(owner);
@@ -54,6 +60,7 @@ export function isLockStep(value: unknown): value is LockStep {
  * The table knows no time: a claim lasts until an entry ends it.
  */
 export class LockTable {
+  witness: LockWitness | null = null;
   /** For each lock its claims by id, the holder first. No queue is empty. */
   private readonly queues = new Map<string, Map<string, Claim>>();
   private readonly tally = new Tally(MAX_CLAIMS);
@@ -72,6 +79,15 @@ export class LockTable {
   apply(steps: readonly LockStep[], index: LogIndex, format: CoordinationFormat): ClaimState[] {
     const refusals = steps.map((step) => this.take(step, index, format));
     return steps.map((step, i) => refusals[i] ?? this.stateOf(step));
+  }
+
+  /** The number of locks. */
+  get size(): number {
+    return this.queues.size;
+  }
+
+  get claimCount(): number {
+    return this.tally.size;
   }
 
   stateOf({ name, id }: ClaimId): ClaimState {
@@ -114,13 +130,13 @@ export class LockTable {
   private take(step: LockStep, index: LogIndex, format: CoordinationFormat): ClaimState | null {
     const claim = this.find(step);
     if (step.type === "expire") {
-      if (claim?.index === step.index) this.remove(claim, index);
+      if (claim?.index === step.index) this.remove(claim, index, "expired");
       return null;
     }
     if (claim !== undefined && claim.user !== step.user) return this.absent(step);
     const { usual, doubtful } = this.released;
     if (step.type === "release") {
-      if (claim !== undefined) this.remove(claim, index);
+      if (claim !== undefined) this.remove(claim, index, "released");
       if (format >= TIDY_FORMAT) (claim === undefined || step.isInDoubt === true ? doubtful : usual).add(step);
       return null;
     }
@@ -135,7 +151,9 @@ export class LockTable {
     if (request.token !== undefined || (request.isTry === true && !isFree)) return this.absent(request);
     const limit = this.tally.exceeded(user);
     if (limit !== null) return { type: "full", limit };
-    this.add({ name, id, user, owner, ttlMs, index, token: isFree ? index : null });
+    const claim = { name, id, user, owner, ttlMs, index, token: isFree ? index : null };
+    this.witness?.noteLock(isFree ? "granted" : "queued", claim, this.lengthOf(name), index);
+    this.add(claim);
     return null;
   }
 
@@ -158,7 +176,9 @@ export class LockTable {
     this.tally.add(user);
   }
 
-  private remove({ name, id, user, token }: Claim, index: LogIndex): void {
+  private remove(claim: Claim, index: LogIndex, change: "released" | "expired"): void {
+    const { name, id, user, token } = claim;
+    this.witness?.noteLock(change, claim, this.placeOf(claim), index);
     const queue = this.queues.get(name);
     invariant(queue?.delete(id) === true, () => `the queue of ${JSON.stringify(name)} lacks a claim that has ended`);
     this.tally.remove(user);
@@ -166,7 +186,19 @@ export class LockTable {
     if (first === undefined) return void this.queues.delete(name);
     if (token === null) return;
     invariant(index >= token, () => `the token of ${JSON.stringify(name)} would fall from ${token} to ${index}`);
-    queue.set(first.id, { ...first, token: index });
+    const holder = { ...first, token: index };
+    queue.set(first.id, holder);
+    this.witness?.noteLock("granted", holder, 1, index);
+  }
+
+  private placeOf({ name, id, token }: Claim): number {
+    if (token !== null) return 0;
+    let place = 0;
+    for (const other of this.queues.get(name)?.keys() ?? []) {
+      if (other === id) break;
+      place += 1;
+    }
+    return place;
   }
 
   private absent({ name }: ClaimId): ClaimState & { readonly type: "absent" } {

@@ -6,10 +6,12 @@ import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import type { ListenerFailures } from "../events/failures.js";
+import type { Outbox } from "../events/outbox.js";
 import { type ClaimRequest, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
 import { isName, MAX_NAME } from "./fields.js";
 import { attemptMsOf, HeldLock, type Lock, type LockOptions } from "./lock.js";
+import { OwnLocks } from "./own-locks.js";
 import { persist } from "./retrying.js";
 import type { ScheduleProgress } from "./schedule-table.js";
 import { newSecret, type Surroundings } from "./surroundings.js";
@@ -55,6 +57,7 @@ export class Locker {
   readonly stopped = new Interruption();
   /** The names of the schedules that run on this store. */
   readonly scheduleNames = new Set<string>();
+  private readonly own: OwnLocks;
   private readonly open = new Set<OpenClaim>();
   /** Aborts when `stop` no longer waits for releases. */
   private readonly abandoned = new Interruption();
@@ -65,7 +68,11 @@ export class Locker {
     readonly requestTimeoutMs: number,
     /** Takes the exceptions of the subscribers of jobs. */
     readonly failures?: Pick<ListenerFailures, "ofListener">,
-  ) {}
+    /** Takes the events of its locks and jobs. */
+    readonly outbox?: Outbox,
+  ) {
+    this.own = new OwnLocks(outbox);
+  }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
     return (await this.acquire(name, this.callOf(name, options, QUEUE_MS))) as Lock; // only a try resolves with null
@@ -82,6 +89,7 @@ export class Locker {
     if (this.open.size >= MAX_CLAIMS.all) throw tooManyClaims("all");
     const { ttlMs, isTry = false, isJob = false } = call;
     const request = { name, id: newSecret(this.surroundings.random), ttlMs, isTry };
+    const calledAt = this.surroundings.clock.now();
     const wait = new Interruption();
     let lock: HeldLock | null = null;
     const claim = this.track(request, (reason) => {
@@ -102,8 +110,14 @@ export class Locker {
       }
       const proof = { name, id: request.id, token: grant.token };
       lock = new HeldLock({ ...parts, proof, ttlMs, withdraw: claim.withdraw }, grant.sent);
-      // Nobody need release a lock that is lost. `release` aborts the signal too, and then withdraws the claim.
-      if (!isJob) lock.signal.addEventListener("abort", () => void Promise.resolve().then(claim.forget));
+      const noteEnd = this.own.noteGrant(lock, this.surroundings.clock.now() - calledAt);
+      const onEnd = (): void => {
+        noteEnd(lock?.isReleased === true || this.stopped.aborted);
+        // Nobody need release a lock that is lost. `release` aborts the signal too, and then withdraws the claim.
+        if (!isJob) void Promise.resolve().then(claim.forget);
+      };
+      if (lock.signal.aborted) onEnd();
+      else lock.signal.addEventListener("abort", onEnd);
       return lock;
     } catch (error) {
       if (error instanceof OverloadedError && !claim.isInDoubt) claim.forget();

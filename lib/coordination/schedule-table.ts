@@ -66,12 +66,18 @@ export function lockOfSchedule(name: string): string {
 
 /** The schedules, as part of the replicated state. */
 export class ScheduleTable {
+  /** Hears of each row that is set or dropped. */
+  onChange: ((name: string, before: ScheduleRow | undefined, after: ScheduleRow | undefined) => void) | null = null;
   /** Least recently used first. */
   private readonly byName = new Map<string, ScheduleRow>();
   private readonly tally = new Tally(MAX_SCHEDULES);
 
   constructor(rows: Iterable<readonly [name: string, row: ScheduleRow]> = []) {
     for (const [name, row] of rows) this.set(name, row);
+  }
+
+  get size(): number {
+    return this.byName.size;
   }
 
   get(name: string): ScheduleRow | undefined {
@@ -93,6 +99,7 @@ export class ScheduleTable {
     if (limit === null) return null;
     for (const [other, row] of this.byName) {
       if ((limit === "ofUser" && row.user !== user) || !mayDrop(other)) continue;
+      this.onChange?.(other, row, undefined);
       this.delete(other);
       return null;
     }
@@ -129,6 +136,7 @@ export class ScheduleTable {
   }
 
   private set(name: string, row: ScheduleRow): void {
+    this.onChange?.(name, this.byName.get(name), row);
     this.delete(name);
     invariant(this.tally.size < MAX_SCHEDULES.all, () => `there is no room for the schedule ${JSON.stringify(name)}`);
     this.byName.set(name, row);

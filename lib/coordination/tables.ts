@@ -9,7 +9,7 @@ import {
   isUser,
   TIDY_FORMAT,
 } from "./fields.js";
-import { isLockStep, type LockStep, type LocksView, LockTable } from "./lock-table.js";
+import { isLockStep, type LockStep, type LocksView, LockTable, type LockWitness } from "./lock-table.js";
 import {
   isScheduleName,
   isScheduleStep,
@@ -54,6 +54,11 @@ export interface CoordinationView extends LocksView {
   readonly schedules: readonly (readonly [name: string, row: ScheduleRow])[];
 }
 
+/** Hears of the changes of both tables. A row is undefined before it is made, and after it is dropped. */
+interface TablesWitness extends LockWitness {
+  noteSlot(name: string, before: ScheduleRow | undefined, after: ScheduleRow | undefined, index: LogIndex): void;
+}
+
 export function isCoordinationCommand(value: unknown): value is CoordinationCommand {
   const { format, type, steps, step, user } = fieldsOf(value);
   if (format !== COORDINATION_FORMAT && format !== TIDY_FORMAT) return false;
@@ -82,13 +87,21 @@ export function formatOfTables({ released, schedules }: CoordinationView): Coord
 export class CoordinationTables {
   readonly locks: LockTable;
   readonly schedules: ScheduleTable;
+  /** The entry that is being applied. */
+  private index: LogIndex = 0;
 
   constructor(view: CoordinationView = { claims: [], schedules: [] }) {
     this.locks = new LockTable(view);
     this.schedules = new ScheduleTable(view.schedules);
   }
 
+  set witness(witness: TablesWitness | null) {
+    this.locks.witness = witness;
+    this.schedules.onChange = witness && ((name, before, after) => witness.noteSlot(name, before, after, this.index));
+  }
+
   apply(command: CoordinationCommand, index: LogIndex): CoordinationResult {
+    this.index = index;
     if (command.type === "locks")
       return { type: "locks", states: this.locks.apply(command.steps, index, command.format) };
     const { step } = command;
@@ -97,7 +110,8 @@ export class CoordinationTables {
   }
 
   /** Applies the command of a leader's schedule. While the schedule's lock is held, the leader can't start a slot. */
-  applyOfLeader(command: ScheduleCommand, entryTerm: Term): ScheduleProgress {
+  applyOfLeader(command: ScheduleCommand, entryTerm: Term, index: LogIndex): ScheduleProgress {
+    this.index = index;
     this.schedules.makeRoomFor(command.name, "", () => true);
     return this.schedules.apply(command, this.isFree(command.name) ? entryTerm : null, {});
   }

@@ -594,7 +594,10 @@ export interface EventEnvelope {
   /** Identifies one run of the node, from `start()` to `stop()` or a crash. */
   readonly runId: string;
   readonly nodeId: NodeId;
-  /** The time of the turn on the node's monotonic clock, in ms. */
+  /**
+   * The time of the turn on the node's monotonic clock, in ms. If the node has a thread of its own, an event about locks,
+   * jobs or clients has the time of that thread's latest turn.
+   */
   readonly at: number;
   /** The machine's calendar time, in ms since 1970. */
   readonly wallTime: number;

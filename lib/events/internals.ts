@@ -7,6 +7,11 @@ import type { Comparison } from "../core/events.js";
 import type { ListenerFailures } from "./failures.js";
 import { guarded } from "./guard.js";
 import type { LeaseWatch } from "./leadership.js";
+import type { Outbox } from "./outbox.js";
+import type { EventStream } from "./stream.js";
+
+/** What the parts of the application need to put their events into the node's stream. */
+export type ApplicationStream = Pick<EventStream, "fold" | "published" | "closing" | "tell" | "outbox">;
 
 /**
  * What stores and jobs need of a real node beyond its public interface. It is attached to the node's `metrics`, so that
@@ -17,6 +22,8 @@ export interface NodeInternals {
   readonly clusterId?: string;
   readonly lease: Pick<LeaseWatch, "leadership" | "check">;
   readonly failures: ListenerFailures;
+  /** Missing in a node of an older copy of rxraft. */
+  readonly stream?: ApplicationStream;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
   /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */
@@ -91,6 +98,11 @@ export function attachInternals(metrics: Observable<unknown>, internals: NodeInt
 
 export function internalsOf(metrics: Observable<unknown>): NodeInternals | undefined {
   return (metrics as { readonly [INTERNALS]?: NodeInternals })[INTERNALS];
+}
+
+/** Takes the events of the jobs and clients of the node that owns `metrics`. */
+export function outboxOf(metrics: Observable<unknown>): Outbox | undefined {
+  return internalsOf(metrics)?.stream?.outbox;
 }
 
 /** Guards `source` like the streams of the node that owns `metrics`. */

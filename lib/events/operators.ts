@@ -14,13 +14,21 @@ import {
   timer,
 } from "rxjs";
 import { checkSignal, MAX_TIMER_MS } from "../base/call.js";
-import { collectProblems, nearestName, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
+import {
+  collectProblems,
+  isRemoteStore,
+  nearestName,
+  nodeOf,
+  type NodeOrStore,
+  unknownOptions,
+} from "../base/check.js";
 import { ConfigError, StoppedError, TimeoutError } from "../base/errors.js";
 import type { CallSignal } from "../base/ports.js";
 import type { NodeId, Term } from "../core/entry.js";
 import type { EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { diagnoseMetrics } from "./diagnosis.js";
 import type { MembershipMetrics, ObservableValue, RaftMetrics } from "./metrics.js";
+import type { OwnMetrics } from "./own-metrics.js";
 import { EVENT_TYPES, isEventType } from "./text.js";
 
 /** The part of a node that the operators use. Recorded events and metrics can take the place of a real node. */
@@ -133,7 +141,7 @@ export interface WaitOptions {
 }
 
 /**
- * Waits until the node's metrics satisfy the predicate, then resolves with these metrics. The predicate is called at
+ * Waits until the metrics of a node or of any store satisfy the predicate, then resolves with these metrics. The predicate is called at
  * once, then whenever the metrics have changed.
  *
  * The promise rejects with:
@@ -146,13 +154,26 @@ export interface WaitOptions {
  * @example
  * await waitFor(node, ({ leaderId }) => leaderId !== null, { timeoutMs: 5000 });
  */
+export function waitFor<M extends { readonly application: OwnMetrics }>(
+  store: { readonly metrics: ObservableValue<M> },
+  predicate: (metrics: M) => boolean,
+  options?: WaitOptions,
+): Promise<M>;
+/** The same for a node, or the store of a member. */
+export function waitFor(
+  source: NodeOrStore<Pick<ObservedNode, "metrics">>,
+  predicate: (metrics: RaftMetrics) => boolean,
+  options?: WaitOptions,
+): Promise<RaftMetrics>;
 export function waitFor(
   source: NodeOrStore<Pick<ObservedNode, "metrics">>,
   predicate: (metrics: RaftMetrics) => boolean,
   options: WaitOptions = {},
 ): Promise<RaftMetrics> {
   const problems = unknownOptions(options, ["timeoutMs", "signal"]);
-  const node = collectProblems(problems, () => nodeOf(source, "metrics"));
+  const node = collectProblems(problems, () =>
+    isRemoteStore(source) ? (source as ObservedNode) : nodeOf(source, "metrics"),
+  );
   collectProblems(problems, () => checkSignal((options as WaitOptions | null)?.signal));
   if (typeof predicate !== "function")
     problems.push({ option: "predicate", value: predicate, allowed: "a function (metrics) => boolean" });
@@ -165,7 +186,7 @@ export function waitFor(
   const satisfied = node.metrics.pipe(
     filter((metrics) => predicate(metrics)),
     take(1),
-    throwIfEmpty(() => new StoppedError(node.metrics.value.runningState)),
+    throwIfEmpty(() => new StoppedError(node.metrics.value.runningState ?? "stopped")),
   );
   return firstValueFrom(merge(aborted(signal), satisfied, timedOut(node, timeoutMs)).pipe(take(1)));
 }

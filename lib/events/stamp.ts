@@ -2,8 +2,7 @@ import { Observable, type OperatorFunction } from "rxjs";
 import type { Clock } from "../base/ports.js";
 import type { NodeId } from "../core/entry.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
-import type { MetricsFold } from "./metrics-fold.js";
-import type { Turn } from "./stream.js";
+import type { Fold, Turn } from "./stream.js";
 
 /** Identifies the node that publishes the events. `runId` is different after each restart of the node. */
 export interface EventSource {
@@ -17,7 +16,7 @@ export interface EventSource {
  */
 export function stamp(
   source: EventSource & { readonly clock: Pick<Clock, "wallTime"> },
-  fold: MetricsFold,
+  fold: Fold,
   audience: { readonly observed: boolean },
 ): OperatorFunction<Turn, RaftEvent> {
   return (turns) =>

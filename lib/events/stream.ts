@@ -4,8 +4,9 @@ import { Broadcast } from "../base/subjects.js";
 import type { RaftEvent, RaftEventBody } from "../core/events.js";
 import { ListenerFailures } from "./failures.js";
 import { CurrentValue, guarded } from "./guard.js";
-import { MetricsFold } from "./metrics-fold.js";
-import { initialMetrics, type LiveValue, type RaftMetrics } from "./metrics.js";
+import type { MetricsFold } from "./metrics-fold.js";
+import type { LiveValue, RaftMetrics } from "./metrics.js";
+import { Outbox, type Report } from "./outbox.js";
 import { type Pace, UNPACED } from "./pace.js";
 import { observerOf, type Reporter } from "./reporter.js";
 import { type EventSource, stamp } from "./stamp.js";
@@ -19,8 +20,17 @@ export interface Turn {
   readonly wallTime?: number;
 }
 
+/** Computes metrics from events. A node has a `MetricsFold`, and a remote store a small one. */
+export interface Fold<M = unknown> {
+  readonly current: Pick<RaftMetrics, "seq" | "term" | "runningState">;
+  apply(event: RaftEventBody, atMs: number, seq: number): void;
+  snapshot(): M;
+}
+
 export interface EventStreamOptions extends EventSource {
-  readonly clock: Pick<Clock, "wallTime">;
+  readonly clock: Pick<Clock, "now" | "wallTime" | "schedule">;
+  /** True if turns come from another thread. Own events then take the `at` of the latest, so that it never goes back. */
+  readonly areTurnsLate?: boolean | undefined;
   readonly reporter?: Reporter | undefined;
   readonly onUnhandledError?: ((error: unknown) => void) | undefined;
   /** Default: listeners get each turn at once, however long they take. */
@@ -28,7 +38,7 @@ export interface EventStreamOptions extends EventSource {
 }
 
 /**
- * Everything that can be seen of a node derives from its turns:
+ * Everything that can be seen of a node, or of a remote store, derives from its turns:
  *
  *     turns ─┬─ scan ──► BehaviorSubject ──► metrics
  *            └─ stamp ─► Subject ──────────► the reporter, then the subscribers of `events`
@@ -37,51 +47,78 @@ export interface EventStreamOptions extends EventSource {
  * mutable, because an immutable one makes a proposal 2.6 times as expensive. Frozen metrics and event objects are built
  * only for a reader.
  */
-export class EventStream {
+export class EventStream<F extends Fold = MetricsFold> {
   readonly events: Observable<RaftEvent>;
-  readonly metrics: LiveValue<RaftMetrics>;
+  readonly metrics: LiveValue<ReturnType<F["snapshot"]>>;
   /** The fold of all events so far. */
-  readonly fold: MetricsFold;
+  readonly fold: F;
   /** Emits `fold` after each turn, at once. For the node's own parts. */
-  readonly folds: Observable<MetricsFold>;
+  readonly folds: Observable<F>;
   /** Emits after each turn, once the listeners that don't lag have had it. For the node's own parts. */
   readonly published = new Broadcast<void>();
   /** Like `folds`, but at the listeners' pace. Even after the end, a subscriber first gets the last value. */
-  readonly shown: Observable<MetricsFold>;
+  readonly shown: Observable<F>;
   /** True while there is a reporter or a subscriber of `events`. */
   readonly isHeard = new BehaviorSubject(false);
+  /** Emits before the turn with `NodeStopped`, for the last words of the node's own parts. */
+  readonly closing = new Broadcast<void>();
   readonly failures: ListenerFailures;
+  /** Takes the events that this process has about itself. */
+  readonly outbox: Outbox;
+  /** True while the listeners have a turn. */
+  isPublishing = false;
 
   private readonly turns = new Broadcast<Turn>();
   private lastAt = 0;
+  private areTurnsLate: boolean;
   private hasEnded = false;
 
-  constructor(options: EventStreamOptions) {
-    const { nodeId, runId, reporter, onUnhandledError, pace = UNPACED } = options;
-    const fold = new MetricsFold(initialMetrics(nodeId, runId));
+  constructor(
+    fold: F,
+    private readonly options: EventStreamOptions,
+  ) {
+    const { reporter, onUnhandledError, pace = UNPACED } = options;
     const folds = new BehaviorSubject(fold);
     const events = new Broadcast<RaftEvent>();
 
     this.turns.pipe(scan(foldTurn, fold)).subscribe(folds);
     this.turns.pipe(stamp(options, fold, events), pace.each()).subscribe(events);
 
+    this.areTurnsLate = options.areTurnsLate === true;
     this.fold = fold;
     this.folds = folds;
     this.shown = defer(() => (this.hasEnded ? concat(of(fold), folds) : folds.pipe(pace.latest())));
     this.failures = new ListenerFailures(onUnhandledError, () => this.reportFailures());
-    this.metrics = new CurrentValue(this.shown.pipe(map(snapshotOf)), () => fold.snapshot(), this.failures);
+    this.outbox = new Outbox(options.clock, (reports) => this.tell(reports), this);
+    const snapshot = (): ReturnType<F["snapshot"]> => fold.snapshot() as ReturnType<F["snapshot"]>;
+    this.metrics = new CurrentValue(this.shown.pipe(map(snapshot)), snapshot, this.failures);
     this.events = guarded(this.listenTo(events, pace), this.failures);
 
     const observer = observerOf(reporter);
     if (observer !== null) this.events.subscribe(observer);
   }
 
+  /** False before `NodeStarted`, and after the end. */
+  get isOpen(): boolean {
+    return this.fold.current.runningState === "running" && !this.hasEnded;
+  }
+
   publish(turn: Turn): void {
-    if (turn.events.length === 0) return;
+    const { events } = turn;
+    if (events.length === 0) return;
     this.lastAt = turn.at;
-    this.turns.next(turn);
+    if (events[events.length - 1]?.type === "NodeStopped") this.close();
+    this.next(turn);
     this.published.next();
     this.failures.noteTurn();
+  }
+
+  /** Publishes events of the application at once, as a turn of their own. Call it between turns, or use the `outbox`. */
+  tell(reports: readonly Report[]): void {
+    if (!this.isOpen) return;
+    const { term } = this.fold.current;
+    const at = this.areTurnsLate ? this.lastAt : this.options.clock.now();
+    this.publish({ events: reports.map((report) => ({ term, ...report })), at });
   }
 
   /** Ends all streams after the last turn. `fault` is null if the node has stopped, and its error if it has failed. */
@@ -106,17 +143,24 @@ export class EventStream {
     });
   }
 
+  private close(): void {
+    this.areTurnsLate = true; // the last turn has its time already
+    this.outbox.flush();
+    this.closing.next();
+  }
+
+  private next(turn: Turn): void {
+    this.isPublishing = true;
+    this.turns.next(turn);
+    this.isPublishing = false;
+  }
+
   private reportFailures(): void {
-    const { runningState, term } = this.fold.current;
-    if (runningState === "running") this.turns.next({ events: [this.failures.take(term)], at: this.lastAt });
+    if (this.isOpen) this.next({ events: [this.failures.take(this.fold.current.term)], at: this.lastAt });
   }
 }
 
-function foldTurn(fold: MetricsFold, { events, at }: Turn): MetricsFold {
+function foldTurn<F extends Fold>(fold: F, { events, at }: Turn): F {
   for (const event of events) fold.apply(event, at, fold.current.seq + 1);
   return fold;
-}
-
-function snapshotOf(fold: MetricsFold): RaftMetrics {
-  return fold.snapshot();
 }

@@ -50,7 +50,7 @@ export function createThreadedNode<C, R, Q, A>(
   const turns = new IncomingTurns(clock);
   const backendFor = (stream: EventStream, inspector: Inspector | null): Backend =>
     new ThreadBackend({ ...options, ...parts, inspector }, stream, turns);
-  return new Node(options, { resolved, clock, pace: turns.pace, backendFor });
+  return new Node(options, { resolved, clock, pace: turns.pace, areTurnsLate: true, backendFor });
 }
 
 /** Counts the events that have come from the node's thread, and tells that thread how many of them are handled. */

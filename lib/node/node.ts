@@ -37,7 +37,15 @@ import { committedEntries } from "../events/committed.js";
 import { guarded } from "../events/guard.js";
 import { attachInternals, type EncodedProposals, type NodeInternals, type Restart } from "../events/internals.js";
 import { LeaseWatch } from "../events/leadership.js";
-import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMetrics } from "../events/metrics.js";
+import { MetricsFold } from "../events/metrics-fold.js";
+import {
+  type DataMetrics,
+  initialMetrics,
+  type LiveValue,
+  type RaftMetrics,
+  type ReplicationMetrics,
+  type ServerMetrics,
+} from "../events/metrics.js";
 import { type Pace, UNPACED } from "../events/pace.js";
 import { EventStream } from "../events/stream.js";
 import { viewsOf } from "../events/views.js";
@@ -67,6 +75,8 @@ export interface Placement {
   readonly resolved: ResolvedOptions;
   readonly clock: Clock;
   readonly pace: Pace;
+  /** True if the engine runs in another thread. */
+  readonly areTurnsLate?: boolean;
   backendFor(stream: EventStream, inspector: Inspector | null): Backend;
 }
 
@@ -119,7 +129,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     private readonly options: FrontOptions<C, R, Q, A>,
     placement: Placement,
   ) {
-    const { resolved, clock, pace } = placement;
+    const { resolved, clock, pace, areTurnsLate } = placement;
     const { reporter, onUnhandledError, wrapRead } = options;
     this.id = resolved.core.id;
     this.resolved = resolved;
@@ -129,7 +139,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       beforeSending: (flush) => this.backend.beforeSending?.(flush) ?? false,
     });
 
-    const stream = new EventStream({ nodeId: this.id, runId: resolved.runId, reporter, onUnhandledError, clock, pace });
+    const source = { nodeId: this.id, runId: resolved.runId, clock, pace, areTurnsLate };
+    const fold = new MetricsFold(initialMetrics(this.id, resolved.runId));
+    const stream = new EventStream(fold, { ...source, reporter, onUnhandledError });
     const comparable = comparableOf(options.stateMachine);
     const order = (given: ComparisonOrder): void => this.backend.compare(given);
     const comparer = comparable && new Comparer({ resolved, clock, comparable, order }, stream, options.warn ?? warn);
@@ -144,7 +156,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const encoded = this.encodedProposals();
     const { maxPendingProposals } = resolved.limits;
     const compareNow = comparer?.compareNow.bind(comparer);
-    const others = { ...this.waits(), ended, compareNow, maxPendingProposals };
+    const others = { ...this.waits(), ended, compareNow, maxPendingProposals, stream };
     attachInternals(stream.metrics, {
       clock,
       clusterId: resolved.clusterId,

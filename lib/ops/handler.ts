@@ -1,5 +1,6 @@
 import { collectProblems, nodeOf, type NodeOrStore, unknownOptions } from "../base/check.js";
 import { ConfigError, textOf } from "../base/errors.js";
+import { reportDenial } from "../events/denials.js";
 import { internalsOf } from "../events/internals.js";
 import type { ObservedNode } from "../events/operators.js";
 import type { RaftNode } from "../node/raft-node.js";
@@ -279,6 +280,7 @@ export class OpsService {
     } catch (error) {
       const problem = problemOf(error);
       this.#trace.refused(route, exchange.request, problem);
+      reportDenial(this.node.metrics, problem.code);
       exchange.refuse(problem);
       // After the client has closed the connection, errors are expected.
       if (problem.status === 500 && !exchange.gone.aborted) this.onError(error);

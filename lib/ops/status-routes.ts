@@ -24,7 +24,7 @@ export const STATUS_ROUTES: Routes = {
       const desk = deskOf(node.metrics);
       const application = desk === undefined ? null : applicationOf(desk, match);
       exchange.set("Cache-Control", "no-store");
-      exchange.json({ node: node.id, index: node.metrics.value.applied.index, application });
+      exchange.json({ node: node.id, index: desk?.index ?? node.metrics.value.applied.index, application });
     },
   },
   "/metrics": {

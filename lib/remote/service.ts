@@ -6,6 +6,7 @@ import type { Attempt, Coordinator, WaitRequest } from "../coordination/coordina
 import type { ConnectedClient, Desk } from "../coordination/desk.js";
 import { lockOfSchedule } from "../coordination/schedule-table.js";
 import { Tally } from "../coordination/tally.js";
+import { reportDenial } from "../events/denials.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
 import type { Question } from "../store/queries/question.js";
@@ -116,6 +117,7 @@ export class StoreService {
       this.callers.note(caller, user);
       return { value: await this.execute(call, caller, rights, gone) };
     } catch (error) {
+      if (error instanceof AccessError) reportDenial(this.desk.node.metrics, error.reason);
       return { error: this.failure(error) };
     } finally {
       this.calls.remove(user);
@@ -163,6 +165,7 @@ export class StoreService {
       shown: store.served.shown,
       views,
       turns,
+      list: desk.streams,
       limits,
       problem: () => this.problem(),
       failureOf: (error) => this.viewFailure(error),

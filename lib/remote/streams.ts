@@ -2,6 +2,7 @@ import { skip, Subscription } from "rxjs";
 import { OverloadedError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import { msgpackCodec } from "../codec/index.js";
+import type { OpenStreams } from "../coordination/open-streams.js";
 import { type Capacity, Tally } from "../coordination/tally.js";
 import type { LogIndex } from "../core/entry.js";
 import type { Served } from "../store/store.js";
@@ -41,6 +42,7 @@ export interface Stream {
   readonly caller: Caller;
   readonly user: string;
   readonly sink: FrameSink;
+  readonly noteClosed: () => void;
   /** Has the rights of the request that has opened or renewed the stream last. */
   readonly picture: Picture;
   /** From this time on, the rights are too old, and the stream begins no frame. */
@@ -62,6 +64,7 @@ interface StreamsParts {
   readonly shown: Served<unknown, unknown>["shown"];
   readonly views: Views;
   readonly turns: Turns;
+  readonly list: OpenStreams;
   readonly limits: StreamLimits;
   /** Says why this member's state is not up to date; null if it is. Called every `TICK_MS`. */
   readonly problem: () => string | null;
@@ -120,6 +123,7 @@ export class Streams {
       user,
       picture,
       sink,
+      noteClosed: this.parts.list.noteOpened(caller.id, { owner: caller.owner, user }),
       hasBegun: false,
       isQueued: false,
       toldIndex: -1,
@@ -175,6 +179,7 @@ export class Streams {
     if (!this.isOpen(stream)) return;
     this.open.delete(keyOf(stream.caller, stream.user));
     this.tally.remove(stream.user);
+    stream.noteClosed();
     stream.picture.close();
     const isStuck = this.blocked.has(stream);
     if (error !== null && !isStuck) stream.sink.write(this.codec.encode({ type: "end", error }), () => undefined);

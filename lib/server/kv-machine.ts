@@ -7,6 +7,7 @@ import { checkCommandFormat } from "../base/formats.js";
 import type { Committed, StateMachine } from "../base/ports.js";
 import { digestOf } from "../codec/digest.js";
 import type { CoordinatedMachine } from "../coordination/desk.js";
+import { Journal } from "../coordination/journal.js";
 import {
   type CoordinationCommand,
   type CoordinationResult,
@@ -119,6 +120,7 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>, CoordinatedMachine {
   readonly [OWN_MACHINE] = true;
   readonly locksChanged = new Subject<void>();
+  readonly journal = new Journal(() => this.#coordination);
   #coordination = new CoordinationTables();
   #entries = new SortedMap<Stored>();
   /** The log index of the last command for a key. */
@@ -148,6 +150,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     const results = batch.map(({ index, command }) =>
       isCoordinationCommand(command) ? this.#coordination.apply(command, index) : this.#execute(index, command),
     );
+    this.journal.noteBatch(batch);
     if (results.some(({ type }) => type === "locks")) this.locksChanged.next();
     return results;
   }
@@ -207,6 +210,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#index = index;
     this.#bytes = 0;
     for (const [key, stored] of entries.entriesFrom("")) this.#bytes += sizeOf(key, stored);
+    this.journal.noteLoaded();
     this.locksChanged.next();
   }
 
@@ -215,6 +219,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#entries = new SortedMap();
     this.#index = 0;
     this.#bytes = 0;
+    this.journal.noteLoaded();
   }
 
   #execute(index: number, command: KvCommand): KvResult {

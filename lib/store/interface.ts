@@ -1,6 +1,9 @@
+import type { Observable } from "rxjs";
 import { type Applied, CALL_OPTIONS, type CallOptions } from "../base/call.js";
 import type { Lock, LockOptions } from "../coordination/lock.js";
-import type { LiveValue } from "../events/metrics.js";
+import type { RaftEvent } from "../core/events.js";
+import type { LiveValue, RaftCounters, RaftMetrics } from "../events/metrics.js";
+import type { OwnMetrics } from "../events/own-metrics.js";
 import type { Querying, UnknownQueries } from "./queries/interface.js";
 
 /** What `dispatch` resolves with: the action's position in the log, and its `value` if the store has a `result`. */
@@ -57,7 +60,21 @@ export interface Store<S, A, R = never> extends AsyncDisposable {
 
 /** What `connect` resolves with. `Q` is the type of the members' option `queries`; `StoreOf` fills in all four. */
 export interface RemoteStore<S = unknown, A = unknown, R = never, Q = UnknownQueries>
-  extends Store<S, A, R>, Querying<Q> {}
+  extends Store<S, A, R>, Querying<Q> {
+  /**
+   * What this store says of itself: `ConnectionChanged`, `OwnLocksChanged`, `LockLost`, `JobStarted`, `JobEnded` and
+   * `SubscriberFailed`. `nodeId` is its `name`, and `term` is 0. Hot; completes when the store stops.
+   */
+  readonly events: Observable<RaftEvent>;
+  /** The fold of `events`. */
+  readonly metrics: LiveValue<RemoteMetrics>;
+}
+
+/** The part of a member's metrics that a remote store has too. */
+export interface RemoteMetrics extends Pick<RaftMetrics, "seq" | "nodeId" | "runId"> {
+  readonly application: OwnMetrics;
+  readonly counters: Pick<RaftCounters, "subscriberErrors">;
+}
 
 /** The types that a `storeHandler` serves. Only the compiler knows this field. */
 export interface Serving<Remote> {

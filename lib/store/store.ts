@@ -17,6 +17,7 @@ import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { Shown } from "./evolution/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store } from "./interface.js";
+import { connectionOf, reportConnection } from "./member-connection.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
@@ -187,6 +188,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     });
     this.state = streams.state;
     this.connection = streams.connection;
+    reportConnection(node.metrics);
   }
 
   /**
@@ -251,7 +253,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const { clock, random, requestTimeoutMs } = this.surroundings;
     const desk = requireDesk(this.metrics);
     const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
-    const locker = new Locker(coordinator, { clock, random }, requestTimeoutMs, internalsOf(this.metrics)?.failures);
+    const { failures, stream } = internalsOf(this.metrics) ?? {};
+    const locker = new Locker(coordinator, { clock, random }, requestTimeoutMs, failures, stream?.outbox);
     desk.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
     return (this.madeLocker = locker);
   }
@@ -326,10 +329,6 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
   }
-}
-
-function connectionOf({ runningState, leaderId, isOutdated }: RaftMetrics): Connection {
-  return runningState === "running" && leaderId !== null && !isOutdated ? "live" : "stale";
 }
 
 /** Turns the outcome of an action into the value or the error of its `dispatch`. */

@@ -1,11 +1,13 @@
 import { type Observable, throwError } from "rxjs";
 import { checked, rule } from "../base/check.js";
 import { ConfigError, messageOf, StoppedError } from "../base/errors.js";
+import { systemClock } from "../base/ports.js";
 import { configurationOf } from "../core/configuration.js";
 import { isValidId, type NodeId } from "../core/entry.js";
 import type { EventType, LeadershipLossReason, RaftEvent, RaftEventBody } from "../core/events.js";
+import { MetricsFold } from "../events/metrics-fold.js";
 import type { BodyOf } from "../events/metrics-rules.js";
-import type { LiveValue, RaftMetrics } from "../events/metrics.js";
+import { initialMetrics, type LiveValue, type RaftMetrics } from "../events/metrics.js";
 import { isReporter, type Reporter } from "../events/reporter.js";
 import { EventStream } from "../events/stream.js";
 import { TEST_EPOCH_MS, TEST_RUN_ID, testBody } from "./test-event.js";
@@ -54,10 +56,10 @@ export class FakeNode {
   constructor(options: FakeNodeOptions = {}) {
     const { id, reporter } = checked(options, FAKE_NODE_OPTIONS);
     this.id = id;
-    this.#stream = new EventStream({
+    this.#stream = new EventStream(new MetricsFold(initialMetrics(id, TEST_RUN_ID)), {
       nodeId: id,
       runId: TEST_RUN_ID,
-      clock: { wallTime: () => TEST_EPOCH_MS },
+      clock: { ...systemClock, wallTime: () => TEST_EPOCH_MS },
       reporter,
       onUnhandledError: (error) => this.#rethrow(error),
     });

@@ -1,15 +1,16 @@
 import { anything, checked, rule, whole } from "../base/check.js";
 import { ConfigError, messageOf } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
-import { openRemoteStore, UNHANDLED_ERROR_OPTION } from "../client/remote-store.js";
+import { LISTENER_OPTIONS, openRemoteStore } from "../client/remote-store.js";
 import { requireDesk } from "../coordination/desk.js";
 import { isName } from "../coordination/fields.js";
 import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import type { NodeId } from "../core/entry.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
+import type { Reporter } from "../events/reporter.js";
 import { type Grant, rightsOf } from "../remote/rights.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../remote/service.js";
-import type { Store } from "../store/interface.js";
+import type { RemoteStore, Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryLink } from "./memory-link.js";
 
@@ -22,6 +23,7 @@ export interface TestClientOptions<S, A> {
   readonly state?: boolean;
   readonly version?: number;
   readonly name?: string;
+  readonly reporter?: Reporter;
   readonly onUnhandledError?: (error: unknown) => void;
 }
 
@@ -44,7 +46,7 @@ export class TestClients {
     return this.#clients.size === 0;
   }
 
-  async connect<V, A, R>(options: TestClientOptions<never, never>): Promise<Store<V, A, R>> {
+  async connect<V, A, R>(options: TestClientOptions<never, never>): Promise<RemoteStore<V, A, R>> {
     const isKnown = (list: unknown): boolean =>
       Array.isArray(list) && list.length > 0 && list.every((id) => this.ids.includes(id as NodeId));
     const {
@@ -53,6 +55,7 @@ export class TestClients {
       state: hasState,
       version,
       name,
+      reporter,
       onUnhandledError,
     } = checked(options, {
       grant: anything<unknown>("write"),
@@ -60,7 +63,7 @@ export class TestClients {
       state: rule("true or false", (value) => typeof value === "boolean", true),
       version: whole({ min: 0 }, 0),
       name: rule("a text", isName, `client ${this.#clients.size + 1}`),
-      onUnhandledError: UNHANDLED_ERROR_OPTION,
+      ...LISTENER_OPTIONS,
     });
     const [rights, caller, network] = [
       rightsOf(grant),
@@ -76,7 +79,14 @@ export class TestClients {
       firstLink: 0,
       requestTimeoutMs: DEFAULT_LIMITS.requestTimeoutMs,
     };
-    const store = await openRemoteStore<V, A, R>(links, { ...settings, hasState, version, onUnhandledError });
+    const store = await openRemoteStore<V, A, R>(links, {
+      ...settings,
+      hasState,
+      version,
+      name,
+      reporter,
+      onUnhandledError,
+    });
     this.#clients.set(store, network);
     return store;
   }

@@ -9,7 +9,7 @@ import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { OpenReplicatedOptions, RaftNodeOptions } from "../open.js";
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
-import type { Store } from "../store/interface.js";
+import type { RemoteStore, Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
 import { CheckedMembers } from "./purity/checked-members.js";
@@ -96,7 +96,7 @@ export interface TestStores<S, A, R = never> extends TestCluster<ReplicatedStore
    * Opens a remote store, as `connect` of `rxraft/client` does, but without HTTP and on the cluster's clock. `close()`
    * stops it. `V` is the type of its view.
    */
-  connect<V = S>(options?: TestClientOptions<S, A>): Promise<Store<V, A, R>>;
+  connect<V = S>(options?: TestClientOptions<S, A>): Promise<RemoteStore<V, A, R>>;
   /** Lets everything between a remote store and the members vanish, until `heal()`. */
   cutOff(client: Pick<Store<unknown, never>, "stop">): void;
 }
@@ -249,7 +249,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     this.#clients.heal();
   }
 
-  connect<V, A, R>(options: TestClientOptions<never, never> = {}): Promise<Store<V, A, R>> {
+  connect<V, A, R>(options: TestClientOptions<never, never> = {}): Promise<RemoteStore<V, A, R>> {
     return this.#unlessDiverged(() => this.#skipWhile(this.#clients.connect(options)));
   }
 

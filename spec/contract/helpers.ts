@@ -15,7 +15,6 @@ const OF_MEMBERS: Record<string, (store: never) => unknown> = {
   roleChanges: (store) => rx.roleChanges(store),
   leaderChanges: (store) => rx.leaderChanges(store),
   membershipChanges: (store) => rx.membershipChanges(store),
-  waitFor: (store) => rx.waitFor(store, () => true),
   recent: (store) => rx.recent(store, 1),
   openSession: (store) => rx.openSession(store),
   whileLeader: (store) => rx.whileLeader(store, () => undefined),

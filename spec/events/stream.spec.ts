@@ -1,6 +1,6 @@
 import { config, type Connectable, finalize, map, publish, ReplaySubject, skip, Subject, Subscriber, take } from "rxjs";
 import { FatalError } from "../../lib/base/errors.js";
-import { nullReporter } from "../../lib/base/ports.js";
+import { nullReporter, systemClock } from "../../lib/base/ports.js";
 import type { RaftEvent } from "../../lib/core/events.js";
 import { ofType } from "../../lib/events/operators.js";
 import type { Reporter } from "../../lib/events/reporter.js";
@@ -78,7 +78,7 @@ describe("the stream of events", () => {
     });
     expect(stream.isHeard.value).toBe(false);
     const wallTime = jest.fn(() => 0);
-    new FakeNode({ clock: { wallTime } }).turn(...ONE);
+    new FakeNode({ clock: { ...systemClock, wallTime } }).turn(...ONE);
     expect(wallTime).not.toHaveBeenCalled();
     stream.turn(untouchable, untouchable);
     expect(stream.metrics.value.seq).toBe(2);

@@ -1,10 +1,14 @@
+import { systemClock } from "../../lib/base/ports.js";
 import type { RaftEventBody } from "../../lib/core/events.js";
+import { MetricsFold } from "../../lib/events/metrics-fold.js";
+import { initialMetrics } from "../../lib/events/metrics.js";
 import { EventStream, type EventStreamOptions } from "../../lib/events/stream.js";
 import { body } from "./events.js";
 
 export class FakeNode extends EventStream {
   constructor(options: Partial<EventStreamOptions> = {}) {
-    super({ nodeId: "a", runId: "run-1", clock: { wallTime: () => 0 }, ...options });
+    const { nodeId = "a", runId = "run-1", clock = { ...systemClock, wallTime: () => 0 } } = options;
+    super(new MetricsFold(initialMetrics(nodeId, runId)), { ...options, nodeId, runId, clock });
   }
 
   turn(...events: readonly RaftEventBody[]): void {

@@ -2,6 +2,7 @@ import type { ServerResponse } from "node:http";
 import { anything, checked, isStore, rule } from "../../base/check.js";
 import { ConfigError, type ConfigProblem } from "../../base/errors.js";
 import { requireDesk } from "../../coordination/desk.js";
+import { reportDenial } from "../../events/denials.js";
 import { type Grant, type Rights, rightsOf } from "../../remote/rights.js";
 import type { ServedStore } from "../../remote/service.js";
 import type { RemoteStore, Serving } from "../../store/interface.js";
@@ -112,6 +113,7 @@ export function storeHandler<
         await routes.answer(exchange, exchange.path, () => rightsFor(exchange));
     } catch (error) {
       const problem = problemOf(error);
+      reportDenial(store.metrics, problem.code);
       exchange.refuse(problem);
       if (problem.status === 500 && !exchange.gone.aborted) onError(error);
     } finally {

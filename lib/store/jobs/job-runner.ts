@@ -15,9 +15,11 @@ import {
   takeUntil,
   type TeardownLogic,
 } from "rxjs";
-import { JobError, ProposalIndeterminateError } from "../../base/errors.js";
+import { JobError } from "../../base/errors.js";
+import type { Outbox } from "../../events/outbox.js";
 import { classify, isSubscription, iterate } from "./job-result.js";
 import type { JobSettings } from "./job-settings.js";
+import { isAbort, RunReport } from "./run-report.js";
 
 /** A job that runs whenever this process leads, or holds a lock. It ends when its node or store stops or fails. */
 export interface Job {
@@ -54,7 +56,7 @@ interface Owner<T> {
  * Starts and ends the runs of one job. A run is one call of the job. A job is "async" if it works without a subscriber:
  * it returns a promise or a teardown, or an iterator that the runner reads.
  */
-export class JobRunner<T, G extends object> implements Job {
+export class JobRunner<T, G extends { readonly fencingToken: number }> implements Job {
   readonly values: Observable<T>;
   private readonly tenures: Observable<G | null>;
   private readonly stopped = new ReplaySubject<void>(1);
@@ -74,6 +76,8 @@ export class JobRunner<T, G extends object> implements Job {
     private readonly mandate: Mandate<G>,
     private readonly job: (context: G & { readonly signal: AbortSignal }) => ObservableInput<T> | TeardownLogic,
     private readonly settings: JobSettings,
+    /** Names the runs in events. Missing for a schedule, which reports its slots instead. */
+    private readonly reporting: { readonly name: string; readonly outbox?: Outbox | undefined } = { name: "" },
   ) {
     this.tenures = mandate.tenures(() => this.whenIdle());
     this.values = new Observable((subscriber) => {
@@ -147,7 +151,11 @@ export class JobRunner<T, G extends object> implements Job {
     const abort = new Subscription(() => controller.abort());
     subscriber.add(abort);
     const startedAt = clock.now();
+    const { name, outbox } = this.reporting;
+    const ids = { name, slot: null, attempt: failures + 1, token: tenure.fencingToken };
+    const run = new RunReport(outbox, clock, ids, controller.signal);
     const retry = (error: unknown): void => {
+      run.fail(error);
       if (!isAbort(error, controller.signal)) report(error);
       abort.unsubscribe();
       const inARow = clock.now() - startedAt > maxRetryDelayMs ? 1 : failures + 1;
@@ -155,20 +163,22 @@ export class JobRunner<T, G extends object> implements Job {
     };
     // The next run waits for an async teardown.
     const endOnAbort = (end: () => unknown): void =>
-      abort.add(() => this.runAsync(owner, new Promise((resolve) => resolve(end())), noop, report));
+      abort.add(() => this.runAsync(owner, run.endsWith(new Promise((resolve) => resolve(end()))), noop, report));
 
     try {
       const result = classify<T>(this.job({ ...tenure, signal: controller.signal }));
       const emit = (value: T): void => subscriber.next(value);
-      if (result.kind === "nothing") return; // the job just watches its signal
-      if (result.kind === "unknown") return this.refuseResult(subscriber);
+      if (result.kind !== "observable" && result.kind !== "values") run.start(); // these wait for a subscriber
+      if (result.kind === "nothing") return abort.add(() => run.end()); // the job just watches its signal
+      if (result.kind === "unknown") return this.refuseResult(subscriber, run);
       const finish = (value: T): void => {
         if (isSubscription(value)) endOnAbort(() => value.unsubscribe());
+        else run.end();
         emit(value);
       };
       if (result.kind === "promise") return this.runAsync(owner, result.promise, finish, retry);
       if (result.kind === "iterator" && (!this.wasSubscribed || this.asyncRuns.value !== null))
-        return this.runAsync(owner, iterate(result.iterable, controller.signal, emit), noop, retry);
+        return this.runAsync(owner, iterate(result.iterable, controller.signal, emit), () => run.end(), retry);
       if (result.kind === "teardown") {
         this.shareRuns(owner);
         return endOnAbort(result.end);
@@ -179,8 +189,10 @@ export class JobRunner<T, G extends object> implements Job {
       // failed run.
       if (this.asyncRuns.value === null) owner.subscription.add(subscriber);
       // The tenure may have ended during the call of the job.
-      if (this.wasSubscribed && !subscriber.closed) result.values.subscribe(subscriber);
+      if (this.wasSubscribed && !subscriber.closed) result.values.pipe(run.following()).subscribe(subscriber);
+      else if (result.kind === "iterator") run.end("aborted");
     } catch (error) {
+      run.fail(error);
       if (this.wasSubscribed && !subscriber.closed) subscriber.error(error);
       else retry(error);
     }
@@ -203,10 +215,11 @@ export class JobRunner<T, G extends object> implements Job {
   }
 
   /** The job may have begun work that nothing can end, such as an interval. A second run would double this work. */
-  private refuseResult(subscriber: Subscriber<T>): void {
+  private refuseResult(subscriber: Subscriber<T>, run: RunReport): void {
     const message =
       "the job has returned a value that can't end its work, so it does not run again; return a promise, an Observable, a Subscription, a function that ends the work, or nothing";
     const error = new JobError("badResult", message);
+    run.fail(error);
     if (subscriber.closed) this.settings.report(error);
     else subscriber.error(error);
     this.stopped.next();
@@ -230,16 +243,4 @@ export class JobRunner<T, G extends object> implements Job {
     lifetime.add(timer);
     return timer;
   }
-}
-
-/**
- * True if `error` only reports that `signal` has aborted. `fetch` throws `signal.reason` itself, while Node.js modules
- * throw an `AbortError` with that reason as its `cause`. An aborted `dispatch` or `propose` throws a
- * `ProposalIndeterminateError` if its command may be in the log.
- */
-export function isAbort(error: unknown, signal: AbortSignal): boolean {
-  if (!signal.aborted) return false;
-  if (error instanceof ProposalIndeterminateError) return error.reason === "aborted" && error.cause === signal.reason;
-  const { name, cause } = (error ?? {}) as Partial<Error>;
-  return error === signal.reason || (name === "AbortError" && cause === signal.reason);
 }

@@ -1,6 +1,15 @@
 import type { Observable } from "rxjs";
 import { type Applied, type CallOptions, MAX_TIMER_MS } from "../../base/call.js";
-import { anything, checked, collectProblems, nodeOf, type NodeOrStore, rule, whole } from "../../base/check.js";
+import {
+  anything,
+  checked,
+  collectProblems,
+  isRemoteStore,
+  nodeOf,
+  type NodeOrStore,
+  rule,
+  whole,
+} from "../../base/check.js";
 import { ConfigError, type ConfigProblem, JobError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import type { Clock } from "../../base/ports.js";
@@ -12,7 +21,7 @@ import {
   MAX_NAME_LENGTH,
   type ScheduleCommand,
 } from "../../coordination/schedule-table.js";
-import { internalsOf } from "../../events/internals.js";
+import { internalsOf, outboxOf } from "../../events/internals.js";
 import { checkLease } from "../../events/leadership.js";
 import type { ServerMetrics } from "../../events/metrics.js";
 import type { ObservedNode } from "../../events/operators.js";
@@ -138,7 +147,8 @@ export function onSchedule(
   const given = checked(options, OPTIONS, problems);
   const locker = anywhere ? lockerOf(source) : null;
   const timed = { ...given, clock: clock ?? locker?.surroundings.clock ?? given.clock };
-  const settings = { ...timed, ...jobSettings(`the schedule "${name}"`, timed), name };
+  const outbox = locker === null ? outboxOf(nodeOf(source as ScheduleNode, "events").metrics) : locker.outbox;
+  const settings = { ...timed, ...jobSettings(`the schedule "${name}"`, timed), name, outbox };
   const releaseName = reserveName(source, name, slots);
   const runner =
     locker === null
@@ -213,16 +223,12 @@ function storeProblems(source: unknown, job: unknown): ConfigProblem[] {
 }
 
 function leaderProblems(source: unknown, job: unknown, options: { readonly ttlMs?: number } | null): ConfigProblem[] {
-  if (isRemote(source))
+  if (isRemoteStore(source))
     return [{ option: "anywhere", value: undefined, allowed: "true, because a remote store never leads" }];
   const problems = jobProblems(source as ScheduleNode, job);
   if (options?.ttlMs !== undefined)
     problems.push({ option: "ttlMs", value: options.ttlMs, allowed: "only together with `anywhere`" });
   return problems;
-}
-
-function isRemote(source: unknown): boolean {
-  return "locker" in Object(source) && !("node" in Object(source));
 }
 
 /** The names of a node's schedules are kept on the node, where every copy of the package finds them. */
@@ -233,7 +239,7 @@ const NAMES = Symbol.for("rxraft.scheduleNames");
  * share one progress record and both run each slot.
  */
 function reserveName(source: NodeOrStore<ScheduleNode> | LockingStore, name: string, slots: Slots): () => void {
-  const node = isRemote(source) ? null : nodeOf(source as ScheduleNode, "events");
+  const node = isRemoteStore(source) ? null : nodeOf(source as ScheduleNode, "events");
   const names = node === null ? lockerOf(source).scheduleNames : namesOf(node);
   if (names.has(name))
     throw new ConfigError([{ option: "name", value: name, allowed: "a name that no other schedule of this node has" }]);

@@ -3,10 +3,11 @@ import { MAX_TIMER_MS } from "../../base/call.js";
 import { JobError } from "../../base/errors.js";
 import type { ScheduleCommand, ScheduleProgress } from "../../coordination/schedule-table.js";
 import { aborted } from "../../events/operators.js";
+import type { Outbox } from "../../events/outbox.js";
 import { timeText } from "../../events/words.js";
 import { classify, completion, isSubscription, iterate } from "./job-result.js";
-import { isAbort } from "./job-runner.js";
 import type { JobSettings } from "./job-settings.js";
+import { isAbort, RunReport } from "./run-report.js";
 import type { Slots } from "./slots.js";
 
 export interface ScheduleSettings extends JobSettings {
@@ -14,6 +15,7 @@ export interface ScheduleSettings extends JobSettings {
   readonly maxAttempts: number;
   readonly catchUpMs: number;
   readonly handoverMs: number;
+  readonly outbox: Outbox | undefined;
 }
 
 /** The right under which slots run: a leadership, or a lock. */
@@ -155,7 +157,7 @@ export class Schedule<G extends Tenure> {
 
   /** Makes one attempt at a slot. */
   private async run(slot: number, attempt: number, context: G): Promise<ScheduleProgress> {
-    const { name, maxAttempts, report, retryDelayMs } = this.settings;
+    const { name, maxAttempts, report, retryDelayMs, outbox, clock } = this.settings;
     const { signal, fencingToken: term } = context;
     await this.tearDown();
     const progress = await this.ledger.record({ type: "startSlot", name, slot, attempt, term }, context, signal);
@@ -165,9 +167,13 @@ export class Schedule<G extends Tenure> {
       await this.pause(REFUSED_MS, signal);
       return progress;
     }
+    const run = new RunReport(outbox, clock, { name, slot, attempt, token: term }, signal);
+    run.start();
     try {
       await this.callJob({ ...context, slot: new Date(slot), attempt });
+      run.end("finished");
     } catch (error) {
+      run.fail(error);
       if (!isAbort(error, signal)) report(error);
       if (attempt < maxAttempts) await this.pause(retryDelayMs(attempt), signal);
       return progress;

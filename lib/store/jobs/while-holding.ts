@@ -53,7 +53,8 @@ export function whileHolding<T>(
   const given = checked(options, { ...JOB_OPTIONS, ttlMs: TTL_OPTION }, problems);
   const locker = lockerOf(store);
   const settings = jobSettings(`the job "${name}"`, { ...given, clock: options.clock ?? locker.surroundings.clock });
-  const runner = new JobRunner(new LockMandate(locker, name, { ...settings, ttlMs: given.ttlMs }), job, settings);
+  const mandate = new LockMandate(locker, name, { ...settings, ttlMs: given.ttlMs });
+  const runner = new JobRunner(mandate, job, settings, { name, outbox: locker.outbox });
   return Object.assign(guardedJob(runner.values, locker.failures), { stop: () => runner.stop() });
 }
 

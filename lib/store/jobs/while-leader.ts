@@ -1,8 +1,9 @@
 import type { Observable, ObservableInput, TeardownLogic } from "rxjs";
-import { checked, collectProblems, nodeOf, type NodeOrStore } from "../../base/check.js";
+import { checked, collectProblems, nodeOf, type NodeOrStore, rule } from "../../base/check.js";
 import type { ConfigProblem } from "../../base/errors.js";
+import { isName, MAX_NAME } from "../../coordination/fields.js";
 import { guardedJob } from "../../events/guard.js";
-import { internalsOf } from "../../events/internals.js";
+import { internalsOf, outboxOf } from "../../events/internals.js";
 import { type ActiveLeadership, activeLeadership, checkLease } from "../../events/leadership.js";
 import type { ObservedNode } from "../../events/operators.js";
 import { type Job, JobRunner, type Mandate } from "./job-runner.js";
@@ -57,11 +58,16 @@ export interface JobContext extends ActiveLeadership {
 export function whileLeader<T>(
   node: NodeOrStore<ObservedNode>,
   job: (context: JobContext) => ObservableInput<T> | TeardownLogic,
-  options: JobOptions = {},
+  options: JobOptions & {
+    /** Names the job in `JobStarted` and `JobEnded`. Default: `whileLeader`. */
+    readonly name?: string;
+  } = {},
 ): Observable<T> & Job {
-  const settings = checked(options, JOB_OPTIONS, jobProblems(node, job));
+  const rules = { ...JOB_OPTIONS, name: rule(`1 to ${MAX_NAME} characters`, isName, "whileLeader") };
+  const { name, ...given } = checked(options, rules, jobProblems(node, job));
   const observed = nodeOf(node, "events");
-  const runner = new JobRunner(leadershipOf(observed), job, jobSettings("the job of whileLeader", settings));
+  const settings = jobSettings(options.name === undefined ? "the job of whileLeader" : `the job "${name}"`, given);
+  const runner = new JobRunner(leadershipOf(observed), job, settings, { name, outbox: outboxOf(observed.metrics) });
   return Object.assign(guardedJob(runner.values, internalsOf(observed.metrics)?.failures), {
     stop: () => runner.stop(),
   });

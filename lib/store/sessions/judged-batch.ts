@@ -101,7 +101,7 @@ export class JudgedBatch<C, R> {
       case "openSchedule":
       case "startSlot":
       case "finishSlot":
-        return { type: "schedule", ...table.coordination.applyOfLeader(command, term) };
+        return { type: "schedule", ...table.coordination.applyOfLeader(command, term, index) };
       case "initial":
       case "migrate":
         return this.passChange(entry, command);

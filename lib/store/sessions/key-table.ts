@@ -45,6 +45,10 @@ export class KeyTable {
     for (const key of keys) this.insert(key);
   }
 
+  get size(): number {
+    return this.keys.size;
+  }
+
   find(user: string, name: string): Key | undefined {
     return this.keys.get(idOf(user, name));
   }

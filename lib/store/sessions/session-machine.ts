@@ -179,6 +179,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
         throw new OutdatedError(this.version, versionOf(command), index);
     }
     const judged = new JudgedBatch<C, R>(batch, this.table, this.watch, this.inner);
+    this.watch.journal.noteBatch(batch);
     this.watch.publish();
     const results = judged.entries.length === 0 ? [] : this.machine.apply(judged.entries);
     if (isPromise(results)) return results.then((late) => this.keeper.conclude(judged, late));
@@ -216,6 +217,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 
   reset(): void | Promise<void> {
     this.table = this.emptyTable();
+    this.watch.journal.noteLoaded();
     return this.machine.reset();
   }
 

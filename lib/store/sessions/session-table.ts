@@ -1,6 +1,7 @@
 import type { MachineNotice } from "../../base/ports.js";
 import type { Lapsing } from "../../coordination/countdown.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
+import type { OtherSizes } from "../../coordination/journal.js";
 import { CoordinationTables, type CoordinationView } from "../../coordination/tables.js";
 import { type Capacity, Tally } from "../../coordination/tally.js";
 import type { LogIndex, Term } from "../../core/entry.js";
@@ -10,7 +11,7 @@ import { ResultBudget } from "./result-budget.js";
 import { isBounded, type NumberedCommand, type SessionId, termsOf } from "./session-command.js";
 import type { SessionLimits } from "./session-limits.js";
 import { SkippedEntries } from "./skipped-entries.js";
-import { MAX_REMOTE_SESSIONS, type TermsRefusal } from "./terms.js";
+import { MAX_KEYS, MAX_REMOTE_SESSIONS, type TermsRefusal } from "./terms.js";
 
 /** The stored result of a session's command. Retries of the command return it. */
 export interface CachedResult {
@@ -157,6 +158,12 @@ export class SessionTable {
       if (wallTime > expiresAt) this.expire(session, index, "idle");
       else this.nextExpiryAt = Math.min(this.nextExpiryAt, expiresAt);
     }
+  }
+
+  sizes(): OtherSizes {
+    const keys = this.keys.size;
+    const fullness = Math.max(this.remoteSessions.size / MAX_REMOTE_SESSIONS.all, keys / MAX_KEYS.all);
+    return { sessions: this.sessions.size, keys, fullness };
   }
 
   /** The sessions that a `Countdown` watches. */

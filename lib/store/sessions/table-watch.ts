@@ -1,6 +1,7 @@
 import { Subject } from "rxjs";
 import { type CoordinatedMachine, Desk, type DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
+import { Journal } from "../../coordination/journal.js";
 import type { CoordinationTables } from "../../coordination/tables.js";
 import type { ExpiryCommand, SessionCommand } from "./session-command.js";
 import type { LapsingSession, SessionTable } from "./session-table.js";
@@ -13,6 +14,10 @@ const MAX_SESSIONS_PER_ENTRY = 200;
 /** Connects the session table with what happens outside the log: the waits for locks, and the timers of expiry. */
 export class TableWatch implements CoordinatedMachine {
   readonly locksChanged = new Subject<void>();
+  readonly journal = new Journal(
+    () => this.coordination,
+    () => this.table().sizes(),
+  );
   /** The state machine sets these two during a batch. Sessions count as changed if a session or a key may be new. */
   haveLocksChanged = false;
   haveSessionsChanged = false;
@@ -66,6 +71,7 @@ export class TableWatch implements CoordinatedMachine {
 
   /** Call it after a restore. */
   publishAll(): void {
+    this.journal.noteLoaded();
     this.haveLocksChanged = this.haveSessionsChanged = true;
     this.publish();
   }

@@ -1,6 +1,7 @@
 import type { LogIndex, NodeId, Term } from "../../core/entry.js";
 import type { RaftEvent, RaftEventBody, ReplicationState, Role } from "../../core/events.js";
 import type { CoreStatus } from "../../core/state.js";
+import { APPLICATION_RULES } from "../../events/application-metrics.js";
 import type { RaftMetrics } from "../../events/metrics.js";
 import { must, type RunRecord } from "../invariants.js";
 
@@ -29,9 +30,9 @@ export function expectLateTurn(run: RunRecord, events: readonly RaftEventBody[],
   if (left > 0) run.unpublished.push({ left, status, endsWithApplied: events.at(-1)?.type === "EntriesApplied" });
 }
 
-/** The application's thread publishes events of these two kinds itself. */
+/** The application's thread publishes events of these kinds itself. */
 function isFromNodeThread({ type }: Pick<RaftEventBody, "type">): boolean {
-  return type !== "SubscriberFailed" && type !== "EntriesApplied";
+  return type !== "SubscriberFailed" && type !== "EntriesApplied" && !Object.hasOwn(APPLICATION_RULES, type);
 }
 
 /**

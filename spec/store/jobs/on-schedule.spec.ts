@@ -238,12 +238,12 @@ describe("the replicated schedules", () => {
   test("a former leader can't start a slot, and a finished slot can't start again", () => {
     const tables = new CoordinationTables();
     const commands = [open, { ...start, term: 2 }, start, { ...finish, slot: 1 }, finish, { ...start, attempt: 2 }];
-    expect(commands.map((command) => tables.applyOfLeader(command, 3).attempt)).toEqual([0, 0, 1, 1, 0, 0]);
+    expect(commands.map((command) => tables.applyOfLeader(command, 3, 9).attempt)).toEqual([0, 0, 1, 1, 0, 0]);
   });
 
   test("a full table forgets the schedule that was unused for the longest time", () => {
     const tables = new CoordinationTables();
-    for (const name of [...Array(10_000).keys(), 0, "new"]) tables.applyOfLeader({ ...open, name: `${name}` }, 1);
+    for (const name of [...Array(10_000).keys(), 0, "new"]) tables.applyOfLeader({ ...open, name: `${name}` }, 1, 9);
     const names = tables.view().schedules.map(([name]) => name);
     expect([names.length, names.includes("0"), names.includes("1")]).toEqual([10_000, true, false]);
   });

@@ -1,0 +1,161 @@
+import type { Subscription } from "rxjs";
+import type { LockChange, SlotChange, SlotProgress, TableSizes } from "../core/application-events.js";
+import type { LogIndex } from "../core/entry.js";
+import type { ApplicationStream } from "../events/internals.js";
+import { MAX_CHANGES, type Report } from "../events/outbox.js";
+import { MAX_CLAIMS } from "./claim.js";
+import { HISTORY_LOCK, isStandIn } from "./history-wait.js";
+import type { Claim } from "./lock-table.js";
+import { MAX_SCHEDULES, type ScheduleRow } from "./schedule-table.js";
+import type { CoordinationTables } from "./tables.js";
+
+/** The sizes of the tables that a machine has beside its locks and schedules. */
+export type OtherSizes = Pick<TableSizes, "sessions" | "keys" | "fullness">;
+
+/** For each schedule that runs on this member: returns its first slot after a time. */
+type Plans = ReadonlyMap<string, (after: number) => number>;
+
+/** Events that wait until the node has published that the entry at `index` is applied. */
+interface Batch {
+  readonly index: LogIndex;
+  readonly events: readonly Report[];
+}
+
+/**
+ * Turns what the log does to the tables into events. They follow the `EntriesApplied` of their batch, so that a listener
+ * finds the state of that batch. The changes are noted even if nobody listens, because a listener may come in between.
+ */
+export class Journal {
+  /** The last entry that the tables have got; 0 after a restore. `metrics.applied` may be a turn behind. */
+  lastIndex: LogIndex = 0;
+  /** Null unless the node runs. So a replay notes nothing. */
+  private audience: { readonly stream: ApplicationStream; readonly plans: Plans } | null = null;
+  private readonly unpublished: Batch[] = [];
+  /** Tables whose index is not known yet. The node tells it once it has more than `snapshotsReceived`. */
+  private restored: { readonly sizes: TableSizes; readonly snapshotsReceived: number } | null = null;
+  private counted: TableSizes | null = null;
+  // These three belong to the current batch.
+  private readonly lockChanges: LockChange[] = [];
+  private readonly slotChanges: SlotChange[] = [];
+  private readonly others: Report[] = [];
+
+  constructor(
+    private readonly tables: () => CoordinationTables,
+    private readonly otherSizes: () => OtherSizes = () => ({ sessions: 0, keys: 0, fullness: 0 }),
+  ) {}
+
+  /** Publishes in the stream of a node that has not started yet. */
+  publishIn(stream: ApplicationStream, plans: Plans): Subscription {
+    const subscription = stream.published.subscribe(() => {
+      const { runningState, applied, snapshot, counters } = stream.fold.current;
+      if (runningState !== "running") return;
+      if (this.audience === null) {
+        this.audience = { stream, plans };
+        this.watchTables();
+        this.settleRestored(Math.max(applied.index, this.lastIndex));
+      }
+      if (counters.snapshotsReceived > (this.restored?.snapshotsReceived ?? Infinity))
+        this.settleRestored(snapshot.index);
+      while ((this.unpublished[0]?.index ?? Infinity) <= applied.index)
+        stream.tell((this.unpublished.shift() as Batch).events);
+    });
+    subscription.add(() => {
+      this.audience = this.restored = this.tables().witness = null;
+      this.unpublished.length = 0;
+    });
+    return subscription;
+  }
+
+  /** The machine calls it when it has replaced its tables. */
+  noteLoaded(): void {
+    this.lastIndex = 0;
+    this.watchTables();
+  }
+
+  /** Adds a fact of the log to the events of the current batch. It must be the same on every member. */
+  note(event: Report): void {
+    if (this.audience !== null) this.others.push(event);
+  }
+
+  noteLock(change: LockChange["change"], claim: Claim, place: number, index: LogIndex): void {
+    const { name, owner, token, ttlMs } = claim;
+    if (name === HISTORY_LOCK) return;
+    const user = claim.user === "" ? null : claim.user;
+    this.lockChanges.push({ index, name, change, place, owner, user, token, ttlMs });
+    if (change === "expired" && token !== null && !isStandIn(claim))
+      this.note({ type: "LockExpired", index, name, owner, user, token });
+  }
+
+  noteSlot(name: string, old: ScheduleRow | undefined, row: ScheduleRow | undefined, index: LogIndex): void {
+    const [before, after] = [old ? progressOf(old) : null, row ? progressOf(row) : null];
+    if (!isSame(before, after)) this.slotChanges.push({ index, name, before, after });
+  }
+
+  /** The machine calls it after it has applied a batch to the tables. */
+  noteBatch(batch: readonly { readonly index: LogIndex }[]): void {
+    const index = (this.lastIndex = batch.at(-1)?.index ?? this.lastIndex);
+    if (this.audience === null) return;
+    if (batch[0] !== undefined) this.settleRestored(batch[0].index - 1);
+    const events: Report[] = [];
+    while (this.lockChanges.length > 0)
+      events.push({ type: "LocksChanged", changes: this.lockChanges.splice(0, MAX_CHANGES) });
+    while (this.slotChanges.length > 0) events.push(this.slotsChanged(this.slotChanges.splice(0, MAX_CHANGES)));
+    if (this.others.length > 0) events.push(...this.others.splice(0));
+    const sizes = this.sizes();
+    if (!isSame(sizes, this.counted)) events.push({ type: "TablesCounted", index, isLoaded: false, ...sizes });
+    this.counted = sizes;
+    if (events.length > 0) this.unpublished.push({ index, events });
+  }
+
+  private watchTables(): void {
+    if (this.audience === null) return;
+    this.tables().witness = this;
+    this.counted = this.sizes();
+    const { snapshotsReceived } = this.audience.stream.fold.current.counters;
+    this.restored = { sizes: this.counted, snapshotsReceived };
+  }
+
+  private settleRestored(index: LogIndex): void {
+    if (this.restored === null) return;
+    this.unpublished.push({
+      index,
+      events: [{ type: "TablesCounted", index, isLoaded: true, ...this.restored.sizes }],
+    });
+    this.restored = null;
+  }
+
+  private slotsChanged(changes: readonly SlotChange[]): Report {
+    const plans = [...new Set(changes.map(({ name }) => name))].flatMap((name) => {
+      const row = this.tables().schedules.get(name);
+      const slot = (row && this.audience?.plans.get(name)?.(row.slot)) ?? Infinity;
+      return slot < Infinity ? [{ name, slot }] : [];
+    });
+    return { type: "SlotsChanged", changes, plans };
+  }
+
+  private sizes(): TableSizes {
+    const { locks, schedules } = this.tables();
+    const { sessions, keys, fullness } = this.otherSizes();
+    const hidden = locks.lengthOf(HISTORY_LOCK);
+    const claims = locks.claimCount - hidden;
+    return {
+      locks: locks.size - Math.min(1, hidden),
+      claims,
+      schedules: schedules.size,
+      sessions,
+      keys,
+      fullness: Math.max(fullness, claims / MAX_CLAIMS.all, schedules.size / MAX_SCHEDULES.all),
+    };
+  }
+}
+
+/** A row as people see it. Its `term` may be the random number of a caller. */
+export function progressOf({ slot, attempt, term, next }: ScheduleRow): SlotProgress {
+  return { lastSlot: term === 0 ? null : slot, attempt, nextSlot: next ?? null };
+}
+
+function isSame<T extends object>(a: T | null, b: T | null): boolean {
+  if (a === null || b === null) return a === b;
+  for (const name in a) if (a[name] !== b[name]) return false;
+  return true;
+}

@@ -1,0 +1,72 @@
+import type { Clock } from "../base/ports.js";
+import type { ApplicationEventBodies } from "../core/application-events.js";
+
+/** An event of the application, before the stream has given it its term. */
+export type Report<K extends keyof ApplicationEventBodies = keyof ApplicationEventBodies> = {
+  [T in K]: { readonly type: T } & ApplicationEventBodies[T];
+}[K];
+
+/** Keeps an event below the 4 MB that a watch takes, however long its names are. */
+export const MAX_CHANGES = 500;
+const GATHER_MS = 50;
+
+/** What `gather` merges: it joins the lists and adds the counts. The other fields are totals, of which the last counts. */
+interface Gathered {
+  readonly reason?: string;
+  changes?: unknown[];
+  count?: number;
+}
+
+/**
+ * Takes what a process has to say of itself, and publishes it in order. No listener runs during `report` or `gather`, so
+ * they may be called in the middle of anything.
+ */
+export class Outbox {
+  private readonly due: Report[] = [];
+  private readonly gathered = new Map<string, Gathered>();
+  private cancelTimer: (() => void) | null = null;
+
+  constructor(
+    private readonly clock: Pick<Clock, "schedule">,
+    private readonly publish: (events: readonly Report[]) => void,
+    private readonly stream: { readonly isPublishing: boolean; readonly isOpen: boolean },
+  ) {}
+
+  /** Publishes the event in a microtask, after all that was gathered before it. */
+  report(event: Report): void {
+    this.release();
+    this.due.push(event);
+  }
+
+  /** For a kind that may come often. Those of 50 ms become one event for each `reason`. Takes over `event`. */
+  gather(event: Report<"OwnLocksChanged" | "StreamsChanged" | "RequestsDenied">): void {
+    if (!this.stream.isOpen) return;
+    const next = event as Gathered;
+    const key = event.type + (next.reason ?? "");
+    const { changes, count } = this.gathered.get(key) ?? {};
+    changes?.push(...(next.changes ?? []));
+    if (changes) next.changes = changes;
+    if (count) next.count = count + (next.count ?? 0);
+    this.gathered.set(key, next);
+    this.cancelTimer ??= this.clock.schedule(GATHER_MS, () => this.flush());
+    if (changes?.length === MAX_CHANGES) this.release();
+  }
+
+  /** Publishes everything now, unless a listener is running. */
+  flush(): void {
+    this.release();
+    this.publishDue();
+  }
+
+  private release(): void {
+    this.cancelTimer?.();
+    this.cancelTimer = null;
+    if (this.due.length === 0) void Promise.resolve().then(() => this.publishDue());
+    this.due.push(...(this.gathered.values() as Iterable<Report>));
+    this.gathered.clear();
+  }
+
+  private publishDue(): void {
+    if (!this.stream.isPublishing) this.publish(this.due.splice(0));
+  }
+}

@@ -1,0 +1,33 @@
+import type { Observable } from "rxjs";
+import { diagnoseMetrics } from "../events/diagnosis.js";
+import { internalsOf } from "../events/internals.js";
+import type { RaftMetrics } from "../events/metrics.js";
+import type { Connection } from "./interface.js";
+
+/** The `connection` of a member's store. */
+export function connectionOf(metrics: Pick<RaftMetrics, "runningState" | "leaderId" | "isOutdated">): Connection {
+  return metrics.runningState === "running" && metrics.leaderId !== null && !metrics.isOutdated ? "live" : "stale";
+}
+
+/** Publishes `ConnectionChanged` after each turn that changes it, until the node ends. */
+export function reportConnection(metrics: Observable<unknown>): void {
+  const stream = internalsOf(metrics)?.stream;
+  if (stream === undefined) return;
+  const { fold } = stream;
+  let isClosing = false;
+  const update = (): void => {
+    const connection = isClosing ? "stale" : connectionOf(fold.current);
+    if (connection === fold.current.application.connection) return;
+    const { nodeId, isOutdated } = fold.current;
+    const member = connection === "live" ? nodeId : null;
+    const problem = (): string => (isOutdated ? "the node needs a newer version" : diagnoseMetrics(fold.snapshot()));
+    const reason = member !== null ? null : isClosing ? "the node has ended" : problem();
+    stream.tell([{ type: "ConnectionChanged", connection, member, reason }]);
+  };
+  stream.published.subscribe(update);
+  stream.closing.subscribe(() => {
+    isClosing = true;
+    update();
+  });
+  update();
+}
