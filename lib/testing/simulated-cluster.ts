@@ -12,6 +12,7 @@ import { MemoryNetwork } from "../transport/memory.js";
 import { Invariants, must } from "./invariants.js";
 import { ClientHistory } from "./invariants/clients.js";
 import { ComparisonInvariants } from "./invariants/comparison.js";
+import { FactInvariants } from "./invariants/facts.js";
 import { PurityCheck } from "./purity/purity-check.js";
 import { Clients } from "./simulation/clients.js";
 import { Faults } from "./simulation/faults.js";
@@ -67,6 +68,7 @@ export class SimulatedCluster {
   readonly stores: Stores | null;
   /** @internal */
   readonly comparisons = new ComparisonInvariants(this);
+  readonly facts = new FactInvariants(this);
   /**
    * Null for a built-in machine, whose results show each difference at once, and if the nodes compare nothing.
    * @internal

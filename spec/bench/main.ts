@@ -6,6 +6,7 @@ import { createTerminal, EXIT, messageOf } from "../../lib/cli/terminal.js";
 import { integerFlag, interruptSignal, runTool } from "../support/tool.js";
 import { bundle } from "./parts/clients/bundle.js";
 import { remoteDispatch } from "./parts/clients/dispatch.js";
+import { lockEvents } from "./parts/clients/events.js";
 import { handOver, heldLocks } from "./parts/clients/locks.js";
 import { liveState } from "./parts/clients/state.js";
 import { comparison } from "./parts/comparison.js";
@@ -34,6 +35,7 @@ const PARTS = [
   { name: "large", measure: largeCommands, title: "commands of 64 KiB, beside an earlier release" },
   { name: "keys", measure: manyKeys, title: "a million keys" },
   { name: "subscriber", measure: subscriber, title: "the cost of events" },
+  { name: "events", measure: lockEvents, title: "the cost of the events of locks, also in the bundle" },
   { name: "compare", measure: comparison, title: "the cost of comparing the members' states" },
   { name: "delays", measure: delays, title: "slow disks and slow links" },
   { name: "stalls", measure: stalls, title: "a blocked application and stalled disks" },

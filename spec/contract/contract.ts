@@ -1,4 +1,6 @@
+import type { RaftEvent } from "../../lib/index.js";
 import { actions } from "./actions.js";
+import { events } from "./events.js";
 import { helpers } from "./helpers.js";
 import { jobs } from "./jobs.js";
 import { locks } from "./locks.js";
@@ -12,11 +14,13 @@ export function describeStore(name: string, open: OpenStore): void {
   const clause: Clause = (behaviour, check) =>
     test(behaviour, async () => {
       const unhandled: unknown[] = [];
-      await using stage = await open({ onUnhandledError: (error) => unhandled.push(error) });
-      await check({ ...stage, unhandled });
+      const reported: RaftEvent[] = [];
+      const reporter = (event: RaftEvent): void => void reported.push(event);
+      await using stage = await open({ reporter, onUnhandledError: (error) => unhandled.push(error) });
+      await check({ ...stage, unhandled, reported });
     });
   describe(name, () => {
-    for (const [subject, define] of Object.entries({ streams, actions, queries, locks, jobs, helpers, stop }))
+    for (const [subject, define] of Object.entries({ streams, events, actions, queries, locks, jobs, helpers, stop }))
       describe(subject, () => define(clause));
   });
 }

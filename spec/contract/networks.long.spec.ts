@@ -11,9 +11,9 @@ import type { LinkCondition } from "../chaos/connection.js";
 import { Uplink } from "../chaos/uplink.js";
 import { defined } from "../support/defined.js";
 import { recorded } from "../support/recorded.js";
-import { authorize, type ListStore, listen, TOKENS, when } from "../support/served-store.js";
+import { authorize, listen, TOKENS, when } from "../support/served-store.js";
 import { describeStore } from "./contract.js";
-import { type Cluster, stageOf } from "./stage.js";
+import { type Cluster, type Stage, stageOf } from "./stage.js";
 
 type AtEnd = (cleanUp: () => unknown) => void;
 
@@ -76,7 +76,7 @@ async function balancer(cluster: Cluster, atEnd: AtEnd, pick: () => string, watc
   return uplink;
 }
 
-function connectThrough({ urls }: Uplink, options: ConnectOptions = {}): Promise<ListStore> {
+function connectThrough({ urls }: Uplink, options: ConnectOptions = {}): Promise<Stage["store"]> {
   return connect(urls, { ...options, token: TOKENS.write });
 }
 

@@ -1,14 +1,22 @@
+import type { LiveValue, RaftEvent } from "../../lib/index.js";
+import type { RemoteMetrics, RemoteStore } from "../../lib/store/interface.js";
 import { openTestStores, type TestStores } from "../../lib/testing/index.js";
 import type { List, ListStore } from "../support/served-store.js";
 
 /** The options that the contract gives to the store under test. */
 export interface StoreSettings {
+  readonly reporter: (event: RaftEvent) => void;
   readonly onUnhandledError: (error: unknown) => void;
+}
+
+/** What members and remote stores have beside `Store`. A user's own double of a store need not have it. */
+interface Observed extends Pick<RemoteStore, "events"> {
+  readonly metrics: LiveValue<Omit<RemoteMetrics, "application"> & Partial<RemoteMetrics>>;
 }
 
 /** A cluster that runs `PROGRAM`, and two of its stores. */
 export interface Stage extends AsyncDisposable {
-  readonly store: ListStore;
+  readonly store: ListStore & Observed;
   /** A member that goes on when `store` has stopped. */
   readonly other: ListStore;
 }
@@ -18,6 +26,8 @@ export type OpenStore = (settings: StoreSettings) => Promise<Stage>;
 
 /** What a test of the contract gets. */
 export interface Subject extends Omit<Stage, symbol> {
+  /** What the `reporter` has got. For a member, that includes the events of the other members. */
+  readonly reported: readonly RaftEvent[];
   /** What `onUnhandledError` has got. */
   readonly unhandled: readonly unknown[];
 }
@@ -49,7 +59,7 @@ export type Cluster = TestStores<List, string, number>;
  * @param open returns the store under test. What it gives to `atEnd` runs after that has stopped.
  */
 export async function stageOf(
-  open: (cluster: Cluster, atEnd: (cleanUp: () => unknown) => void) => Promise<ListStore> | ListStore,
+  open: (cluster: Cluster, atEnd: (cleanUp: () => unknown) => void) => Promise<Stage["store"]> | Stage["store"],
   node: Partial<StoreSettings> = {},
 ): Promise<Stage> {
   const cluster: Cluster = await openTestStores({ ...PROGRAM, node });

@@ -1,6 +1,7 @@
 import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
+import { EVENT_MUTANTS } from "./event-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
@@ -580,5 +581,6 @@ export const MUTANTS: readonly Mutant[] = [
   },
   ...DISK_MUTANTS,
   ...STORE_MUTANTS,
+  ...EVENT_MUTANTS,
   ...COMPARISON_MUTANTS,
 ];

@@ -1,7 +1,7 @@
 import type { Circumstances, Mutant } from "./mutants.js";
 
 /** Stores and their clients, with clocks on which locks are safe. Disks and links are slow at times. */
-const STORES: Circumstances = {
+export const STORES: Circumstances = {
   turns: 1000,
   plan: {
     workload: "store",
@@ -18,7 +18,7 @@ const STORES: Circumstances = {
 };
 
 /** Nodes that often take snapshots, and start from them. */
-const SNAPSHOTS: Circumstances = {
+export const SNAPSHOTS: Circumstances = {
   turns: 500,
   plan: { ...STORES.plan, faults: ["crash"], operations: ["snapshot"], operationGapMs: [50, 300] },
 };

@@ -118,6 +118,7 @@ export function coverageOf(counts: SimulationCounts): Coverage {
     // Simulated disks rot only while their node is down, and have no size. spec/engine/snapshots/repairs.spec.ts and
     // spec/node/disk-use.spec.ts cover the rest.
     // `InitialIgnored` would be a false alarm, which fails the run. spec/store/evolution covers it.
+    // Simulated clients have the rights that they need, and no schedule rests for a minute. spec/events covers both.
     // No simulated node is traced. spec/telemetry covers that.
     ...EVENT_TYPES.filter(
       (type) =>
@@ -127,6 +128,8 @@ export function coverageOf(counts: SimulationCounts): Coverage {
           "DataRepaired",
           "ExposureChanged",
           "InitialIgnored",
+          "RequestsDenied",
+          "SlotsOverdue",
           "StorageFull",
           "StorageFreed",
           "StorageMeasured",

@@ -51,7 +51,9 @@ export interface ClientNetwork {
   streamError?: Error | undefined;
 }
 
-interface ClientOptions extends Partial<Pick<RemoteSettings, "hasState" | "version" | "isShown">> {
+interface ClientOptions extends Partial<
+  Pick<RemoteSettings, "hasState" | "version" | "isShown" | "name" | "reporter">
+> {
   readonly members?: readonly string[];
   readonly grant?: "read" | "write" | Grant<Words, string>;
 }

@@ -163,9 +163,9 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#sessions.restore(chunks);
     if (!this.process.isAlive) return;
-    const { cluster, id, disk } = this.server;
+    const { cluster, disk } = this.server;
     this.server.observeRestore();
-    cluster.guard(() => cluster.stores?.observeTables(id, disk.image.snapshot?.meta.last.index ?? 0, this));
+    cluster.guard(() => this.#observeTables(disk.image.snapshot?.meta.last.index ?? 0));
   }
 
   reset(): void | Promise<void> {
@@ -194,9 +194,15 @@ export class ObservedMachine implements StateMachine<SessionCommand<TaggedComman
         applied.observe(id, entry, results[i], command);
         cluster.stores?.observeEntry(entry, results[i], command);
       });
-      cluster.stores?.observeTables(id, batch.at(-1)?.index ?? 0, this);
+      this.#observeTables(batch.at(-1)?.index ?? 0);
     });
     return results;
+  }
+
+  #observeTables(index: number): void {
+    const { cluster, id } = this.server;
+    if (this.process.isAlive) cluster.facts.observeTables(id, index);
+    cluster.stores?.observeTables(id, index, this);
   }
 }
 

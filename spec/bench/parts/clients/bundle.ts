@@ -4,16 +4,21 @@ import type { Stage } from "../../stage.js";
 
 /** `.ci/smoke.mjs` checks what this bundle consists of. */
 export async function bundle({ report, setting }: Stage): Promise<void> {
+  const kilobytes = await kilobytesOfConnect(setting.build);
+  report.budget("`connect` in a bundle without RxJS, kB gzipped", [kilobytes], { atMost: [25] });
+}
+
+/** Minified and gzipped. @param leftOut patterns of imports that don't count. */
+export async function kilobytesOfConnect(directory: string, leftOut: readonly string[] = []): Promise<number> {
   const { build } = await import("esbuild");
-  const client = resolve(setting.build, "client/index.js");
+  const client = resolve(directory, "client/index.js");
   const { outputFiles } = await build({
     stdin: { contents: `export { connect } from ${JSON.stringify(client)};`, resolveDir: "." },
     bundle: true,
     minify: true,
     format: "esm",
-    external: ["rxjs"],
+    external: ["rxjs", ...leftOut],
     write: false,
   });
-  const kilobytes = outputFiles.map(({ contents }) => gzipSync(contents).length / 1000);
-  report.budget("`connect` in a bundle without RxJS, kB gzipped", kilobytes, { atMost: [25] });
+  return outputFiles.reduce((sum, { contents }) => sum + gzipSync(contents).length / 1000, 0);
 }

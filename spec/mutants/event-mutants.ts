@@ -1,0 +1,27 @@
+import type { Mutant } from "./mutants.js";
+import { SNAPSHOTS, STORES } from "./store-mutants.js";
+
+/** Mistakes in the events about locks and schedules. */
+export const EVENT_MUTANTS: readonly Mutant[] = [
+  {
+    name: "reports only the first expiry of a batch, so that members which cut their batches differently disagree",
+    file: "lib/coordination/journal.ts",
+    edits: [["token !== null && !isStandIn(claim))", "token !== null && this.lockChanges.length === 1)"]],
+    circumstances: SNAPSHOTS,
+    expectedFailure: /the facts of the log are alike on all members/,
+  },
+  {
+    name: "does not report that a lock has passed to a waiting claim",
+    file: "lib/coordination/lock-table.ts",
+    edits: [['this.witness?.noteLock("granted", holder, 1, index);', ""]],
+    circumstances: STORES,
+    expectedFailure: /folding the changes gives the tables/,
+  },
+  {
+    name: "does not say that an installed snapshot has replaced its tables",
+    file: "lib/coordination/journal.ts",
+    edits: [["isLoaded: true", "isLoaded: this.audience?.stream.fold.current.counters.snapshotsReceived === 0"]],
+    circumstances: { ...SNAPSHOTS, plan: { ...SNAPSHOTS.plan, operations: ["snapshot", "compaction"] } },
+    expectedFailure: /folding the changes gives the tables/,
+  },
+];
