@@ -1,3 +1,4 @@
+import type { ApplicationEventBodies } from "./application-events.js";
 import type { Configuration, Versions } from "./configuration.js";
 import type { Incarnation, LogId, LogIndex, NodeId, Term } from "./entry.js";
 
@@ -18,7 +19,7 @@ export type ReplicationState = "probe" | "replicate" | "snapshot";
  * If a kind is marked ⊞, one event can cover many entries, messages or calls. This keeps the number of events small
  * under load. A minor version may add kinds, so a `switch` over `type` needs a default branch.
  */
-export interface EventBodies {
+export interface EventBodies extends ApplicationEventBodies {
   // — The node —
   /** The node has started with this state, which it read from storage. */
   NodeStarted: {
@@ -595,7 +596,10 @@ export interface EventEnvelope {
   /** Identifies one run of the node, from `start()` to `stop()` or a crash. */
   readonly runId: string;
   readonly nodeId: NodeId;
-  /** The time of the turn on the node's monotonic clock, in ms. */
+  /**
+   * The time of the turn on the node's monotonic clock, in ms. If the node has a thread of its own, an event about locks,
+   * jobs or clients has the time of that thread's latest turn.
+   */
   readonly at: number;
   /** The machine's calendar time, in ms since 1970. */
   readonly wallTime: number;
