@@ -15,6 +15,7 @@
 export { openReplicated } from "./open.js";
 export type { Store } from "./store/interface.js";
 export { ReplicatedStore } from "./store/store.js";
+export type { ReducerContext } from "./store/context.js";
 export type { Reducer } from "./store/replicated-machine.js";
 export { Table } from "./table/table.js";
 export type { Lock } from "./coordination/lock.js";

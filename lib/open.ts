@@ -12,6 +12,7 @@ import type { RaftNode } from "./node/raft-node.js";
 import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions } from "./open/checks.js";
 import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { catchUp } from "./store/catch-up.js";
+import type { ReducerContext } from "./store/context.js";
 import type { Migrations } from "./store/evolution/migrations.js";
 import type { NoQueries, Queries } from "./store/queries/interface.js";
 import { type Probe, type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
@@ -168,6 +169,11 @@ export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
   /** The state before the first action. The cluster logs it once; later, only `migrations` change it. */
   readonly initial: S;
   /**
+   * Gives the reducer a `ReducerContext` as its third argument: the time, the user, random numbers, timers and wills. The
+   * first action raises the cluster to format 3 of rxraft. Default false.
+   */
+  readonly context?: boolean | undefined;
+  /**
    * Computes the `value` that `dispatch` resolves with, from the state right after the action, the action, and the
    * state before it. Runs on every node, unless the reducer has refused the action. Like the reducer, it must be
    * deterministic. Return a small piece of plain data, because the cluster stores it in case the action is retried.
@@ -216,6 +222,20 @@ export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
 }
 
 /**
+ * Options whose reducer takes a context.
+ * @hidden
+ */
+export type WithContext<Options, S, A> = Omit<Options, "context" | "reducer"> & {
+  readonly context: true;
+  readonly reducer: (state: S, action: A, context: ReducerContext<A>) => S;
+};
+
+/** With `context: true`, the reducer has a third parameter. */
+export function openReplicated<S, A, R = never, Q = NoQueries>(
+  options: WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A, R, Q>>;
+/**
  * Creates and starts one node of a replicated store. If `node` has a `dataDir`, the node uses files and TCP; otherwise
  * it uses the given `storage` and `transport`. Resolves once the node runs, with the state that it had before a
  * restart. After a crash, this may take up to two election timeouts. The state lacks what the cluster has done
@@ -227,8 +247,12 @@ export interface OpenReplicatedOptions<S, A, R = never, Q = NoQueries> {
 export function openReplicated<S, A, R = never, Q = NoQueries>(
   options: OpenReplicatedOptions<S, A, R, Q>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
+): Promise<ReplicatedStore<S, A, R, Q>>;
+export function openReplicated<S, A, R, Q>(
+  options: OpenReplicatedOptions<S, A, R, Q> | WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A>,
+  onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>> {
-  return openStore(options, onCreated);
+  return openStore(options as OpenReplicatedOptions<S, A, R, Q>, onCreated);
 }
 
 /** Like `openReplicated`. A test cluster passes a probe. */

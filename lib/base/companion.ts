@@ -13,6 +13,8 @@ export type CommandView<C> = MonoTypeOperatorFunction<Committed<C>>;
 
 /** Holds back the commands that must follow an entry which is not in the log yet. */
 export interface CommandGate {
+  /** True if a command that has waited must pass `prepare` again. */
+  readonly preparesAnew?: boolean;
   holds(command: unknown): boolean;
   whenOpen(command: unknown, limits: Limits): Promise<void>;
   /** Resolves once the state machine has written what a new format lets it write. */

@@ -12,11 +12,15 @@ export type Comparable = (from?: unknown) => Page;
 
 /** A page whose data never changes, so that it needs no copy, however large it is. */
 export class StablePage implements Page {
-  /** @param isOfAnyVersion true if the data is the state itself, which no `version` of the application shows otherwise. */
+  /**
+   * @param isOfAnyVersion true if the data is the state itself, which no `version` of the application shows otherwise.
+   * @param timers the digest of the state machine's timers, on its first page.
+   */
   constructor(
     readonly data: unknown,
     readonly next?: unknown,
     readonly isOfAnyVersion = false,
+    readonly timers?: string,
   ) {}
 }
 

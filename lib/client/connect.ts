@@ -19,6 +19,11 @@ export interface ConnectOptions extends CallOptions, Credentials {
    * `OutdatedError`. Default 0.
    */
   readonly version?: number;
+  /**
+   * An action that says that this client is there. `connect` dispatches it, and the store does so again whenever its wills
+   * have fired, as soon as its page is visible. The members need `context: true`.
+   */
+  readonly presence?: unknown;
   /** Names this client in the lists of locks and clients. Default: the variable `HOSTNAME`, and the id of the process. */
   readonly name?: string;
   /** The time limit of calls that have no `timeoutMs`, and for how long `state` bears refusals. Default 10 000. */
@@ -61,13 +66,14 @@ export async function connect(
 ): Promise<Store<unknown, unknown>> {
   const problems: ConfigProblem[] = [];
   const bases = basesOf(urls, problems);
-  const { token, headers, timeoutMs, signal } = options ?? {}; // `checked` refuses null
+  const { token, headers, timeoutMs, signal, presence } = options ?? {}; // `checked` refuses null
   problems.push(...credentialProblems({ token, headers }));
   const rules = {
     token: anything(undefined),
     headers: anything(undefined),
     timeoutMs: anything(undefined), // `openRemoteStore` checks the options of a call
     signal: anything(undefined),
+    presence: anything(undefined),
     state: rule("true or false", (value) => typeof value === "boolean", true),
     version: whole({ min: 0 }, 0),
     name: rule(`1 to ${MAX_NAME} characters`, isName, processName()),
@@ -84,6 +90,7 @@ export async function connect(
     hasState,
     version,
     requestTimeoutMs,
+    presence,
     onUnhandledError,
   };
   return openRemoteStore(links, settings, { timeoutMs, signal } as CallOptions);

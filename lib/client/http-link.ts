@@ -10,7 +10,15 @@ import { type Answer, type Call, type Caller, type Following, type Link, PROTOCO
 import { Batcher } from "./batcher.js";
 import { type Credentials, headersOf } from "./credentials.js";
 import { refusalOf, transportError } from "./http-errors.js";
-import { bodyOf, closeIdleConnections, type HttpResponse, MAX_BODY_BYTES, type OpenRequest, request } from "./http.js";
+import {
+  bodyOf,
+  closeIdleConnections,
+  type HttpRequest,
+  type HttpResponse,
+  MAX_BODY_BYTES,
+  type OpenRequest,
+  request,
+} from "./http.js";
 import { answerTo, UnsentError } from "./links.js";
 import { ConnectionShare } from "./page-connections.js";
 import { clientClock, foreignPageAdvice, isPage, isPageHidden } from "./page.js";
@@ -50,7 +58,8 @@ export class HttpLink implements Link {
 
   call(call: Call, signal: CallSignal, onLife?: () => void): Promise<Answer> {
     if (call.type === "dispatch") return this.actions.add(call, signal, onLife);
-    if (call.type === "claim" && call.token !== undefined) return this.renewals.add(call, signal);
+    if (call.type === "stay" || (call.type === "claim" && call.token !== undefined))
+      return this.renewals.add(call, signal);
     if (call.type === "claim" || call.type === "release") return this.locks.add(call, signal);
     return call.type === "wait" ? this.wait(call, signal) : this.callAlone(call, signal, onLife);
   }
@@ -81,7 +90,7 @@ export class HttpLink implements Link {
   /** The body is text, because every framework passes text on, while Fastify refuses bytes without a parser for them. */
   private async post(calls: readonly Call[], signal: CallSignal, onLife?: () => void): Promise<readonly Answer[]> {
     const body = toBase64(this.codec.encode({ caller: this.caller, calls }));
-    let responding = this.request("/calls", "", "application/octet-stream", signal, body);
+    let responding = this.request("/calls", "", "application/octet-stream", signal, body, calls[0]?.type === "close");
     if (onLife !== undefined && body.length > SLOWEST_UPLOAD.bytes) {
       const uploaded = new Interruption();
       responding = responding.finally(() => uploaded.abort(null));
@@ -151,25 +160,26 @@ export class HttpLink implements Link {
     type: string,
     signal: CallSignal,
     body?: string,
+    keepalive = false,
   ): Promise<HttpResponse> {
     const rest = this.rests.get(path);
     if (rest !== undefined && clientClock.now() < rest.until) throw new UnsentError(rest.reason);
-    const response = await this.send(this.name + path + query, signal, body);
+    const response = await this.send(this.name + path + query, { signal, body, keepalive });
     if (response.status === 200 && response.header("content-type").startsWith(type)) return response;
     const { error, restMs } = await refusalOf(response, this.name, body?.length ?? 0);
     if (restMs > 0) this.rests.set(path, { until: clientClock.now() + restMs, reason: error.message });
     throw error;
   }
 
-  private async send(url: string, signal: CallSignal, body: string | undefined): Promise<HttpResponse> {
+  private async send(url: string, options: Pick<HttpRequest, "signal" | "body" | "keepalive">): Promise<HttpResponse> {
     // The header makes a browser ask the member before a foreign page may send anything.
     const headers = { ...(await headersOf(this.credentials)), "Rxraft-Protocol": String(PROTOCOL) };
     if (this.needsNewConnection && this.open === undefined) closeIdleConnections(url);
     this.needsNewConnection = false;
     try {
-      return await request(url, { headers, body, hasCookies: this.credentials.token === undefined, signal }, this.open);
+      return await request(url, { ...options, headers, hasCookies: this.credentials.token === undefined }, this.open);
     } catch (error) {
-      if (signal.aborted && body !== undefined) this.share.check(); // perhaps it has waited for a connection
+      if (options.signal.aborted && options.body !== undefined) this.share.check(); // perhaps it has waited for a connection
       throw transportError(error, foreignPageAdvice(this.name));
     }
   }

@@ -15,6 +15,8 @@ export interface HttpRequest {
   readonly body: string | undefined;
   /** Whether a page sends its cookies to a foreign site too. */
   readonly hasCookies: boolean;
+  /** Whether the request outlives its page. */
+  readonly keepalive?: boolean;
   /** Ends the request and its response. */
   readonly signal: CallSignal;
 }
@@ -104,13 +106,17 @@ function responseOf(incoming: IncomingMessage): HttpResponse {
   };
 }
 
-async function withFetch(url: string, { headers, body, hasCookies, signal }: HttpRequest): Promise<HttpResponse> {
+async function withFetch(
+  url: string,
+  { headers, body, hasCookies, keepalive, signal }: HttpRequest,
+): Promise<HttpResponse> {
   signal.throwIfAborted();
   const ended = new AbortController();
   signal.addEventListener("abort", () => ended.abort());
   const init = {
     ...(body !== undefined && { method: "POST", body }),
     headers,
+    keepalive,
     credentials: hasCookies ? "include" : "same-origin",
     redirect: "manual",
     cache: "no-store", // keeps a browser from holding a request back until an equal one has ended

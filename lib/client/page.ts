@@ -1,9 +1,9 @@
 /** What a remote store needs to know of the page or the process in which it runs. */
-import { fromEvent, map, type Observable, of, startWith } from "rxjs";
+import { fromEvent, map, NEVER, type Observable, of, startWith } from "rxjs";
 import { type Clock, systemClock } from "../base/ports.js";
 
 interface Globals {
-  readonly document?: EventTarget & { readonly visibilityState: string };
+  readonly document?: EventTarget & { readonly visibilityState: string; readonly defaultView?: EventTarget | null };
   readonly location?: { readonly href: string };
   readonly process?: {
     readonly pid?: number;
@@ -61,6 +61,12 @@ export function isPageShown(): Observable<boolean> {
     startWith(null),
     map(() => !isPageHidden()),
   );
+}
+
+/** Emits when the page is closed or left. The browser may show it again later. */
+export function pageHides(): Observable<unknown> {
+  const window = globals.document?.defaultView;
+  return window ? fromEvent(window, "pagehide") : NEVER;
 }
 
 /** The URL to which relative ones refer. */

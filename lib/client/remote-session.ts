@@ -9,32 +9,25 @@ import {
   TimeoutError,
 } from "../base/errors.js";
 import { type Limits, limitsOf } from "../base/limits.js";
-import type { CallSignal } from "../base/ports.js";
 import { defaultCommandCodec } from "../codec/index.js";
 import type { Attempt } from "../coordination/coordinator.js";
-import { type Moment, momentOf, msSince } from "../coordination/lock.js";
+import { momentOf, msSince } from "../coordination/lock.js";
 import { diagnosisOf, type Patience, persist } from "../coordination/retrying.js";
-import { newSecret, type Surroundings } from "../coordination/surroundings.js";
+import { newSecret } from "../coordination/surroundings.js";
 import type { Calls } from "../remote/protocol.js";
 import { SequenceWindow } from "../store/sessions/sequence-window.js";
 import { type Conditions, errorOfTerms } from "../store/sessions/terms.js";
 import { WaitingLine } from "../store/sessions/waiting-line.js";
-import type { Links } from "./links.js";
+import { renewWills, type WillSession, type WillsParts } from "./remote-wills.js";
 
-interface SessionParts extends Surroundings {
-  readonly links: Links;
+interface SessionParts extends WillsParts {
   readonly version: number;
   readonly requestTimeoutMs: number;
-  readonly stopped: CallSignal;
 }
 
-interface Session {
-  readonly session: number;
-  readonly secret: string;
+interface Session extends WillSession {
   readonly timeoutMs: number;
   readonly window: SequenceWindow;
-  /** When the last request that the cluster has confirmed was sent. */
-  usedAt: Moment;
 }
 
 type RemoteDispatched = Omit<Applied<unknown>, "value"> & { readonly value?: unknown };
@@ -47,7 +40,7 @@ const CLOSE_MS = 500;
 
 /**
  * Makes the actions of a remote store take effect exactly once. The session opens at the first action. It sends no
- * keep-alives, because most clients are idle. Instead, it is replaced once half its timeout has passed without use.
+ * keep-alives unless it has wills, because most clients are idle. Instead, it is replaced once half its timeout has passed without use.
  */
 export class RemoteSession {
   private readonly codec = defaultCommandCodec<unknown>();
@@ -79,10 +72,16 @@ export class RemoteSession {
     }
   }
 
-  /** Frees the session in the cluster. If that fails, the session expires. */
+  /** True while the session has wills, or may have. */
+  get hasWills(): boolean {
+    return this.current?.isRenewed === true;
+  }
+
+  /** Frees the session in the cluster, which fires its wills. If that fails, the session expires. */
   async close(): Promise<void> {
-    if (this.current === null || this.pending.calls > 0) return;
+    if (this.current === null || (this.pending.calls > 0 && !this.hasWills)) return;
     const { session, secret } = this.current;
+    this.current = null;
     const closing = this.parts.links.call("close", { session, secret }, { timeoutMs: CLOSE_MS, signal: undefined });
     await closing.catch(() => undefined);
   }
@@ -113,10 +112,23 @@ export class RemoteSession {
     const { links, version, clock } = this.parts;
     const { session, secret, window } = own;
     const sequence = window.take() ?? (await window.waiting.wait(limits));
+    const renew = (): void => void renewWills(own, this.parts);
     const attemptOnce = async (attempt: Attempt): Promise<Outcome> => {
       const sent = momentOf(clock);
-      const request = { ...call, session, secret, sequence, ackedThrough: window.ackedThrough, version };
-      const outcome = await links.call("dispatch", request, { ...attempt, deadline: limits.deadline }, onDoubt);
+      const request = {
+        ...call,
+        session,
+        secret,
+        sequence,
+        ackedThrough: window.ackedThrough,
+        version,
+        isRenewing: true,
+      };
+      const outcome = await links.call("dispatch", request, { ...attempt, deadline: limits.deadline }, () => {
+        renew();
+        onDoubt();
+      });
+      if (outcome.hasWills) renew();
       if (outcome.type !== "refused" || outcome.reason !== "noSession") return ((own.usedAt = sent), outcome);
       if (this.current === own) this.current = null;
       // The network may have doubled the call, and the session may have expired between the two copies.

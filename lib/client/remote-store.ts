@@ -24,13 +24,16 @@ import { questionOf } from "../store/queries/question.js";
 import { conditionsOf } from "../store/sessions/terms.js";
 import { storeStreams } from "../store/streams.js";
 import { Links } from "./links.js";
+import { pageHides } from "./page.js";
 import { RemoteSession } from "./remote-session.js";
 import { RemoteState } from "./remote-state.js";
+import { whenShown } from "./remote-wills.js";
 
 export interface RemoteSettings extends Surroundings {
   readonly hasState: boolean;
   readonly version: number;
   readonly requestTimeoutMs: number;
+  readonly presence?: unknown;
   readonly onUnhandledError?: ((error: unknown) => void) | undefined;
   /** The position of the link to begin with. Default: a random one. */
   readonly firstLink?: number;
@@ -71,6 +74,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   /** Aborts once the jobs have ended, so that they can still dispatch while they stop. */
   private readonly stopped = new AbortController();
   private stopping: Promise<void> | null = null;
+  /** The index of the latest `presence`. */
+  private presentAt = Infinity;
 
   constructor(
     private readonly links: Links,
@@ -80,7 +85,18 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const failures = new ListenerFailures(settings.onUnhandledError, () => undefined);
     const remoteState = (this.remoteState = new RemoteState(links, settings, failures));
     this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs, failures);
-    this.session = new RemoteSession({ ...settings, links, stopped: this.stopped.signal });
+    this.session = new RemoteSession({
+      ...settings,
+      links,
+      locker: this.locker,
+      stopped: this.stopped.signal,
+      onError: failures.ofListener(),
+      onRenewed: async (lapsedAt) => {
+        if (lapsedAt > this.presentAt) await whenShown(settings).then(() => this.announce({}));
+      },
+    });
+    const leave = pageHides().subscribe(() => this.session.hasWills && void this.session.close());
+    listen(this.stopped.signal, () => leave.unsubscribe());
     const views = remoteState.shown.pipe(
       map((shown) => shown?.view as S),
       distinctUntilChanged(),
@@ -105,6 +121,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     remoteState.follow(isShown);
     if (hasState)
       await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
+    if (settings.presence !== undefined)
+      await this.announce({ signal: limits.signal, timeoutMs: limits.timeoutMs } as CallOptions);
   }
 
   dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
@@ -142,6 +160,10 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
+  }
+
+  private async announce(options: CallOptions): Promise<void> {
+    this.presentAt = (await this.dispatch(this.settings.presence as A, options)).index;
   }
 
   /** Runs a call that ends at its time limit, by its signal, or when the store stops. */

@@ -51,6 +51,8 @@ export interface Survey {
   readonly kind: "array" | "object" | "other";
   /** Null for a part without children. `first` and `last` are the positions of its outermost ones. */
   readonly parts: readonly ({ readonly sum: string; readonly first: number; readonly last: number } | null)[];
+  /** The digest of the whole page, without the timers. */
+  readonly ofState: string;
 }
 
 /** Why a migration waits. */
@@ -164,6 +166,7 @@ const ANSWERS: Readonly<Record<Request["type"], Test>> = {
     key: orNull(isText),
     kind: oneOf("array", "object", "other"),
     parts: listOf(orNull(shape({ sum: isText, first: isCount, last: isCount }))),
+    ofState: isText,
   }),
   show: isText,
 };

@@ -22,6 +22,9 @@ export class Sample {
   readonly next: unknown;
   readonly isOfAnyVersion: boolean;
   private readonly hash: Digest;
+  private readonly timers: string | undefined;
+  /** The digest without the timers. */
+  private ofState = "";
   private pauseAt = STEP_WORK;
   /** The value that the surveys have led to. */
   private place: { readonly value: unknown; readonly ignored: readonly Pattern[] };
@@ -33,6 +36,7 @@ export class Sample {
     const page = stablePage(comparable(from));
     this.next = page.next ?? undefined;
     this.isOfAnyVersion = page.isOfAnyVersion;
+    this.timers = page.timers;
     this.hash = new Digest(cache);
     this.place = { value: page.data, ignored };
   }
@@ -45,14 +49,16 @@ export class Sample {
   /** Call it first. It also covers where the next page begins. */
   *digest(): Steps<string> {
     yield* this.hashOf(this.place.value, this.place.ignored);
-    return this.next === undefined ? this.hash.text : digestOf([this.hash.text, this.next]).text;
+    this.ofState = this.next === undefined ? this.hash.text : digestOf([this.hash.text, this.next]).text;
+    return this.timers === undefined ? this.ofState : digestOf({ state: this.ofState, timers: this.timers }).text;
   }
 
   *survey({ enter, low, high }: Extract<Request, { type: "survey" }>): Steps<Survey> {
     const key = enter === null ? null : this.enter(enter);
+    const { ofState } = this;
     const { value, ignored } = this.place;
     const kind = containerKindOf(value);
-    if (kind === null) return { key, kind: "other", parts: [] };
+    if (kind === null) return { key, kind: "other", parts: [], ofState };
     const parts = new Array<Part | null>(PARTS).fill(null);
     for (const entry of childrenOf(value)) {
       const [name] = entry;
@@ -70,7 +76,7 @@ export class Sample {
     const summaries = parts.map(
       (part) => part && { sum: `${part.high} ${part.low}`, first: part.first, last: part.last },
     );
-    return { key, kind, parts: summaries };
+    return { key, kind, parts: summaries, ofState };
   }
 
   show(): string {

@@ -20,6 +20,7 @@ export function* searchPath(): Generator<SurveyRequest, string, readonly Survey[
   let request: SurveyRequest = { ...EVERYTHING, enter: null };
   for (let count = 0; count < MAX_SURVEYS; count += 1) {
     const surveys = yield request;
+    if (surveys.length > 1 && new Set(surveys.map(({ ofState }) => ofState)).size === 1) return "timers";
     const key = surveys.find((survey) => survey.key !== null)?.key ?? null;
     if (key !== null && pathText([...keys, key]).length > MAX_PATH_LENGTH) break;
     if (key !== null) keys.push(key);

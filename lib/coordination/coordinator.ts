@@ -1,3 +1,4 @@
+import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import type { LogIndex } from "../core/entry.js";
 import type { ClaimId, ClaimRequest, ClaimState, ReleaseRequest } from "./claim.js";
@@ -35,4 +36,21 @@ export interface Coordinator {
   wait(request: WaitRequest, attempt: Attempt): Promise<number | null>;
   release(request: ReleaseRequest, attempt: Attempt): Promise<void>;
   schedule(request: ScheduleRequest, attempt: Attempt): Promise<ScheduleProgress>;
+}
+
+/**
+ * A client renews its wills after each `renewal`. They fire a `silence` after the last entry of its session. A renewal may
+ * wait a second for its entry, so a client is gone within 11 s.
+ */
+export const WILL_MS = { renewal: 3_000, silence: 9_500 } as const;
+
+/** `lapsedAt` is the last entry that has found the session silent: 0 for none, and Infinity if the session has ended. */
+export type WillStanding = readonly [hasWills: boolean, lapsedAt: LogIndex];
+
+/** The wills of a store's sessions, as a member serves them. */
+export interface ClientWills {
+  /** The open sessions of this member itself. It renews their wills unasked. */
+  readonly ownSessions: Set<LogIndex>;
+  has(session: LogIndex): boolean;
+  renew(session: LogIndex, secret: string, limits: Limits): Promise<WillStanding>;
 }

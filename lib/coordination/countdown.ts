@@ -13,19 +13,24 @@ export interface Lapsing {
 export interface CountdownRule<T extends Lapsing> {
   /** The longest time between two looks at the items. An item ends up to twice this long after its TTL. */
   readonly maxTickMs: number;
+  /** True if only the leader may end the items. Default: any member does, if the leader is `TAKE_OVER_MS` late. */
+  readonly isOfLeader?: boolean;
   items(): Iterable<T>;
   /** Proposes "end these items, unless they were renewed after their `index`". May leave some for a later call. */
   expire(due: readonly T[]): Promise<unknown>;
 }
+
+/** The leader's application may be busy. If it is this late with an expiry or a timer, the other members step in. */
+export const TAKE_OVER_MS = 200;
 
 /** If a tick comes later than this, the process was paused. Renewals may have waited meanwhile, so the rest is skipped. */
 const MAX_LATE_MS = 200;
 
 /**
  * Ends items after their TTL, without a wall clock. Every member has a stopwatch, which runs only while the cluster can
- * take renewals. It notes the reading when it first sees a renewal. Once the TTL has passed since then, the leader
- * proposes the expiry. So an outage does not count, a new leader continues the count, and the expiry of a deposed
- * leader is void. A restarted member counts afresh: a TTL is a minimum.
+ * take renewals. It notes the reading when it first sees a renewal. Once the TTL has passed since then, it proposes
+ * the expiry. So an outage does not count, a new leader continues the count, and the expiry of a member that has missed a
+ * renewal is void. A restarted member counts afresh: a TTL is a minimum.
  */
 export class Countdown<T extends Lapsing> {
   private reading = 0;
@@ -49,6 +54,11 @@ export class Countdown<T extends Lapsing> {
     if (this.cancelTick === null && !this.isStopped) this.tickIn(0, false);
   }
 
+  /** For how long this member has counted since the renewal at `index`. */
+  ageOf(index: LogIndex): number {
+    return this.reading - (this.seenAt.get(index) ?? this.reading);
+  }
+
   stop(): void {
     this.isStopped = true;
     this.cancelTick?.();
@@ -60,14 +70,15 @@ export class Countdown<T extends Lapsing> {
       const { runningState, leaderId, isStorageFull, role } = this.metrics();
       const isRunning = runningState === "running" && leaderId !== null && !isStorageFull;
       if (wasRunning && isRunning) this.reading += Math.min(this.clock.now() - from, delayMs + MAX_LATE_MS);
-      const { due, shortestMs } = this.look();
+      const isLeader = role === "leader";
+      const { due, shortestMs } = this.look(isLeader ? 0 : this.rule.isOfLeader === true ? Infinity : TAKE_OVER_MS);
       this.cancelTick = null;
       if (shortestMs < Infinity) this.tickIn(Math.max(10, Math.min(this.rule.maxTickMs, shortestMs / 10)), isRunning);
-      if (isRunning && role === "leader" && due.length > 0 && !this.isExpiring) void this.expire(due);
+      if (isRunning && due.length > 0 && !this.isExpiring) void this.expire(due);
     });
   }
 
-  private look(): { due: T[]; shortestMs: number } {
+  private look(graceMs: number): { due: T[]; shortestMs: number } {
     const due: T[] = [];
     const seenAt = new Map<LogIndex, number>();
     let shortestMs = Infinity;
@@ -75,7 +86,7 @@ export class Countdown<T extends Lapsing> {
       const since = this.seenAt.get(item.index) ?? this.reading;
       seenAt.set(item.index, since);
       shortestMs = Math.min(shortestMs, item.ttlMs);
-      if (this.reading - since >= item.ttlMs) due.push(item);
+      if (this.reading - since >= item.ttlMs + graceMs) due.push(item);
     }
     this.seenAt = seenAt;
     return { due, shortestMs };
@@ -86,7 +97,7 @@ export class Countdown<T extends Lapsing> {
     try {
       await this.rule.expire(due);
     } catch (error) {
-      // The items stay due, so this leader or the next one tries again. The node's events tell what is wrong.
+      // The items stay due, so this member or another tries again. The node's events tell what is wrong.
       if (!(error instanceof RaftError)) this.onError(error);
     } finally {
       this.isExpiring = false;

@@ -13,13 +13,13 @@ import { type Clock, systemClock } from "../base/ports.js";
 import { within } from "../base/waits.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf } from "../events/internals.js";
-import type { LiveValue, ObservableValue, RaftMetrics } from "../events/metrics.js";
+import type { LiveValue, ObservableValue, RaftMetrics, ServerMetrics } from "../events/metrics.js";
 import { type ClaimState, MAX_CLAIMS } from "./claim.js";
-import type { Attempt, Coordinator, WaitRequest } from "./coordinator.js";
+import type { Attempt, ClientWills, Coordinator, WaitRequest } from "./coordinator.js";
 import { Countdown, type CountdownRule, type Lapsing } from "./countdown.js";
 import { COORDINATION_FORMAT, type CoordinationFormat, TIDY_FORMAT } from "./fields.js";
+import { Gatherer, type GathererParts, MERGE_MS } from "./gatherer.js";
 import { HistoryWait } from "./history-wait.js";
-import { LockEntries } from "./lock-entries.js";
 import type { Claim, Claimant, LockStep } from "./lock-table.js";
 import { recordStep } from "./schedule-calls.js";
 import type { CoordinationCommand, CoordinationResult, CoordinationTables } from "./tables.js";
@@ -27,6 +27,7 @@ import type { CoordinationCommand, CoordinationResult, CoordinationTables } from
 /** A node whose state machine applies `CoordinationCommand`s. */
 export interface DeskNode {
   readonly metrics: LiveValue<RaftMetrics>;
+  readonly serverMetrics: Observable<ServerMetrics>;
   propose(command: never, options?: CallOptions): Promise<Applied<unknown>>;
 }
 
@@ -75,11 +76,14 @@ export class Desk {
   readonly plans = new Map<string, (after: number) => number>();
   /** Each of them lists the clients of one handler. */
   readonly clientLists = new Set<() => Iterable<ConnectedClient>>();
-  private readonly entries: LockEntries;
+  /** Null unless the node runs a store. */
+  wills: ClientWills | null = null;
+  private readonly entries: Gatherer<LockStep, ClaimState>;
   private readonly historyWait: HistoryWait;
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
   private readonly waits = new Map<string, Map<string, () => void>>();
   private waitCount = 0;
+  private readonly report: ((error: unknown) => void) | undefined;
 
   constructor(
     readonly node: DeskNode,
@@ -90,8 +94,12 @@ export class Desk {
     const internals = internalsOf(node.metrics);
     Object.defineProperty(node.metrics, DESK, { value: this });
     this.clock = internals?.clock ?? systemClock;
-    const maxCommandBytes = internals?.encoded?.maxCommandBytes ?? Infinity;
-    this.entries = new LockEntries((steps) => this.proposeSteps(steps), this.clock, maxCommandBytes);
+    this.report = internals?.failures.ofListener();
+    this.entries = this.gatherer({
+      resource: "calls for locks",
+      bytesOf,
+      propose: (steps) => this.proposeSteps(steps),
+    });
     this.historyWait = new HistoryWait(node.metrics, () => this.tables.locks, this.clock);
     this.lifetime.add(this.historyWait.subscription);
     const end = (): void => this.lifetime.unsubscribe();
@@ -116,14 +124,25 @@ export class Desk {
   }
 
   /** Ends the items of `rule` after their TTL. @param changes emits when an item may have been added. */
-  countDown<T extends Lapsing>(changes: Observable<unknown>, rule: CountdownRule<T>): void {
-    const report = internalsOf(this.node.metrics)?.failures.ofListener();
-    const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock, (cause) => {
-      const message = `nothing can expire, because commandCodec or prepare refuses a command of withSessions (${messageOf(cause)}); pass unknown commands on, or use sessionCodec`;
-      report?.(new EncodingError(message, { cause }));
-    });
+  countDown<T extends Lapsing>(changes: Observable<unknown>, rule: CountdownRule<T>): Countdown<T> {
+    const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock, (cause) => this.reportRefusal(cause));
     this.lifetime.add(changes.subscribe(() => countdown.wake()));
     this.lifetime.add(() => countdown.stop());
+    return countdown;
+  }
+
+  /** Merges steps into entries that this node can take. */
+  gatherer<Step, Answer>(rule: Omit<GathererParts<Step, Answer>, "clock" | "maxCommandBytes">): Gatherer<Step, Answer> {
+    const maxCommandBytes = internalsOf(this.node.metrics)?.encoded?.maxCommandBytes ?? Infinity;
+    const gatherer = new Gatherer({ ...rule, clock: this.clock, maxCommandBytes });
+    this.lifetime.add(() => gatherer.finish());
+    return gatherer;
+  }
+
+  /** Takes the exception that the application's own code has thrown at a command which nobody waits for. */
+  reportRefusal(cause: unknown): void {
+    const message = `nothing can expire, because commandCodec or prepare refuses a command of withSessions (${messageOf(cause)}); pass unknown commands on, or use sessionCodec`;
+    this.report?.(new EncodingError(message, { cause }));
   }
 
   /** The calls of one claimant. Their requests must be valid. */
@@ -192,7 +211,7 @@ export class Desk {
   }
 
   private enter(step: LockStep, isUrgent: boolean): Promise<ClaimState> {
-    return this.entries.add([...this.historyWait.stepsBefore(step), step], isUrgent);
+    return this.entries.add([...this.historyWait.stepsBefore(step), step], isUrgent ? 0 : MERGE_MS);
   }
 
   private async proposeSteps(steps: readonly LockStep[]): Promise<readonly ClaimState[]> {
@@ -238,4 +257,9 @@ export class Desk {
   private endWaits(): void {
     for (const waits of this.waits.values()) for (const answer of waits.values()) answer();
   }
+}
+
+function bytesOf(step: LockStep): number {
+  const { user = "", owner = "" } = step as { readonly user?: string; readonly owner?: string };
+  return 128 + step.id.length + 3 * (step.name.length + user.length + owner.length);
 }

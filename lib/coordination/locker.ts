@@ -6,6 +6,7 @@ import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import type { ListenerFailures } from "../events/failures.js";
+import { Beat } from "./beat.js";
 import { type ClaimRequest, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
 import { isName, MAX_NAME } from "./fields.js";
@@ -55,6 +56,7 @@ export class Locker {
   readonly stopped = new Interruption();
   /** The names of the schedules that run on this store. */
   readonly scheduleNames = new Set<string>();
+  readonly beat = new Beat();
   private readonly open = new Set<OpenClaim>();
   /** Aborts when `stop` no longer waits for releases. */
   private readonly abandoned = new Interruption();
@@ -66,6 +68,10 @@ export class Locker {
     /** Takes the exceptions of the subscribers of jobs. */
     readonly failures?: Pick<ListenerFailures, "ofListener">,
   ) {}
+
+  get hasClaims(): boolean {
+    return this.open.size > 0;
+  }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
     return (await this.acquire(name, this.callOf(name, options, QUEUE_MS))) as Lock; // only a try resolves with null
@@ -91,7 +97,7 @@ export class Locker {
     });
     const stopListening = listen(call.signal, () => wait.abort(call.signal?.reason));
     try {
-      const parts = { ...this.surroundings, coordinator: this.coordinator };
+      const parts = { ...this.surroundings, coordinator: this.coordinator, beat: this.beat };
       const onDoubt = (): void => void (claim.isInDoubt = true);
       const grant = await awaitGrant(request, { ...parts, ...call, signal: wait, onDoubt });
       wait.throwIfAborted();

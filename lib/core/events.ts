@@ -86,6 +86,12 @@ export interface EventBodies {
    * clock jumped ahead by `stalledMs`, as it does after the machine was suspended.
    */
   EventLoopStalled: { readonly stalledMs: number };
+  /**
+   * This node's wall clock is `aheadMs` ahead of the time that a majority of the voters' clocks has reached, or behind it
+   * if the number is negative. Comes at a difference of a second, and for each further second; with 0 once the clock is
+   * right again. Only a cluster that uses the time compares its clocks.
+   */
+  ClockDiffers: { readonly aheadMs: number };
 
   // — Elections and leadership —
   /** The election timer has run out after `timeoutMs`. */

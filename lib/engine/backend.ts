@@ -38,6 +38,8 @@ export interface Backend {
   tell(order: Order): void;
   /** Does nothing once the engine has ended. */
   compare(order: ComparisonOrder): void;
+  /** Called once at most. `listener` gets the cluster's time minus the monotonic clock, and each later correction. */
+  followTime(listener: (offsetMs: number) => void): void;
 
   readonly log: AppliedLog;
   /** See `RaftNode.stalenessMs`. */

@@ -17,6 +17,7 @@ import { ClientCalls } from "./calls/client-calls.js";
 import { FoundCalls } from "./calls/found-calls.js";
 import type { AppliedRange } from "./calls/proposals.js";
 import { isAboutVersions, Upgrades } from "./calls/upgrades.js";
+import { ClockPoll, isAboutClocks } from "./clock-poll.js";
 import { ComparisonLink, isAboutComparison } from "./comparison/link.js";
 import type { Note } from "./comparison/note.js";
 import type { Inspector } from "./comparison/port.js";
@@ -84,6 +85,7 @@ export class Engine {
   readonly repairs: Repairs;
   readonly exports: SnapshotExports;
   readonly comparison: ComparisonLink;
+  readonly clocks: ClockPoll;
   /** Null unless the state is in a database. */
   readonly copies: Copies | null;
   /**
@@ -157,6 +159,7 @@ export class Engine {
     this.calls = new ClientCalls(node, resolved, this.writes);
     this.admin = this.calls.admin;
     this.upgrades = new Upgrades(node, resolved.core.versions ?? NO_VERSIONS, () => this.calls.diagnose());
+    this.clocks = new ClockPoll(node);
     this.foundCalls = new FoundCalls(node, () => this.calls.diagnose());
     this.applier = new Applier(
       node,
@@ -321,6 +324,7 @@ export class Engine {
     this.cancelDisconnect();
     this.sources.cancelAll();
     this.comparison.close();
+    this.clocks.close();
     this.sender.cancelAll();
     const now = clock.now();
     this.answerApplied(now);
@@ -354,6 +358,7 @@ export class Engine {
     if (output.messages.length > 0) transport.flush();
     if (core.commitIndex > this.savedCommit) this.saveCommit(false);
     this.comparison.settle();
+    this.clocks.settle();
     this.admin.settle(output);
     this.foundCalls.settle(output);
     for (const read of output.logReads) this.readLog(read);
@@ -457,6 +462,7 @@ export class Engine {
     if (message.type === "forwardRequest" || message.type === "forwardReply") {
       if (isAboutVersions(message)) return this.upgrades.handle(from, message);
       if (isAboutComparison(message)) return this.comparison.handle(from, message);
+      if (isAboutClocks(message)) return this.clocks.handle(from, message);
       this.calls.handleForwarded(from, message);
       this.progressed.next();
     } else if (this.queuedMessages >= this.options.resolved.limits.maxQueuedMessages) {

@@ -152,6 +152,10 @@ export class LocalBackend implements Backend {
     if (this.engine?.hasEnded === false) this.engine.comparison.carryOut(order);
   }
 
+  followTime(listener: (offsetMs: number) => void): void {
+    if (this.engine?.hasEnded === false) this.engine.clocks.follow(listener);
+  }
+
   /** After the node has stopped, only entries in memory can be read. */
   get log(): AppliedLog {
     return this.engine ?? this.running();

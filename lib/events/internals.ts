@@ -1,4 +1,4 @@
-import type { Observable } from "rxjs";
+import type { BehaviorSubject, Observable } from "rxjs";
 import type { Applied } from "../base/call.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal, Clock } from "../base/ports.js";
@@ -27,12 +27,23 @@ export interface NodeInternals {
   readonly whenVersion?: (version: number, limits: Limits) => Promise<unknown> | null;
   /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
   readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
+  readonly time?: ClusterTime;
+  /** The node's option `seed`, as 32 bits. */
+  readonly seed?: number;
   readonly maxPendingProposals?: number;
   /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
   readonly ended?: Observable<never>;
   readonly encoded?: EncodedProposals;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
+}
+
+/** The time that a majority of the voters' clocks has reached. */
+export interface ClusterTime {
+  /** That time minus the node's monotonic clock; null until it is known. Completes when the node ends. */
+  readonly offsetMs: BehaviorSubject<number | null>;
+  /** Lets the node find out the time as soon as it runs, and keep it from then on. */
+  follow(): void;
 }
 
 /** The result of `compareNow`. */

@@ -62,6 +62,7 @@ const FOLD_RULES: { readonly [K in EventType]: FoldRule<K> } = {
   NodeStopped(draft, event) {
     if (draft.runningState !== "failed") draft.runningState = event.reason === "fatalError" ? "failed" : "stopped";
   },
+  ClockDiffers: changesNothing,
   EventLoopStalled(draft, event) {
     if (event.stalledMs > draft.eventLoopStallMaxMs) draft.eventLoopStallMaxMs = event.stalledMs;
   },

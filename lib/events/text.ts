@@ -81,6 +81,13 @@ const KINDS: { readonly [K in EventType]: Kind<EventOf<K>> } = {
     (e, node) => `${node} stopped${because(e.reason)}`,
   ],
   EventLoopStalled: ["warn", (e, node) => `${node} was blocked or paused for ${ms(e.stalledMs)}`],
+  ClockDiffers: [
+    (e) => warnIf(e.aheadMs !== 0),
+    ({ aheadMs }, node) =>
+      aheadMs === 0
+        ? `the clock of ${node} agrees with the majority's again`
+        : `the clock of ${node} is ${ms(Math.abs(aheadMs))} ${aheadMs > 0 ? "ahead of" : "behind"} the majority's; correct it`,
+  ],
 
   // — Elections and leadership —
   ElectionTimeoutElapsed: ["debug", (e, node) => `${node} has heard from no leader for ${ms(e.timeoutMs)}`],

@@ -41,6 +41,8 @@ export type ToWorker =
   | { readonly type: "ask"; readonly id: number; readonly request: BackendRequest; readonly isAbortable: boolean }
   | { readonly type: "tell"; readonly order: Order }
   | { readonly type: "compare"; readonly order: ComparisonOrder }
+  /** Asks for `time`, now and at each correction. */
+  | { readonly type: "followTime" }
   | { readonly type: "abort"; readonly id: number }
   /** The state machine has returned `count` results. It blocked the application's thread for `blockedMs`. */
   | { readonly type: "applied"; readonly count: number; readonly blockedMs: number }
@@ -91,6 +93,8 @@ export type ToApplication =
   /** The calls of an `Inspector`. They keep their places between the batches. The answer to `resume` is `machineDone`. */
   | { readonly type: "deliver"; readonly delivery: Delivery }
   | { readonly type: "resume"; readonly request: number; readonly note: Note }
+  /** See `Backend.followTime`. */
+  | { readonly type: "time"; readonly offsetMs: number }
   | { readonly type: "entries"; readonly entries: readonly Entry[] }
   | { readonly type: "readFailed"; readonly error: EncodedError }
   /** Asks for a `pong`, which proves that the application has handled all earlier messages. */

@@ -98,6 +98,7 @@ class ThreadBackend implements Backend {
   private readonly started = new PendingCall<void>(0, Infinity);
   /** Resolves with the error of closing storage and transport, or with null, once the thread is gone. */
   private readonly closed = new PendingCall<Error | null>(0, Infinity);
+  private timeListener: ((offsetMs: number) => void) | null = null;
   private thread: NodeThread | null = null;
   private channel: Channel<ToApplication, ToWorker> | null = null;
   /** Null until the node has ended. `fault` is null unless it has failed. */
@@ -212,6 +213,11 @@ class ThreadBackend implements Backend {
     this.post({ type: "compare", order });
   }
 
+  followTime(listener: (offsetMs: number) => void): void {
+    this.timeListener = listener;
+    this.post({ type: "followTime" });
+  }
+
   get stalenessMs(): number {
     const { clock } = this.parts;
     return Math.max(clock.now() - this.fresh.at, clock.wallTime() - this.fresh.wallTime);
@@ -241,6 +247,8 @@ class ThreadBackend implements Backend {
       case "entries":
       case "readFailed":
         return this.log.handle(message);
+      case "time":
+        return this.timeListener?.(message.offsetMs);
       case "ping":
         return this.post({ type: "pong" });
       case "probed":

@@ -136,6 +136,8 @@ export class WorkerNode {
         return this.#backend.tell(message.order);
       case "compare":
         return this.#backend.compare(message.order);
+      case "followTime":
+        return this.#backend.followTime((offsetMs) => this.#post({ type: "time", offsetMs }));
       case "abort":
         return this.#aborters.get(message.id)?.abort(ABORTED);
       case "applied":

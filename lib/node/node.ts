@@ -41,6 +41,7 @@ import type { DataMetrics, LiveValue, RaftMetrics, ReplicationMetrics, ServerMet
 import { type Pace, UNPACED } from "../events/pace.js";
 import { EventStream } from "../events/stream.js";
 import { viewsOf } from "../events/views.js";
+import { clusterTimeOf } from "./cluster-time.js";
 import { PendingCalls } from "./pending-calls.js";
 import type { RaftNode } from "./raft-node.js";
 
@@ -144,7 +145,8 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const encoded = this.encodedProposals();
     const { maxPendingProposals } = resolved.limits;
     const compareNow = comparer?.compareNow.bind(comparer);
-    const others = { ...this.waits(), ended, compareNow, maxPendingProposals };
+    const time = clusterTimeOf(stream, backend);
+    const others = { ...this.waits(), ended, compareNow, maxPendingProposals, time, seed: resolved.core.seed >>> 0 };
     attachInternals(stream.metrics, {
       clock,
       clusterId: resolved.clusterId,
@@ -196,10 +198,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   // Not `async`, because a second promise would slow down every proposal. The same holds for `readOnce`.
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     try {
-      const { limits } = this.resolved;
-      const { commandCodec, stateMachine } = this.options;
-      const timeoutMs = timeoutOf(options, limits.requestTimeoutMs);
-      const payload = encodeCommand(commandCodec, prepareCommand(stateMachine, command), limits.maxCommandBytes);
+      const { commandCodec } = this.options;
+      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
+      const payload = this.encoded(command);
       // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
       const decoded = commandCodec.decode(payload);
       this.checked(options);
@@ -208,7 +209,12 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       const release = this.pending.reserve(payload.length);
       return this.whenAllowed(command, call)
         .finally(release)
-        .then(() => this.submit(payload, decoded, Math.max(1, call.deadline - this.clock.now()), options));
+        .then(() => {
+          const leftMs = Math.max(1, call.deadline - this.clock.now());
+          if (this.gate?.preparesAnew !== true) return this.submit(payload, decoded, leftMs, options);
+          const anew = this.encoded(decoded);
+          return this.submit(anew, commandCodec.decode(anew), leftMs, options);
+        });
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -306,6 +312,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     } catch (error) {
       return Promise.reject(error as Error);
     }
+  }
+
+  private encoded(command: C): Uint8Array {
+    const { commandCodec, stateMachine } = this.options;
+    return encodeCommand(commandCodec, prepareCommand(stateMachine, command), this.resolved.limits.maxCommandBytes);
   }
 
   private submit(payload: Uint8Array, decoded: C, timeoutMs: number, options: CallOptions): Promise<Applied<R>> {

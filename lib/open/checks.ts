@@ -29,6 +29,7 @@ const STORE_OPTIONS = Object.keys({
   node: true,
   reducer: true,
   initial: true,
+  context: true,
   result: true,
   version: true,
   versionOf: true,
@@ -100,7 +101,7 @@ export function checkStoreOptions(options: unknown): void {
     return isForNode ? { ...problem, allowed: `move it into \`node\`, as node.${nearest}` } : problem;
   });
   if (!isRecord(options)) return refuse(problems);
-  const { node, reducer, initial, sessions = {} } = options;
+  const { node, reducer, initial, context = false, sessions = {} } = options;
   if (isRecord(node))
     problems.push(
       ...misplaced(node, STORE_OPTIONS, "move it out of `node`, one level up", "node."),
@@ -113,6 +114,7 @@ export function checkStoreOptions(options: unknown): void {
     problems.push({ option: "reducer", value: reducer, allowed: "a function (state, action) => nextState" });
   if (initial === undefined)
     problems.push({ option: "initial", value: initial, allowed: "the state before the first action, or null" });
+  if (typeof context !== "boolean") problems.push({ option: "context", value: context, allowed: "true or false" });
   problems.push(...migrationProblems(options), ...queryProblems(options["queries"]));
   problems.push(...unknownOptions(sessions, Object.keys(DEFAULT_SESSION_LIMITS), "sessions"));
   refuse([...problems, ...typeProblems(options)]);

@@ -36,6 +36,15 @@ export class Actions {
     return this.propose({ type: "openSession", terms: { secret, user: rights.user } }, limits);
   }
 
+  async stay({ session, secret }: Calls["stay"][0], rights: Rights, limits: Limits): Promise<Calls["stay"][1]> {
+    const { wills } = this.desk;
+    allowOf(rights);
+    // A store that has never had a will must not write an entry of their format.
+    return wills !== null && (this.served.hasContext || wills.has(session))
+      ? wills.renew(session, secret, limits)
+      : [false, 0];
+  }
+
   async close({ session, secret }: Calls["close"][0], rights: Rights, limits: Limits): Promise<null> {
     allowOf(rights);
     await this.propose({ type: "closeSession", session, terms: { secret } }, limits);
@@ -56,7 +65,7 @@ export class Actions {
       // The action had no effect, and will find room once its client has the answers to the earlier ones.
       if (result.type === "refused" && result.reason === "beyondWindow")
         throw new OverloadedError("the table of results", Infinity);
-      return { ...result, hasResult };
+      return { ...result, hasResult, ...(this.desk.wills?.has(call.session) === true && { hasWills: true }) };
     } catch (error) {
       if (error instanceof RaftError) throw error;
       // The application's codec or its `versionOf` has thrown before the action reached the log, and would do so again.
@@ -104,7 +113,12 @@ export class Actions {
     const { session, secret, sequence, ackedThrough, key } = call;
     // Members hash what their own codec writes, so that a key means the same to them.
     const bytes = key === undefined ? call.action : encodeCommand(this.served.actionCodec, action, Infinity);
-    const terms = { secret, ...(key !== undefined && { user }), ...hashed(call, bytes) };
+    const { hasContext } = this.served;
+    const sender = {
+      ...((hasContext || key !== undefined) && { user }),
+      ...(hasContext && call.isRenewing === true && { isRenewing: true as const }),
+    };
+    const terms = { secret, ...sender, ...hashed(call, bytes) };
     return { type: "command", session, sequence, ackedThrough, command: action, terms };
   }
 

@@ -25,6 +25,7 @@ export function isCall(value: unknown): value is Call {
       return isScheduleRequest(call);
     case "open":
       return isSecret(secret);
+    case "stay":
     case "close":
       return isCount(session) && isSecret(secret);
     case "dispatch":

@@ -2,7 +2,7 @@
 import type { Observable } from "rxjs";
 import type { CallSignal } from "../base/ports.js";
 import type { ClaimId, ClaimRequest, ClaimState } from "../coordination/claim.js";
-import type { WaitRequest } from "../coordination/coordinator.js";
+import type { WaitRequest, WillStanding } from "../coordination/coordinator.js";
 import type { ScheduleProgress } from "../coordination/schedule-table.js";
 import type { ScheduleRequest } from "../coordination/tables.js";
 import type { LogIndex } from "../core/entry.js";
@@ -44,6 +44,8 @@ export interface DispatchRequest extends OfSession, Conditions {
   readonly action: Uint8Array;
   /** The version of the reducer for which the client was written. */
   readonly version: number;
+  /** True if the client calls `stay` while its session has wills. */
+  readonly isRenewing?: boolean;
 }
 
 export interface AskedQuery extends Question {
@@ -70,7 +72,9 @@ export interface Calls {
   release: [ClaimId, null];
   schedule: [ScheduleRequest, ScheduleProgress];
   open: [{ readonly secret: string }, LoggedResult<never>];
-  dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean }];
+  dispatch: [DispatchRequest, LoggedResult<Reduced> & { readonly hasResult?: boolean; readonly hasWills?: true }];
+  /** Renews the wills of a session. */
+  stay: [OfSession, WillStanding];
   close: [OfSession, null];
   /** The answer is the first frame of a stream; null if the client has that of the index `known` already. */
   read: [{ readonly known?: LogIndex; readonly following?: Following }, Uint8Array | null];

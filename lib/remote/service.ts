@@ -188,6 +188,8 @@ export class StoreService {
         return this.coordinatorFor(lockOfSchedule(call.step.name), caller, rights).schedule(call, attempt);
       case "open":
         return this.requireState().actions.open(call, rights, this.desk.limitsOf("openSession", attempt));
+      case "stay":
+        return this.requireState().actions.stay(call, rights, this.desk.limitsOf("keepAlive", attempt));
       case "close":
         return this.requireState().actions.close(call, rights, this.desk.limitsOf("close", attempt));
       case "dispatch": {

@@ -1,12 +1,15 @@
 import type { BehaviorSubject } from "rxjs";
 import { ByteReader } from "../base/chunks.js";
-import type { Comparable, Page } from "../base/comparable.js";
+import { type Comparable, type Page, StablePage } from "../base/comparable.js";
 import { messageOf } from "../base/errors.js";
 import type { Codec, Committed, StateMachine } from "../base/ports.js";
-import { msgpackCodec } from "../codec/index.js";
+import { decodeFrozenAtOnce, msgpackCodec } from "../codec/index.js";
 import { freezeWithPrototypes, PROTOTYPE_FORMAT } from "../codec/prototypes.js";
+import { stablePage } from "../comparison/sample.js";
+import { type Timer, TimerTable } from "../coordination/timer-table.js";
 import type { LogIndex } from "../core/entry.js";
 import { checkedState, synchronous } from "./checked-state.js";
+import { Contexts, type Occasion, type ReducerContext, TIMER_BYTES } from "./context.js";
 import type { StateChange } from "./evolution/changes.js";
 import { Evolution, type Program } from "./evolution/evolution.js";
 import { ShownState } from "./evolution/shown-state.js";
@@ -16,6 +19,8 @@ import { StateGuard } from "./unchecked-state.js";
 
 /** Returns the next state. Must be deterministic (no time, no randomness) and must not change its arguments. */
 export type Reducer<S, A> = (state: S, action: A) => S;
+
+type AnyReducer<S, A> = (state: S, action: A, context?: ReducerContext<A>) => S;
 
 /**
  * The outcome of an action. A reducer refuses an action by throwing an exception. It must refuse the same actions on
@@ -52,21 +57,34 @@ export function replicatedMachine<S, A>(reducer: Reducer<S, A>, initial: S, code
 
 interface StoreMachineOptions<S, A> extends Program<S, A> {
   readonly result?: ((state: S, action: A, previous: S) => unknown) | undefined;
+  /** True if the reducer, and each `before`, gets a `ReducerContext`. */
+  readonly context?: boolean | undefined;
   readonly comparable?: ((state: S, from?: unknown) => Page) | undefined;
   /** True if the node writes `initial` and the migrations into the log. No code of the application may see its commands. */
   readonly logsInitial?: boolean;
   readonly probe?: Probe | undefined;
 }
 
-/** Lets a test watch each action. It must call `apply` once, and return its result. */
-export type Probe = <T>(action: Committed<unknown>, apply: () => T, machine: { comparable: Comparable }) => T;
+/**
+ * Lets a test watch each action. It must call `apply` once, and return its result. For an entry that fires timers,
+ * `command` is a list, which has their actions after the call.
+ */
+export type Probe = <T>(action: StoreEntry<unknown>, apply: () => T, machine: { comparable: Comparable }) => T;
 
-/** What `withSessions` passes to the machine of a store: an action, or a change with no `command`. */
-export type StoreEntry<A> = Committed<A> & { readonly change?: StateChange };
+/** What `withSessions` passes to the machine of a store: an action, or a change or a firing with no `command`. */
+export interface StoreEntry<A> extends Committed<A> {
+  readonly change?: StateChange;
+  /** `gone` has the sessions whose wills are due. */
+  readonly firing?: { readonly limit: number; readonly gone: readonly LogIndex[] };
+  /** Missing for an action if the reducer gets no context. */
+  readonly occasion?: Occasion;
+}
 
-/** What a `StoreSteward` needs of the machine of a store. */
+/** What `withSessions` and a `StoreSteward` need of the machine of a store. */
 export interface Evolving<S = unknown, A = unknown> extends Pick<ReplicatedMachine<S, A>, "current"> {
   readonly evolution: Evolution<S, A>;
+  readonly timers: TimerTable;
+  readonly hasContext: boolean;
   /** The state in the shape that the log has given it. */
   stored(): { readonly state: S; readonly index: LogIndex };
   comparable: Comparable;
@@ -87,6 +105,8 @@ export interface LocalOutcomes {
   readonly format: number;
   /** True if every state is deeply frozen plain data. */
   readonly isFrozen: boolean;
+  /** See the option `context`. */
+  readonly hasContext: boolean;
   /** A table drops a large result, and then says that its action has taken effect. So a refusal must never be large. */
   readonly shortenedForKey: (outcome: Reduced, characters: number) => Reduced;
 }
@@ -101,7 +121,7 @@ const ACCEPTED: Reduced = Object.freeze({ ok: true });
 export function storeMachine<S, A>(
   options: StoreMachineOptions<S, A>,
 ): ReplicatedMachine<S, A> & LocalOutcomes & Evolving<S, A> {
-  const { stateCodec, result, comparable, probe } = options;
+  const { stateCodec, result, comparable, probe, context: hasContext = false } = options;
   const initial = stateCodec === undefined ? freezeWithPrototypes(options.initial) : options.initial;
   const isFrozen = stateCodec === undefined;
   const guard = new StateGuard();
@@ -109,11 +129,14 @@ export function storeMachine<S, A>(
   const shown = new ShownState(evolution);
   const resultCodec = msgpackCodec<unknown>();
   const exceptions = new RecentExceptions();
+  const timers = new TimerTable(TIMER_BYTES);
+  const contexts = new Contexts<A>(timers);
   /** The state in the shape that the log has given it, and the entry that has changed it last. */
   let state = initial;
   let index = 0;
 
-  const checked = (next: S, previous: S, { format = 0 }: Committed<A>): S => {
+  const checked = (next: S, previous: S, { format = 0, isUnchecked }: Committed<A>): S => {
+    if (isUnchecked === true) return next;
     checkedState(next, "a reducer");
     if (!evolution.formOf().isFrozen) return next;
     if (format >= PROTOTYPE_FORMAT) return guard.checkedOrCopied(next, previous);
@@ -132,25 +155,58 @@ export function storeMachine<S, A>(
     }
   };
 
-  const reduce = (action: Committed<A>): Reduced => {
-    const { version = 0 } = action;
+  /** Call it before each action. Returns the version whose reducer applies. */
+  const begin = (action: Committed<A>): number => {
     state = evolution.begun(state);
     if (!evolution.formOf().isFrozen) evolution.forgetTrial();
     else if (action.isUnchecked === true) state = guard.thawed(state);
     else guard.freeze(state);
-    const previous = state;
-    const previousVersion = Math.max(evolution.version, version);
-    const reducer = (evolution.migrationFrom(previousVersion)?.before ?? options.reducer) as typeof options.reducer;
     index = action.index;
+    return Math.max(evolution.version, action.version ?? 0);
+  };
+
+  /** @param payer the user whose share the action's timers take. @throws what refuses the action. */
+  const nextState = (action: StoreEntry<A>, version: number, payer?: string): S => {
+    const reducer = (evolution.migrationFrom(version)?.before ?? options.reducer) as AnyReducer<S, A>;
+    const { command, occasion } = action;
+    if (!hasContext || occasion === undefined) return checked(reducer(state, command), state, action);
+    const work = (context: ReducerContext<A>): S => checked(reducer(state, command, context), state, action);
+    return contexts.run(occasion, action.index, payer ?? occasion.user, work);
+  };
+
+  const reduce = (action: StoreEntry<A>): Reduced => {
+    const version = begin(action);
+    const previous = state;
     try {
-      const next = reducer(previous, action.command);
-      state = action.isUnchecked === true ? next : checked(next, previous, action);
+      state = nextState(action, version);
     } catch (error) {
       exceptions.set(index, error);
       return { ok: false, message: messageOf(error) };
     }
-    evolution.noteAccepted(version);
-    return accepted(action, previous, previousVersion);
+    evolution.noteAccepted(action.version ?? 0);
+    return accepted(action, previous, version);
+  };
+
+  /** Even if nothing is due, the entry counts as a change. Otherwise the index would depend on this node's `initial`. */
+  const fire = (entry: Required<StoreEntry<A>>, fired: A[]): Reduced => {
+    const { term, firing, occasion } = entry;
+    begin(entry);
+    for (const client of firing.gone) timers.execute(client, occasion.now);
+    timers.fire(firing, index, occasion.now, (timer) => {
+      const action = { index, term, command: contexts.actionOf(timer), format: PROTOTYPE_FORMAT, occasion };
+      fired.push(action.command);
+      state = nextState(action, begin(action), timer.user);
+    });
+    return ACCEPTED;
+  };
+
+  const applyEntry = (entry: StoreEntry<A>): Reduced => {
+    if (entry.change !== undefined) return change(entry.change, entry.index);
+    if (entry.firing === undefined)
+      return probe === undefined ? reduce(entry) : probe(entry, () => reduce(entry), machine);
+    const fired: A[] = [];
+    const fireAll = (): Reduced => fire(entry as Required<StoreEntry<A>>, fired);
+    return probe === undefined ? fireAll() : probe({ ...entry, command: fired }, fireAll, machine);
   };
 
   const change = (entry: StateChange, at: LogIndex): Reduced => {
@@ -158,6 +214,8 @@ export function storeMachine<S, A>(
     if (changed === null) return ACCEPTED;
     if (changed.state !== state) guard.reset();
     [state, index] = [changed.state, at];
+    if (entry.type === "initial" && entry.state !== null)
+      timers.restore(entry.timers === undefined ? [] : (decodeFrozenAtOnce(entry.timers) as Timer[]));
     return ACCEPTED;
   };
 
@@ -167,12 +225,21 @@ export function storeMachine<S, A>(
   };
 
   /** The option `comparable` is of this program, so it gets the state in this program's shape. */
-  const pageOf = (of: S, version: number, from: unknown): Page =>
-    comparable === undefined ? evolution.formOf(version).pageOf(of) : comparable(evolution.upToDate(of, version), from);
+  const pageOf = (of: S, version: number, from: unknown): Page => {
+    const page =
+      comparable === undefined
+        ? evolution.formOf(version).pageOf(of)
+        : comparable(evolution.upToDate(of, version), from);
+    if (from !== undefined || timers.digest === undefined) return page;
+    const { data, next, isOfAnyVersion } = stablePage(page);
+    return new StablePage(data, next, isOfAnyVersion, timers.digest);
+  };
 
   const machine: ReturnType<typeof storeMachine<S, A>> = {
     current: shown.current,
     evolution,
+    timers,
+    hasContext,
     stored,
     resultCodec: result === undefined ? null : resultCodec,
     exceptions,
@@ -182,10 +249,8 @@ export function storeMachine<S, A>(
       outcome.ok ? outcome : { ok: false, message: outcome.message.slice(0, characters) },
     apply(batch: readonly StoreEntry<A>[]): Reduced[] {
       exceptions.trim();
-      const outcomes = batch.map((entry): Reduced => {
-        if (entry.change !== undefined) return change(entry.change, entry.index);
-        return probe === undefined ? reduce(entry) : probe(entry, () => reduce(entry), machine);
-      });
+      const outcomes = batch.map(applyEntry);
+      timers.publish();
       shown.show(
         state,
         index,
@@ -209,7 +274,8 @@ export function storeMachine<S, A>(
     },
     snapshot() {
       evolution.requireRightBeginning(); // a snapshot would keep the wrong state for good
-      return withHead({ index, lineage: evolution.lineage }, evolution.formOf().slicesOf(stored().state));
+      const head = { index, lineage: evolution.lineage, ...(timers.size > 0 && { timers: timers.view() }) };
+      return withHead(head, evolution.formOf().slicesOf(stored().state));
     },
     async restore(chunks: AsyncIterable<Uint8Array>) {
       const reader = new ByteReader(chunks);
@@ -217,6 +283,7 @@ export function storeMachine<S, A>(
         const head = await readHead(reader);
         evolution.restore(head.lineage);
         [state, index] = [await evolution.formOf().restore(reader.rest()), head.index];
+        timers.restore(head.timers ?? []);
         guard.reset();
         shown.show(state, index, false);
       } finally {
@@ -227,6 +294,8 @@ export function storeMachine<S, A>(
       [state, index] = [initial, 0];
       guard.reset();
       evolution.reset();
+      timers.restore([]);
+      contexts.reset();
       shown.show(state, index, false);
     },
   };

@@ -65,6 +65,8 @@ export interface Served<S, A> {
   readonly isMutable: boolean;
   /** True if the store has a `result` function. */
   readonly hasResult: boolean;
+  /** True if the reducer gets a context. */
+  readonly hasContext: boolean;
   readonly actionCodec: Codec<A>;
   readonly version: number;
   readonly queries: QueryRunner;
@@ -139,13 +141,14 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.events = node.events;
     this.metrics = node.metrics;
     this.machine = machine;
-    const { format = 0 } = reduced;
+    const { format = 0, hasContext = false } = reduced;
     this.session = new StoreSession(node, {
       clock,
       requestTimeoutMs,
       maxPendingBytes,
       maxPendingProposals,
       format,
+      hasStamps: hasContext,
       actionCodec,
       hasSessionCodec,
       resultOf: (applied) => dispatched(applied, reduced) as Dispatched<R>,
@@ -160,6 +163,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       shown,
       isMutable: reduced.isFrozen !== true,
       hasResult,
+      hasContext,
       actionCodec,
       version,
       queries: new QueryRunner(queries, queryContext, clock),

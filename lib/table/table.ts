@@ -1,12 +1,10 @@
-import sortedBtree from "sorted-btree";
 import { digestOfRow } from "../codec/digest.js";
 import { isBuffer, type Tolerance } from "../codec/plain-data.js";
 import { freezeWithPrototypes } from "../codec/prototypes.js";
 import { type Hash, type Key, Rows, type RowsBuilder } from "../codec/rows.js";
 import { type Bound, boundsOf, checkedKey, compareKeys, keptKey, type Range } from "./keys.js";
+import { BTree } from "./tree.js";
 
-/** The package is CommonJS. Node.js imports its `exports` as the default, and most bundlers the class. */
-const BTree = "default" in sortedBtree ? sortedBtree.default : sortedBtree;
 type Tree<V> = InstanceType<typeof BTree<Bound, V>>;
 
 const ROW: Tolerance = { has: isBuffer, name: "row" };

@@ -22,6 +22,7 @@ export interface TestClientOptions<S, A> {
   readonly state?: boolean;
   readonly version?: number;
   readonly name?: string;
+  readonly presence?: unknown;
   readonly onUnhandledError?: (error: unknown) => void;
 }
 
@@ -53,6 +54,7 @@ export class TestClients {
       state: hasState,
       version,
       name,
+      presence,
       onUnhandledError,
     } = checked(options, {
       grant: anything<unknown>("write"),
@@ -60,6 +62,7 @@ export class TestClients {
       state: rule("true or false", (value) => typeof value === "boolean", true),
       version: whole({ min: 0 }, 0),
       name: rule("a text", isName, `client ${this.#clients.size + 1}`),
+      presence: anything(undefined),
       onUnhandledError: UNHANDLED_ERROR_OPTION,
     });
     const [rights, caller, network] = [
@@ -76,7 +79,7 @@ export class TestClients {
       firstLink: 0,
       requestTimeoutMs: DEFAULT_LIMITS.requestTimeoutMs,
     };
-    const store = await openRemoteStore<V, A, R>(links, { ...settings, hasState, version, onUnhandledError });
+    const store = await openRemoteStore<V, A, R>(links, { ...settings, hasState, version, presence, onUnhandledError });
     this.#clients.set(store, network);
     return store;
   }

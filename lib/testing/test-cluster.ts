@@ -7,7 +7,7 @@ import { isRecord } from "../core/membership.js";
 import { DEFAULT_CORE_OPTIONS } from "../core/options.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
-import type { OpenReplicatedOptions, RaftNodeOptions } from "../open.js";
+import type { OpenReplicatedOptions, RaftNodeOptions, WithContext } from "../open.js";
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
 import type { Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
@@ -90,6 +90,11 @@ type Changes<S, A, R> = {
 /** A test cluster of replicated stores, to which remote stores can connect. */
 export interface TestStores<S, A, R = never> extends TestCluster<ReplicatedStore<S, A, R>> {
   restart(id: NodeId): Promise<ReplicatedStore<S, A, R>>;
+  /** A `reducer` with a context needs `context: true` beside it. */
+  restart<S2 = S, A2 = A, R2 = R>(
+    id: NodeId,
+    changes: WithContext<Changes<S2, A2, R2>, S2, A2>,
+  ): Promise<ReplicatedStore<S2, A2, R2>>;
   /** Restarts a member with other options, such as a new `reducer` and its `migrations`. Its later restarts keep them. */
   restart<S2 = S, A2 = A, R2 = R>(id: NodeId, changes: Changes<S2, A2, R2>): Promise<ReplicatedStore<S2, A2, R2>>;
   /**
@@ -125,6 +130,10 @@ export async function openTestNodes<C, R, Q = never, A = never>(
   });
 }
 
+/** With `context: true`, the reducer has a third parameter. */
+export function openTestStores<S, A, R = never>(
+  options: WithContext<TestStoresOptions<S, A, R>, S, A>,
+): Promise<TestStores<S, A, R>>;
 /**
  * Starts three replicated stores in memory. Resolves once they have a leader.
  * @throws {ConfigError} if an option is wrong.
@@ -132,9 +141,11 @@ export async function openTestNodes<C, R, Q = never, A = never>(
  * await using cluster = await openTestStores({ reducer: (sum, by: number) => sum + by, initial: 0 });
  * await cluster.member('b').dispatch(1);
  */
-export async function openTestStores<S, A, R = never>(
-  options: TestStoresOptions<S, A, R>,
+export function openTestStores<S, A, R = never>(options: TestStoresOptions<S, A, R>): Promise<TestStores<S, A, R>>;
+export async function openTestStores<S, A, R>(
+  given: TestStoresOptions<S, A, R> | WithContext<TestStoresOptions<S, A, R>, S, A>,
 ): Promise<TestStores<S, A, R>> {
+  const options = given as TestStoresOptions<S, A, R>;
   if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node"]);
   const { ids: _ids, node, ...store } = options;
   const programs = new Map<NodeId, typeof store>();

@@ -73,6 +73,7 @@ export const EXAMPLES: { readonly [K in EventType]: Omit<BodyOf<K>, "type" | "te
   FatalErrorRaised: { operation: "append", error: "disk is full" },
   NodeStopped: { reason: "requested" },
   EventLoopStalled: { stalledMs: 120 },
+  ClockDiffers: { aheadMs: 2_000 },
   ElectionTimeoutElapsed: { timeoutMs: 200 },
   ElectionTimeoutExtended: { lateMs: 900 },
   QuorumCheckExtended: { sleptMs: 900 },

@@ -75,6 +75,7 @@ describe("given damaged or random bytes, the following functions return valid da
       maxResultsPerSession: 9,
       lastActiveAt: 5,
       activeIndex: 0,
+      lapsedAt: 0,
       remote: null,
       ackedThrough: 0,
       results,

@@ -19,6 +19,8 @@ export type StateChange = Common &
         readonly stateVersion: number;
         /** Null if the state is too large or can't be compared. Each member then keeps a snapshot in its place. */
         readonly state: Uint8Array | null;
+        /** The timers that go with `state`, as MessagePack. Missing if there are none. */
+        readonly timers?: Uint8Array;
       }
     /** Applies the migration `version`. */
     | { readonly type: "migrate" }
@@ -35,9 +37,10 @@ interface Common {
 }
 
 export function isStateChange(value: unknown): value is StateChange {
-  const { type, format, version, after, initial, stateVersion, state } = fieldsOf(value);
+  const { type, format, version, after, initial, stateVersion, state, timers } = fieldsOf(value);
   if (format !== EVOLUTION_FORMAT || !isCount(version) || typeof initial !== "string") return false;
   if (type === "migrate") return isCount(after);
-  if (type !== "initial" || !isCount(stateVersion)) return false;
+  if (type !== "initial" || !isCount(stateVersion) || !(timers === undefined || ArrayBuffer.isView(timers)))
+    return false;
   return state === null ? after === null || isCount(after) : isCount(after) && ArrayBuffer.isView(state);
 }

@@ -5,8 +5,11 @@ import { isRecord } from "../../core/membership.js";
 
 /** Changes the shape of a state once, at the same entry on all members. */
 export interface Migration {
-  /** The reducer of the version before. It applies all actions until the migration, and again in a replay. */
-  readonly before: (state: never, action: never) => unknown;
+  /**
+   * The reducer of the version before. It applies all actions until the migration, and again in a replay. With
+   * `context: true`, it gets the context too.
+   */
+  readonly before: (state: never, action: never, context: never) => unknown;
   /** Returns the state in the new shape. Like a reducer, it must be deterministic and leave its argument as it is. */
   readonly up: (old: never) => unknown;
   /** The `initial` of the version before. Needed only if the log lacks it, because rxraft 0.1.0 has founded the cluster. */

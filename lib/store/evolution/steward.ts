@@ -7,6 +7,7 @@ import { encodeCommand } from "../../codec/index.js";
 import type { Comparer } from "../../comparison/comparer.js";
 import type { Lead, Steward, TrialFailure } from "../../comparison/context.js";
 import type { Delay } from "../../comparison/messages.js";
+import type { Timer } from "../../coordination/timer-table.js";
 import type { LogIndex } from "../../core/entry.js";
 import { NO_QUERY } from "../../engine/calls/reads.js";
 import { diagnoseMetrics } from "../../events/diagnosis.js";
@@ -17,6 +18,7 @@ import { Beginning } from "./beginning.js";
 import { EVOLUTION_FORMAT, MAX_WHOLE_STATE_BYTES, type StateChange } from "./changes.js";
 import type { Origin } from "./evolution.js";
 import { Gate } from "./gate.js";
+import { formOf } from "./state-form.js";
 
 /** More than the fields of a `StateChange` take beside its state. */
 const FIELD_BYTES = 160;
@@ -26,6 +28,8 @@ const CALL_MS = 3_000;
 export type StewardedNode = Pick<RaftNode<never, unknown, unknown, unknown>, "metrics" | "read"> & {
   readonly comparer: Comparer;
 };
+
+type Contents = Pick<StateChange & { readonly type: "initial" }, "state" | "timers">;
 
 interface StewardParts {
   readonly node: StewardedNode;
@@ -195,20 +199,20 @@ export class StoreSteward implements Steward {
     if (this.version === null) await internals.whenFormat(EVOLUTION_FORMAT, limits);
     if (this.version === null) await internals.whenVersion(stateVersion, limits);
     if (this.version !== null) return;
-    const state = this.encoded(program.initial);
+    const { state } = this.encoded(program.initial, []);
     await this.propose({ ...this.fieldsOf(newest, 0), type: "initial", stateVersion, state }, limits);
   }
 
   /** Logs the state of a cluster whose log doesn't begin with `initial`. */
   private async logState(lead: Lead, limits: Limits): Promise<void> {
     const { codec, machine } = this.parts;
-    const changeOf = (state: Uint8Array | null): StateChange => {
+    const changeOf = (contents: Contents): StateChange => {
       const stateVersion = machine.evolution.version;
-      const fields = this.fieldsOf(0, state === null ? null : this.triedAt, stateVersion);
-      return { ...fields, type: "initial", stateVersion, state };
+      const fields = this.fieldsOf(0, contents.state === null ? null : this.triedAt, stateVersion);
+      return { ...fields, type: "initial", stateVersion, ...contents };
     };
-    const encodedState = (): Uint8Array | null => this.encoded(machine.stored().state);
-    if (lead.isIncomparable || encodedState() === null) return this.propose(changeOf(null), limits);
+    const encodedState = (): Contents => this.encoded(machine.stored().state, machine.timers.view());
+    if (lead.isIncomparable || encodedState().state === null) return this.propose(changeOf({ state: null }), limits);
     if (lead.comparison.verdict === "equal") await lead.tryAndAppend(0, () => codec.encode(changeOf(encodedState())));
   }
 
@@ -248,15 +252,16 @@ export class StoreSteward implements Steward {
     return { format: EVOLUTION_FORMAT, version, after, initial: stateVersion < newest ? "" : initial };
   }
 
-  /** Null if the state doesn't fit into an entry, or can't be encoded. A snapshot then fails too, and says why. */
-  private encoded(state: unknown): Uint8Array | null {
+  /** Has no state if that doesn't fit into an entry, or can't be encoded. A snapshot then fails too, and says why. */
+  private encoded(state: unknown, rows: readonly Timer[]): Contents {
     const { internals, machine } = this.parts;
+    const maxBytes = Math.min(MAX_WHOLE_STATE_BYTES, internals.encoded.maxCommandBytes - FIELD_BYTES);
     try {
-      return machine.evolution
-        .formOf()
-        .encode(state, Math.min(MAX_WHOLE_STATE_BYTES, internals.encoded.maxCommandBytes - FIELD_BYTES));
+      const timers = rows.length === 0 ? undefined : formOf(null).encode(rows, maxBytes);
+      const bytes = timers === null ? null : machine.evolution.formOf().encode(state, maxBytes - (timers?.length ?? 0));
+      return bytes !== null && timers ? { state: bytes, timers } : { state: bytes };
     } catch {
-      return null;
+      return { state: null };
     }
   }
 

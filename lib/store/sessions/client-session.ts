@@ -173,7 +173,12 @@ export class ClientSession<C, R> {
     this.window = new SequenceWindow(maxResultsPerSession, clock, () => retrier.diagnose());
     this.keepAlive = new KeepAlive({ clock, sessionTimeoutMs, send: (limits) => this.sendKeepAlive(limits) });
     this.pendingBytes = new PendingBytes(maxPendingBytes);
-    this.stopFollowing = retrier.follow(() => this.handleNodeEnd());
+    const ownSessions = deskOf(parts.node.metrics)?.wills?.ownSessions.add(parts.session);
+    const stopFollowing = retrier.follow(() => this.handleNodeEnd());
+    this.stopFollowing = () => {
+      stopFollowing();
+      ownSessions?.delete(parts.session);
+    };
   }
 
   /** The log index of the entry that opened the session. */

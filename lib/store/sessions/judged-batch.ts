@@ -1,9 +1,12 @@
 import type { Committed } from "../../base/ports.js";
 import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
+import { isStamped, type Stamp, TIME_FORMAT } from "../../coordination/stamps.js";
 import type { LogIndex } from "../../core/entry.js";
+import type { Occasion } from "../context.js";
 import { EVOLUTION_FORMAT, type StateChange } from "../evolution/changes.js";
 import type { StoreEntry } from "../replicated-machine.js";
 import {
+  type FiringCommand,
   formatOf,
   hasTime,
   isBounded,
@@ -17,7 +20,7 @@ import {
   versionOf,
 } from "./session-command.js";
 import { checkedLimits, type SessionLimits } from "./session-limits.js";
-import { type CachedResult, CROWDED_WINDOW, type SessionTable } from "./session-table.js";
+import { type CachedResult, CROWDED_WINDOW, type RemoteOwner, type SessionTable } from "./session-table.js";
 import type { TableWatch } from "./table-watch.js";
 import type { Terms } from "./terms.js";
 
@@ -44,6 +47,8 @@ export interface InnerKind {
   readonly hasFormats: boolean;
   /** True if it takes `initial` and migrations from the log. */
   readonly evolves: boolean;
+  /** True if it wants the `Occasion` of each command. This member then stamps the commands that it proposes. */
+  readonly usesTime: boolean;
 }
 
 /** Applies a batch of the log to the session table, and picks the commands that the inner machine must apply. */
@@ -70,16 +75,19 @@ export class JudgedBatch<C, R> {
     const command = entry.command as LoggedCommand<C>;
     if (!isSessionCommand(command)) return this.refuse(index, "malformed"); // a client may have sent anything
     table.neededVersion = Math.max(table.neededVersion, versionOf(command));
-    if (formatOf(command) > table.format) {
-      table.format = formatOf(command);
+    const hasStamp = this.inner.hasFormats && isStamped(command);
+    const format = hasStamp ? TIME_FORMAT : formatOf(command);
+    if (format > table.format) {
+      table.format = format;
       watch.haveSessionsChanged = true;
     }
+    if (hasStamp) table.now = Math.max(table.now, command.clusterTime);
     if (hasTime(command)) table.advanceTime(command.wallTime, index);
     switch (command.type) {
       case "command":
         return this.judgeNumbered(entry, command);
       case "plain":
-        return this.pass(entry, command, null);
+        return this.pass(entry, command, null, null);
       case "openSession":
         watch.haveSessionsChanged = true;
         return this.open(index, checkedLimits(command), termsOf(command));
@@ -87,10 +95,15 @@ export class JudgedBatch<C, R> {
         return table.keepAlive(command.session, command.ackedThrough, index)
           ? { type: "kept" }
           : { type: "refused", reason: "noSession" };
+      case "stay":
+        for (const [session, secret] of command.sessions) table.keepAlive(session, 0, index, secret ?? undefined);
+        return { type: "kept" };
       case "closeSession":
+        watch.haveSessionsChanged = true;
         table.close(command.session, index, termsOf(command)?.secret, watch.isWrapped);
         return { type: "closed" };
       case "expire":
+        watch.haveSessionsChanged = true;
         for (const [session, activeIndex] of command.sessions) table.expireIdle(session, activeIndex, index);
         if (command.minute !== undefined) table.keys.endMinute(command.minute);
         return { type: "expired" };
@@ -105,6 +118,8 @@ export class JudgedBatch<C, R> {
       case "initial":
       case "migrate":
         return this.passChange(entry, command);
+      case "fire":
+        return this.passFiring(entry, command);
       default:
         return command satisfies never;
     }
@@ -133,7 +148,7 @@ export class JudgedBatch<C, R> {
     const instead = terms === undefined ? null : this.weigh(terms, record, isBounded(command));
     if (instead === null) {
       if (remote !== null) table.remoteBytes.expect(record, remote.user, isBounded(command));
-      return this.pass(entry, command, record);
+      return this.pass(entry, command, record, remote);
     }
     if (remote === null || instead.refusal !== undefined) {
       table.replaceResult(command.session, command.sequence, instead);
@@ -170,6 +185,7 @@ export class JudgedBatch<C, R> {
     { index, term }: Committed<unknown>,
     logged: Extract<SessionCommand<C>, { type: "command" | "plain" }>,
     record: CachedResult | null,
+    remote: RemoteOwner | null,
   ): typeof FIRST {
     const { command, isUnchecked, version = 0 } = logged;
     const isNewest = logged.type === "command" && logged.format === PROTOTYPE_FORMAT;
@@ -177,8 +193,34 @@ export class JudgedBatch<C, R> {
     const format = this.inner.hasFormats ? ofStore : 0;
     const entry = format === 0 ? { index, term, command } : { index, term, command, format };
     const versioned = version === 0 || !this.inner.evolves ? entry : { index, term, command, format, version };
-    this.entries.push(isUnchecked === true ? { ...versioned, isUnchecked } : versioned);
+    const timed: StoreEntry<C> = this.inner.usesTime
+      ? { index, term, command, format, version, occasion: this.occasionOf(logged, remote) }
+      : versioned;
+    this.entries.push(isUnchecked === true ? { ...timed, isUnchecked } : timed);
     this.records.push(record);
+    return FIRST;
+  }
+
+  /** An action without a stamp gets the time of the latest one, and the user of its session. */
+  private occasionOf(logged: SessionCommand<C> & Partial<Stamp>, remote: RemoteOwner | null): Occasion {
+    const { now } = this.table;
+    const seed = logged.randomSeed ?? 0;
+    if (logged.type !== "command") return { now, seed, user: "", client: null };
+    const terms = termsOf(logged);
+    const client = { id: logged.session, isRenewing: remote === null || terms?.isRenewing === true };
+    return { now, seed, user: terms?.user ?? remote?.user ?? "", client };
+  }
+
+  private passFiring({ index, term }: Committed<unknown>, command: FiringCommand): Verdict<R> {
+    const { table, watch } = this;
+    if (!this.inner.evolves) return this.refuse(index, "malformed");
+    const { limit, silent = [], randomSeed: seed } = command;
+    const gone = silent.filter(([id, activeIndex]) => table.lapse(id, activeIndex, index)).map(([id]) => id);
+    const occasion = { now: table.now, seed, user: "", client: null };
+    const entry: StoreEntry<C> = { index, term, command: undefined as C, occasion, firing: { limit, gone } };
+    watch.haveSessionsChanged = true; // a session without wills may expire
+    this.entries.push(entry);
+    this.records.push(null);
     return FIRST;
   }
 

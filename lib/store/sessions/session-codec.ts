@@ -3,6 +3,7 @@ import type { Codec } from "../../base/ports.js";
 import { boundedEncode, encodeCommand, msgpackCodec, ownCodec } from "../../codec/index.js";
 import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
+import { isStamped } from "../../coordination/stamps.js";
 import { FORMAT } from "../../core/versions.js";
 import { isCoordinated, isSessionCommand, type LoggedCommand, type SessionCommand } from "./session-command.js";
 import { LIMITS } from "./session-limits.js";
@@ -22,7 +23,8 @@ import { LIMITS } from "./session-limits.js";
  *   command       9  like 2, with `format` 1
  *   any other    10  length u32  all fields but `command`, as MessagePack  command…
  *   command      11  like 2, with `format` 3
- *   any other    12  like 10, for a `StateChange`, and for locks and slots with `format` 3
+ *   any other    12  like 10, for all else that needs format 3
+ *   a `Stamp`    13  clusterTime  randomSeed u32  a `command` or `plain` that has no `terms`
  *
  * A build that doesn't know a type stops applying. Type 10 is for the commands of locks and of expiry, and for all with
  * `terms`. The types 1 to 4 add 64 to their first byte if they have `format` 2.
@@ -48,6 +50,7 @@ const COMMAND_OF_FORMAT_1 = 9;
 const GENERAL = 10;
 const COMMAND_OF_FORMAT_3 = 11;
 const GENERAL_OF_FORMAT_3 = 12;
+const STAMP = 13;
 const GENERAL_HEAD_BYTES = 5;
 const OF_FORMAT_2 = 64;
 const FIELDS = {
@@ -63,8 +66,9 @@ const FIELDS = {
 
 type CommandType = keyof typeof FIELDS;
 
-/** The length of the head of a `command`: all that comes before the application's own bytes. */
+/** The length of the head of a `command`: all that comes before the application's own bytes. A `Stamp` comes on top. */
 export const COMMAND_HEAD_BYTES = headBytesOf("command");
+export const STAMP_BYTES = 13;
 
 /**
  * Creates a codec for session commands from the codec of your own commands. Use it as the node's `commandCodec` if the
@@ -87,31 +91,42 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     else if (end !== bytes.length) throw notACommand();
     return command;
   };
+  const decodeFixed = (bytes: Uint8Array): Record<string, unknown> => {
+    const first = bytes[0] ?? 0;
+    const type = typeOf(first);
+    const headBytes = headBytesOf(type);
+    const hasPayload = type === "command" || type === "plain";
+    const hasName = FIELDS[type][0] === "slot";
+    if (bytes.length < headBytes || (!hasPayload && !hasName && bytes.length > headBytes)) throw notACommand();
+    if (first > UNCHECKED && !hasPayload) throw notACommand();
+    const command = readFields(type, new DataView(bytes.buffer, bytes.byteOffset, headBytes));
+    if (first > UNCHECKED) command["isUnchecked"] = true;
+    if (first % UNCHECKED === COMMAND_OF_FORMAT_1) command["format"] = 1;
+    if (first % UNCHECKED === COMMAND_OF_FORMAT_3) command["format"] = PROTOTYPE_FORMAT;
+    if (first % UNCHECKED > OF_FORMAT_2) command["format"] = COORDINATION_FORMAT;
+    if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
+    if (hasPayload) withPayload(command, bytes.subarray(headBytes));
+    return command;
+  };
+  const decodeStamped = (bytes: Uint8Array): Record<string, unknown> => {
+    const command = decodeFixed(bytes.subarray(STAMP_BYTES));
+    const view = new DataView(bytes.buffer, bytes.byteOffset, STAMP_BYTES);
+    command["clusterTime"] = view.getFloat64(1);
+    command["randomSeed"] = view.getUint32(9);
+    return command;
+  };
   return ownCodec({
     encode: boundedEncode((command, freeBytes, maxBytes) => {
       checkCommand(command);
       if (isGeneral(command)) return encodeGeneral(command, inner, fieldsCodec, freeBytes, maxBytes);
-      const bytes = encodeBody(command, inner, freeBytes + headBytesOf(command.type), maxBytes);
+      const bytes = encodeBody(command, inner, freeBytes + stampBytesOf(command) + headBytesOf(command.type), maxBytes);
       writeHead(command, freeBytes === 0 ? bytes : bytes.subarray(freeBytes));
       return bytes;
     }),
     decode(bytes) {
       const first = bytes[0] ?? 0;
       if (first === GENERAL || first === GENERAL_OF_FORMAT_3) return decoded(decodeGeneral(bytes));
-      const type = typeOf(first);
-      const headBytes = headBytesOf(type);
-      const hasPayload = type === "command" || type === "plain";
-      const hasName = FIELDS[type][0] === "slot";
-      if (bytes.length < headBytes || (!hasPayload && !hasName && bytes.length > headBytes)) throw notACommand();
-      if (first > UNCHECKED && !hasPayload) throw notACommand();
-      const command = readFields(type, new DataView(bytes.buffer, bytes.byteOffset, headBytes));
-      if (first > UNCHECKED) command["isUnchecked"] = true;
-      if (first % UNCHECKED === COMMAND_OF_FORMAT_1) command["format"] = 1;
-      if (first % UNCHECKED === COMMAND_OF_FORMAT_3) command["format"] = PROTOTYPE_FORMAT;
-      if (first % UNCHECKED > OF_FORMAT_2) command["format"] = COORDINATION_FORMAT;
-      if (hasName) command["name"] = new TextDecoder().decode(bytes.subarray(headBytes));
-      if (hasPayload) withPayload(command, bytes.subarray(headBytes));
-      return decoded(command);
+      return decoded(first === STAMP ? decodeStamped(bytes) : decodeFixed(bytes));
     },
   });
 }
@@ -137,7 +152,7 @@ function encodeGeneral<C>(
   const headBytes = freeBytes + GENERAL_HEAD_BYTES + fields.length;
   const bytes =
     logged.type === "command" ? encodeCommand(inner, command, maxBytes, headBytes) : new Uint8Array(headBytes);
-  bytes[freeBytes] = isCoordinated(logged) ? GENERAL : GENERAL_OF_FORMAT_3;
+  bytes[freeBytes] = isCoordinated(logged) && !isStamped(logged) ? GENERAL : GENERAL_OF_FORMAT_3;
   new DataView(bytes.buffer, bytes.byteOffset, bytes.length).setUint32(freeBytes + 1, fields.length);
   bytes.set(fields, freeBytes + GENERAL_HEAD_BYTES);
   return bytes;
@@ -167,18 +182,28 @@ function encodeBody<C>(command: SessionCommand<C>, inner: Codec<C>, headBytes: n
 /** Writes the type and the numbers of a valid command at the beginning of `bytes`. */
 export function writeHead(command: SessionCommand<unknown>, bytes: Uint8Array): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  const at = stampBytesOf(command);
+  if (at > 0 && isStamped(command)) {
+    bytes[0] = STAMP;
+    view.setFloat64(1, command.clusterTime);
+    view.setUint32(9, command.randomSeed);
+  }
   const isUnchecked = "command" in command && command.isUnchecked === true;
-  bytes[0] = kindOf(command) + (isUnchecked ? UNCHECKED : 0);
+  bytes[at] = kindOf(command) + (isUnchecked ? UNCHECKED : 0);
   if (command.type !== "command") {
     const numbers = command as unknown as Readonly<Record<string, number>>;
-    return FIELDS[command.type].forEach((field, i) => view.setFloat64(1 + 8 * i, numbers[field] ?? NaN));
+    return FIELDS[command.type].forEach((field, i) => view.setFloat64(at + 1 + 8 * i, numbers[field] ?? NaN));
   }
   // Every action of a store is a `command`. So here and in `readFields`, its fields are spelled out, which is faster.
-  view.setFloat64(1, command.wallTime);
-  view.setFloat64(9, command.session);
-  view.setFloat64(17, command.ackedThrough);
-  view.setFloat64(25, command.sequence);
-  view.setFloat64(33, command.version ?? NaN);
+  view.setFloat64(at + 1, command.wallTime);
+  view.setFloat64(at + 9, command.session);
+  view.setFloat64(at + 17, command.ackedThrough);
+  view.setFloat64(at + 25, command.sequence);
+  view.setFloat64(at + 33, command.version ?? NaN);
+}
+
+function stampBytesOf(command: SessionCommand<unknown>): number {
+  return isStamped(command) && "command" in command ? STAMP_BYTES : 0;
 }
 
 function kindOf(command: SessionCommand<unknown>): number {

@@ -1,7 +1,9 @@
 import { PROTOTYPE_FORMAT } from "../../codec/prototypes.js";
-import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount } from "../../coordination/fields.js";
+import { COORDINATION_FORMAT, fieldsOf, isCount, isOptionalCount, isSecret } from "../../coordination/fields.js";
 import { isScheduleStep, type ScheduleCommand, type ScheduleProgress } from "../../coordination/schedule-table.js";
+import { TIME_FORMAT } from "../../coordination/stamps.js";
 import { type CoordinationCommand, type CoordinationResult, isCoordinationCommand } from "../../coordination/tables.js";
+import { type FireCommand, isFireCommand } from "../../coordination/timer-table.js";
 import type { LogIndex, Term } from "../../core/entry.js";
 import { EVOLUTION_FORMAT, isStateChange, type StateChange } from "../evolution/changes.js";
 import { LIMITS, type SessionLimits } from "./session-limits.js";
@@ -71,8 +73,21 @@ export interface ExpiryCommand {
   readonly minute?: number;
 }
 
+/** Before the timers fire, it makes the wills of silent sessions due, each unless it was used after the given entry. */
+export interface FiringCommand extends FireCommand {
+  readonly silent?: ExpiryCommand["sessions"];
+}
+
+/** Renews sessions, and so their wills. The secret of a member's session is null. */
+export interface StayCommand {
+  readonly type: "stay";
+  readonly format: typeof TIME_FORMAT;
+  readonly sessions: readonly (readonly [id: SessionId, secret: string | null])[];
+}
+
 /** Every command in the log of a state machine with sessions. */
-export type LoggedCommand<C> = SessionCommand<C> | CoordinationCommand | ExpiryCommand | StateChange;
+export type LoggedCommand<C> =
+  SessionCommand<C> | CoordinationCommand | ExpiryCommand | StateChange | FiringCommand | StayCommand;
 
 /** The result of a `LoggedCommand`. */
 export type LoggedResult<R> =
@@ -154,6 +169,10 @@ export function isSessionCommand(value: unknown): value is LoggedCommand<unknown
     case "initial":
     case "migrate":
       return isStateChange(command);
+    case "fire":
+      return isListOfPairs(command["silent"] ?? []) && isFireCommand(command);
+    case "stay":
+      return command["format"] === TIME_FORMAT && isListOfPairs(command["sessions"], isSecretOrNull);
     default:
       return false;
   }
@@ -177,6 +196,7 @@ export function isBounded(command: NumberedCommand<unknown>): boolean {
 /** The format that a command gives the table. The rules of a `command` of format 3 hold for itself alone. */
 export function formatOf(command: LoggedCommand<unknown>): number {
   if (command.type === "locks" || command.type === "slots") return command.format;
+  if (command.type === "fire" || command.type === "stay") return TIME_FORMAT;
   if (isCoordinated(command)) return COORDINATION_FORMAT;
   if (command.type === "initial" || command.type === "migrate") return EVOLUTION_FORMAT;
   return command.type === "command" && command.format === 1 ? 1 : 0;
@@ -194,8 +214,14 @@ export function versionOf(command: unknown): number {
   return typeof version === "number" && hasVersion ? version : 0;
 }
 
-function isListOfPairs(value: unknown): boolean {
-  return Array.isArray(value) && value.every((pair) => Array.isArray(pair) && pair.length === 2 && pair.every(isCount));
+function isListOfPairs(value: unknown, isSecond: (value: unknown) => boolean = isCount): boolean {
+  const isPair = (pair: unknown): boolean =>
+    Array.isArray(pair) && pair.length === 2 && isCount(pair[0]) && isSecond(pair[1]);
+  return Array.isArray(value) && value.every(isPair);
+}
+
+function isSecretOrNull(value: unknown): boolean {
+  return value === null || isSecret(value);
 }
 
 function isTime(value: unknown): value is number {

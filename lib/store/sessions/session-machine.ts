@@ -20,6 +20,7 @@ import {
 import { isOwnCodec } from "../../codec/index.js";
 import type { DeskNode } from "../../coordination/desk.js";
 import { isCount } from "../../coordination/fields.js";
+import { Stamps } from "../../coordination/stamps.js";
 import type { LogIndex } from "../../core/entry.js";
 import { Evolution } from "../evolution/evolution.js";
 import { type StewardedNode, StoreSteward } from "../evolution/steward.js";
@@ -31,6 +32,7 @@ import { ResultKeeper } from "./result-keeper.js";
 import { isSessionCommand, type SessionCommand, type SessionResult, versionOf } from "./session-command.js";
 import { checkedLimits, DEFAULT_SESSION_LIMITS, type SessionLimits } from "./session-limits.js";
 import { SessionTable } from "./session-table.js";
+import { stampGate } from "./stamp-gate.js";
 import { decodeTable, encodeTable } from "./table-codec.js";
 import { TableWatch } from "./table-watch.js";
 
@@ -123,6 +125,8 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   private table: SessionTable;
   /** The inner machine, if it is that of a store. */
   private readonly store: Evolving | null;
+  /** Null unless the inner machine uses the time, and has a node. */
+  private stamps: Stamps | null = null;
 
   constructor(
     private readonly machine: StateMachine<C, R, Q, A>,
@@ -134,7 +138,11 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     this.store =
       (machine as Partial<Evolving>).evolution instanceof Evolution ? (machine as unknown as Evolving) : null;
     this.versioning = { version, neededFor: (command) => this.neededFor(command) };
-    this.inner = { hasFormats: hasMethod(machine, "shortenedForKey"), evolves: this.store !== null };
+    this.inner = {
+      hasFormats: hasMethod(machine, "shortenedForKey"),
+      evolves: this.store !== null,
+      usesTime: this.store?.hasContext === true,
+    };
     const { shortenedForKey } = machine as { readonly shortenedForKey?: (result: R, characters: number) => R };
     this.keeper = new ResultKeeper(resultCodec, this.inner.hasFormats ? shortenedForKey : undefined);
     this.notices = this.noticed.asObservable();
@@ -142,8 +150,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
       isSessionCommand(command) && command.type === "openSession" ? this.prepare(command) : command,
     );
     attachCompanion(this.notices, (node: DeskNode & StewardedNode, path) => {
-      this.watch.openDesk(node, this.isWrappedIn(path));
-      return { commandView: asProposed, gate: this.gateOf(node, path) };
+      const stamps = new Stamps(node.metrics, () => this.table.now);
+      this.watch.openDesk(node, this.isWrappedIn(path), this.store && { timers: this.store.timers, stamps });
+      const gate = this.gateOf(node, path);
+      if (!this.inner.usesTime) return { commandView: asProposed, gate };
+      this.stamps = stamps;
+      stamps.follow();
+      return { commandView: asProposed, gate: stampGate(stamps, gate) };
     });
     this.table = this.emptyTable();
   }
@@ -166,7 +179,8 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const version = this.stampOf?.(command.command) ?? this.version;
     const inner = prepareCommand(machine, command.command);
     const prepared = Object.is(inner, command.command) ? command : { ...command, command: inner };
-    return version === versionOf(prepared) ? prepared : { ...prepared, version };
+    const versioned = version === versionOf(prepared) ? prepared : { ...prepared, version };
+    return this.stamps?.isReady === true ? { ...versioned, ...this.stamps.next() } : versioned;
   }
 
   apply(

@@ -34,6 +34,8 @@ export interface Session extends Omit<SessionLimits, "maxSessions"> {
   lastActiveAt: number;
   /** The entry that has used the session last. Before format 2 it is 0, because older snapshots don't have it. */
   activeIndex: LogIndex;
+  /** The last entry that has found the session silent, and has fired its wills; 0 for none. */
+  readonly lapsedAt: LogIndex;
   /** Null for a session of a member. */
   readonly remote: RemoteOwner | null;
   /** Results up to and including this sequence number were deleted. */
@@ -63,8 +65,9 @@ export interface TableView {
   readonly skippedFrom: LogIndex;
   readonly entriesWithoutEffect: readonly LogIndex[];
   readonly schedules: CoordinationView["schedules"];
-  /** Exists from format 3 on. */
+  /** These two exist from format 3 on. */
   readonly released?: CoordinationView["released"];
+  readonly now?: number;
   /** These two exist from format 2 on. */
   readonly claims?: CoordinationView["claims"];
   readonly keys?: KeysView;
@@ -106,6 +109,8 @@ export class SessionTable {
    * format 2 on, only `expireIdle` ends idle sessions.
    */
   format: number;
+  /** The greatest `Stamp` in the log so far; 0 for none. */
+  now: number;
   /** Replicated time, ms since 1970: the greatest `wallTime` in the log so far. */
   private time: number;
   /** Least recently used first: `touch` moves a session to the end. */
@@ -133,6 +138,7 @@ export class SessionTable {
     this.neededVersion = from.neededVersion;
     this.format = from.format ?? 0;
     this.time = from.time;
+    this.now = from.now ?? 0;
     this.coordination = new CoordinationTables({ ...from, claims: from.claims ?? [] });
     this.keys = new KeyTable(from.keys);
     for (const { remote, results } of from.sessions) {
@@ -170,6 +176,24 @@ export class SessionTable {
   expireIdle(id: SessionId, activeIndex: LogIndex, index: LogIndex): void {
     const session = this.sessions.get(id);
     if (session?.activeIndex === activeIndex) this.expire(session, index, "idle", session.sessionTimeoutMs);
+  }
+
+  /** Notes that the entry at `index` has found a session silent since `activeIndex`. Returns false if it was not. */
+  lapse(id: SessionId, activeIndex: LogIndex, index: LogIndex): boolean {
+    const session = this.sessions.get(id);
+    if (session?.activeIndex === activeIndex) this.sessions.set(id, { ...session, lapsedAt: index });
+    return this.activeIndexOf(id) === activeIndex;
+  }
+
+  /** The entry that has used a session last; 0 if there is no such session. */
+  activeIndexOf(id: SessionId): LogIndex {
+    return this.sessions.get(id)?.activeIndex ?? 0;
+  }
+
+  /** @param secret undefined for a session of a member. */
+  find(id: SessionId, secret: string | undefined): Session | undefined {
+    const session = this.sessions.get(id);
+    return session?.remote?.secret === secret ? session : undefined;
   }
 
   /** Opens a member's session for the entry at `index`. First evicts the least recently used ones to make room. */
@@ -226,8 +250,8 @@ export class SessionTable {
   }
 
   /** Keeps a session alive and deletes its acknowledged results. Returns false if the session does not exist. */
-  keepAlive(id: SessionId, ackedThrough: number, index: LogIndex): boolean {
-    return this.touch(id, ackedThrough, index, undefined) !== null;
+  keepAlive(id: SessionId, ackedThrough: number, index: LogIndex, secret?: string): boolean {
+    return this.touch(id, ackedThrough, index, secret) !== null;
   }
 
   /**
@@ -235,8 +259,8 @@ export class SessionTable {
    * @param mayBeExpiry true if the leader ends idle sessions in this way (see `TableWatch`). Changes only the event.
    */
   close(id: SessionId, index: LogIndex, secret?: string, mayBeExpiry = false): void {
-    const session = this.sessions.get(id);
-    if (session === undefined || session.remote?.secret !== secret) return;
+    const session = this.find(id, secret);
+    if (session === undefined) return;
     if (mayBeExpiry && this.time - session.lastActiveAt >= session.sessionTimeoutMs)
       return this.expire(session, index, "idle");
     this.remove(session);
@@ -254,6 +278,7 @@ export class SessionTable {
       neededVersion: this.neededVersion,
       format: this.format,
       time: this.time,
+      now: this.now,
       sessions: [...this.sessions.values()],
       skippedFrom: this.skipped.knownFrom,
       entriesWithoutEffect: this.skipped.toArray(),
@@ -270,6 +295,7 @@ export class SessionTable {
       maxResultsPerSession,
       lastActiveAt: this.time,
       activeIndex: this.format >= COORDINATION_FORMAT ? index : 0,
+      lapsedAt: 0,
       remote,
       ackedThrough: 0,
       results: new Map(),
@@ -283,8 +309,8 @@ export class SessionTable {
   }
 
   private touch(id: SessionId, ackedThrough: number, index: LogIndex, secret: string | undefined): Session | null {
-    const found = this.sessions.get(id);
-    if (found === undefined || found.remote?.secret !== secret) return null;
+    const found = this.find(id, secret);
+    if (found === undefined) return null;
     const session =
       found.generation === this.generation
         ? found

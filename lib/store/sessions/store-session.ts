@@ -4,13 +4,15 @@ import { type Limits, limitsOf } from "../../base/limits.js";
 import type { Clock, Codec } from "../../base/ports.js";
 import { encodeCommand } from "../../codec/index.js";
 import { type Desk, requireDesk } from "../../coordination/desk.js";
+import { isStamped } from "../../coordination/stamps.js";
+import { invariant } from "../../core/invariant.js";
 import type { NodeLimits } from "../../engine/options.js";
 import { type EncodedProposals, internalsOf, type ProposalListener } from "../../events/internals.js";
 import { DISPATCH_OPTIONS, type DispatchOptions } from "../interface.js";
 import { PendingBytes } from "../pending-bytes.js";
 import { Retrier } from "../retry.js";
 import { type ClientSession, open, SESSION_OPTIONS, type SessionNode, type SessionSettings } from "./client-session.js";
-import { checkCommand, COMMAND_HEAD_BYTES, writeHead } from "./session-codec.js";
+import { checkCommand, COMMAND_HEAD_BYTES, STAMP_BYTES, writeHead } from "./session-codec.js";
 import type { SessionCommand, SessionResult } from "./session-command.js";
 import { conditionsOf, hashed, type Terms } from "./terms.js";
 import { WaitingLine } from "./waiting-line.js";
@@ -21,6 +23,8 @@ interface StoreSessionParts<A, R, T> extends Pick<
 > {
   readonly clock: Clock;
   readonly format?: number;
+  /** True if the node's `prepare` stamps every command of an open session. */
+  readonly hasStamps?: boolean;
   readonly actionCodec: Codec<A>;
   /** True if the node's codec is `sessionCodec(actionCodec)`, and its `prepare` leaves the actions as they are. */
   readonly hasSessionCodec: boolean;
@@ -51,6 +55,7 @@ export class StoreSession<A, R, T> {
   private readonly settings: SessionSettings;
   /** Null if every attempt must use `node.propose`. */
   private readonly direct: EncodedProposals | null;
+  private readonly headBytes: number;
 
   constructor(
     private readonly node: SessionNode<A, R>,
@@ -61,6 +66,7 @@ export class StoreSession<A, R, T> {
     this.waiting = new WaitingLine(parts.clock, () => this.opener?.diagnose());
     this.pendingBytes = new PendingBytes(parts.maxPendingBytes);
     this.direct = (parts.hasSessionCodec ? internalsOf(node.metrics)?.encoded : null) ?? null;
+    this.headBytes = COMMAND_HEAD_BYTES + (parts.hasStamps === true ? STAMP_BYTES : 0);
   }
 
   /**
@@ -70,14 +76,14 @@ export class StoreSession<A, R, T> {
   dispatch(action: A, options: DispatchOptions): Promise<T> {
     return new Promise((resolve, reject) => {
       const { actionCodec, clock, requestTimeoutMs } = this.parts;
-      const payload = encodeCommand(actionCodec, action, this.direct?.maxCommandBytes ?? Infinity, COMMAND_HEAD_BYTES);
+      const payload = encodeCommand(actionCodec, action, this.direct?.maxCommandBytes ?? Infinity, this.headBytes);
       const copy = this.actionIn(payload);
       const now = clock.now();
       const limits = limitsOf("dispatch", options, requestTimeoutMs, { now: () => now }, DISPATCH_OPTIONS);
       const conditions = conditionsOf(options);
-      const terms = conditions && hashed(conditions, payload.subarray(COMMAND_HEAD_BYTES));
+      const terms = conditions && hashed(conditions, payload.subarray(this.headBytes));
       const desk = terms && requireDesk(this.node.metrics);
-      this.pendingBytes.add(payload.length - COMMAND_HEAD_BYTES);
+      this.pendingBytes.add(payload.length - this.headBytes);
       const call = { payload, copy, terms, limits, isHandedOver: false, resolve, reject };
       if (desk === undefined) this.begin(call, now);
       else this.beginWhenReady(call, desk);
@@ -148,6 +154,10 @@ export class StoreSession<A, R, T> {
     try {
       const command = direct.prepare(session.numbered(sequence, call.copy)) as SessionCommand<A>;
       checkCommand(command);
+      invariant(
+        isStamped(command) === this.headBytes > COMMAND_HEAD_BYTES,
+        () => "the head of an action has another length than its room",
+      );
       writeHead(command, call.payload);
       call.isHandedOver = true;
       // A whole number, because only commands with equal time limits share a batch.
@@ -192,7 +202,7 @@ export class StoreSession<A, R, T> {
   }
 
   private finish(call: Dispatch<A, T>, applied: Applied<R>): void {
-    this.pendingBytes.remove(call.payload.length - COMMAND_HEAD_BYTES);
+    this.pendingBytes.remove(call.payload.length - this.headBytes);
     try {
       call.resolve(this.parts.resultOf(applied));
     } catch (error) {
@@ -202,7 +212,7 @@ export class StoreSession<A, R, T> {
 
   private fail(call: Dispatch<A, T>, error: unknown): void {
     if (error instanceof SessionExpiredError) return this.begin(call);
-    this.pendingBytes.remove(call.payload.length - COMMAND_HEAD_BYTES);
+    this.pendingBytes.remove(call.payload.length - this.headBytes);
     call.reject(error);
   }
 
@@ -211,7 +221,7 @@ export class StoreSession<A, R, T> {
   }
 
   private actionIn(payload: Uint8Array): A {
-    return this.parts.actionCodec.decode(payload.subarray(COMMAND_HEAD_BYTES));
+    return this.parts.actionCodec.decode(payload.subarray(this.headBytes));
   }
 
   /** Opens a session for the waiting calls, or passes them the reason why it can't. Never rejects. */

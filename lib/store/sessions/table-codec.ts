@@ -4,6 +4,7 @@ import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import type { ScheduleProgress } from "../../coordination/schedule-table.js";
 import { decodeSection, encodeSection } from "../../coordination/section.js";
 import type { CoordinationView } from "../../coordination/tables.js";
+import type { LogIndex } from "../../core/entry.js";
 import { EVOLUTION_FORMAT } from "../evolution/changes.js";
 import type { KeysView } from "./key-table.js";
 import type { CachedResult, Session, TableView } from "./session-table.js";
@@ -52,7 +53,8 @@ interface Section {
   readonly coordination: CoordinationView;
   readonly keys: KeysView;
   /** One item for each session, in their order. */
-  readonly sessions: readonly (readonly [activeIndex: Session["activeIndex"], remote: Session["remote"]])[];
+  readonly sessions: readonly (readonly [activeIndex: LogIndex, remote: Session["remote"], lapsedAt?: LogIndex])[];
+  readonly now?: number;
 }
 
 /**
@@ -69,6 +71,7 @@ export function* encodeTable({
   schedules,
   claims = [],
   released,
+  now = 0,
   keys = { minute: 0, keys: [] },
 }: TableView): IterableIterator<Uint8Array> {
   const chunk = new Chunk();
@@ -100,9 +103,11 @@ export function* encodeTable({
   }
   yield chunk.take();
   if (version >= VERSION_OF_FORMAT_2) {
-    const activities = sessions.map(({ activeIndex, remote }) => [activeIndex, remote] as const);
+    const activities = sessions.map(({ activeIndex, remote, lapsedAt }) =>
+      lapsedAt === 0 ? ([activeIndex, remote] as const) : ([activeIndex, remote, lapsedAt] as const),
+    );
     const coordination = { claims, schedules, ...(released && { released }) };
-    yield* encodeSection({ coordination, keys, sessions: activities } satisfies Section);
+    yield* encodeSection({ coordination, keys, sessions: activities, ...(now > 0 && { now }) } satisfies Section);
   } else if (version > VERSION_WITHOUT_SCHEDULES) yield* encodeSchedules(schedules);
 }
 
@@ -161,16 +166,16 @@ export async function decodeTable(reader: ByteReader): Promise<TableView> {
 async function readSection(
   reader: ByteReader,
   sessions: readonly Session[],
-): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys">> {
+): Promise<Pick<TableView, "sessions" | "schedules" | "claims" | "released" | "keys" | "now">> {
   const section = (await decodeSection(reader)) as Partial<Section> | null;
-  const { coordination, keys } = section ?? {};
+  const { coordination, keys, now = 0 } = section ?? {};
   if (section?.sessions?.length !== sessions.length || coordination === undefined || keys === undefined)
     throw new EncodingError("the locks and keys of the snapshot don't fit its sessions");
   const completed = sessions.map((session, i) => {
-    const [activeIndex, remote] = section.sessions?.[i] ?? [0, null];
-    return { ...session, activeIndex, remote };
+    const [activeIndex, remote, lapsedAt = 0] = section.sessions?.[i] ?? [0, null];
+    return { ...session, activeIndex, remote, lapsedAt };
   });
-  return { ...coordination, keys, sessions: completed };
+  return { ...coordination, keys, now, sessions: completed };
 }
 
 async function decodeSchedules(reader: ByteReader): Promise<TableView["schedules"]> {
@@ -207,7 +212,17 @@ async function decodeSession(reader: ByteReader): Promise<Session> {
     results.set(sequence, { index, term, bytes: hasBytes ? reader.bytes(length) : null, ...(refusal && { refusal }) });
   }
   const limits = { sessionTimeoutMs, maxResultsPerSession };
-  return { id, ...limits, lastActiveAt, activeIndex: 0, remote: null, ackedThrough, results, generation: 0 };
+  return {
+    id,
+    ...limits,
+    lastActiveAt,
+    activeIndex: 0,
+    lapsedAt: 0,
+    remote: null,
+    ackedThrough,
+    results,
+    generation: 0,
+  };
 }
 
 /** A chunk that is being filled. */

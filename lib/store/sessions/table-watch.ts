@@ -1,9 +1,13 @@
 import { Subject } from "rxjs";
 import { type CoordinatedMachine, Desk, type DeskNode } from "../../coordination/desk.js";
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
+import { Firing } from "../../coordination/firing.js";
+import type { Stamps } from "../../coordination/stamps.js";
 import type { CoordinationTables } from "../../coordination/tables.js";
+import type { TimerTable } from "../../coordination/timer-table.js";
 import type { ExpiryCommand, SessionCommand } from "./session-command.js";
 import type { LapsingSession, SessionTable } from "./session-table.js";
+import { Wills } from "./wills.js";
 
 const TICK_MS = 1_000;
 const EXPIRY_TIMEOUT_MS = 5_000;
@@ -13,7 +17,7 @@ const MAX_SESSIONS_PER_ENTRY = 200;
 /** Connects the session table with what happens outside the log: the waits for locks, and the timers of expiry. */
 export class TableWatch implements CoordinatedMachine {
   readonly locksChanged = new Subject<void>();
-  /** The state machine sets these two during a batch. Sessions count as changed if a session or a key may be new. */
+  /** The state machine sets these two during a batch. Sessions count as changed if one may have begun or ended, or a key. */
   haveLocksChanged = false;
   haveSessionsChanged = false;
   /** See `Desk.isWrapped`. */
@@ -26,10 +30,15 @@ export class TableWatch implements CoordinatedMachine {
     return this.table().coordination;
   }
 
-  /** Gives a node its desk, which also ends idle sessions and old keys. */
-  openDesk(node: DeskNode, isWrapped: boolean): void {
+  /** Gives a node its desk, which also ends idle sessions and old keys, and fires the timers and wills of a store. */
+  openDesk(node: DeskNode, isWrapped: boolean, timed: { timers: TimerTable; stamps: Stamps } | null): void {
     this.isWrapped = isWrapped;
     const desk = new Desk(node, this, isWrapped);
+    if (timed !== null) {
+      new Firing(desk, timed.timers, timed.stamps);
+      desk.wills = new Wills(desk, { ...timed, table: this.table, sessionsChanged: this.sessionsChanged });
+    }
+    const isKeptByWills = ({ id }: LapsingSession): boolean => timed?.timers.testator(id)?.isRenewing === true;
     const propose = (command: ExpiryCommand | SessionCommand<never>): Promise<unknown> =>
       desk.propose(command, desk.limitsOf("propose", { timeoutMs: EXPIRY_TIMEOUT_MS, signal: undefined }));
     const expire = (what: Pick<ExpiryCommand, "sessions" | "minute">): Promise<unknown> =>
@@ -45,11 +54,13 @@ export class TableWatch implements CoordinatedMachine {
         : expire({ sessions: due.map(({ id, index }) => [id, index]) });
     desk.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
-      items: () => this.table().lapsing(),
+      isOfLeader: true, // a follower that lags would close a session that is in use
+      items: () => [...this.table().lapsing()].filter((session) => !isKeptByWills(session)),
       expire: (due) => end(due.slice(0, MAX_SESSIONS_PER_ENTRY)),
     });
     desk.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
+      isOfLeader: true,
       items: () => this.table().keys.lapsing(),
       expire: ([minute]) => expire({ sessions: [], minute: minute?.index ?? 0 }),
     });

@@ -21,8 +21,10 @@ export const MAX_KEYS: Capacity = { all: 100_000, ofUser: 5_000 };
 export interface Terms {
   /** The secret of a remote session. */
   readonly secret?: string;
-  /** Whose session or key this is. Default "". */
+  /** Whose session, key or action this is. Default "". */
   readonly user?: string;
+  /** See `Testator`. */
+  readonly isRenewing?: true;
   /** The command takes effect only if the key is new. `hash` tells a repeated action from a different one. */
   readonly key?: { readonly name: string; readonly hash: number };
   readonly lock?: LockProof;

@@ -48,7 +48,7 @@ export class Sightings<W extends { readonly version: number }> {
     return {
       witness,
       scope: pages.every(({ isOfAnyVersion }) => isOfAnyVersion) ? "any version" : witness.version,
-      digest: digestOf(digests.map(({ text }) => text)).text,
+      digest: digestOf([pages[0]?.timers, ...digests.map(({ text }) => text)]).text,
       work: digests.reduce((sum, { work }) => sum + work, 0),
       pages,
     };

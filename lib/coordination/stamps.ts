@@ -1,0 +1,95 @@
+import { filter, firstValueFrom, type Observable } from "rxjs";
+import { StoppedError } from "../base/errors.js";
+import type { Limits } from "../base/limits.js";
+import { within } from "../base/waits.js";
+import { diagnoseMetrics } from "../events/diagnosis.js";
+import { internalsOf, type NodeInternals } from "../events/internals.js";
+import type { LiveValue, RaftMetrics } from "../events/metrics.js";
+import { fieldsOf, isCount } from "./fields.js";
+
+/** The format of rxraft that has stamps, timers and wills. */
+export const TIME_FORMAT = 3;
+
+/** What the proposing member adds to a command. A state machine's `now` is the greatest `clusterTime` so far. */
+export interface Stamp {
+  /** In whole ms since 1970. */
+  readonly clusterTime: number;
+  /** The same for all commands of one run of a member. */
+  readonly randomSeed: number;
+}
+
+export function isStamped<C>(command: C): command is C & Stamp {
+  const { clusterTime, randomSeed } = fieldsOf(command);
+  return isCount(clusterTime) && isCount(randomSeed);
+}
+
+/** `now` never falls. While it is ahead of the clocks, it runs at this speed, so that they catch up. */
+const SPEED_AHEAD = 1 / 2;
+
+/** Makes the stamps of one member, from the time that a majority of the clocks has reached (`engine/clock-poll.ts`). */
+export class Stamps {
+  /** Emits when the time becomes known, and when it is corrected. */
+  readonly changes: Observable<unknown>;
+  private readonly internals: Required<NodeInternals>;
+  /** `now` and the monotonic time, when `now` was last seen ahead of the stamps. */
+  private ahead = { now: 0, at: Infinity };
+  private wasReady = false;
+
+  /** @param now the `now` of the state machine. */
+  constructor(
+    private readonly metrics: LiveValue<RaftMetrics>,
+    private readonly now: () => number,
+  ) {
+    this.internals = internalsOf(metrics) as Required<NodeInternals>;
+    this.changes = this.internals.time.offsetMs.pipe(filter((offsetMs) => offsetMs !== null));
+  }
+
+  /** True from the moment at which this member may write stamps. */
+  get isReady(): boolean {
+    return (this.wasReady ||= this.isKnown && (this.metrics.value.versions?.agreed.format ?? 0) >= TIME_FORMAT);
+  }
+
+  get isKnown(): boolean {
+    return this.internals.time.offsetMs.value !== null;
+  }
+
+  /** Lets the node find out the time, and keep it from then on. */
+  follow(): void {
+    this.internals.time.follow();
+  }
+
+  /** Waits for the time, and raises the cluster's format. @throws {TimeoutError | StoppedError} or the signal's reason. */
+  async whenReady(limits: Limits): Promise<void> {
+    const { clock, whenFormat } = this.internals;
+    this.follow();
+    await whenFormat(TIME_FORMAT, limits);
+    const known = firstValueFrom(this.changes, { defaultValue: null });
+    const diagnose = (): string => `the cluster's time is not known yet; ${diagnoseMetrics(this.metrics.value)}`;
+    if ((await within(known, limits, clock, diagnose)) === null)
+      throw new StoppedError(this.metrics.value.runningState);
+  }
+
+  /** The stamp of a command that is proposed now. The time must be known. */
+  next(): Stamp {
+    const { clock, seed } = this.internals;
+    const at = clock.now();
+    return { clusterTime: Math.floor(Math.max(this.agreedAt(at), this.slowedAt(at))), randomSeed: seed };
+  }
+
+  /** How long it takes until the stamps reach `time`. The time must be known. */
+  msUntil(time: number): number {
+    const at = this.internals.clock.now();
+    return Math.min(time - this.agreedAt(at), (time - this.slowedAt(at)) / SPEED_AHEAD);
+  }
+
+  private agreedAt(at: number): number {
+    return at + (this.internals.time.offsetMs.value as number);
+  }
+
+  private slowedAt(at: number): number {
+    const [now, slowed] = [this.now(), this.ahead.now + SPEED_AHEAD * (at - this.ahead.at)];
+    if (now <= slowed) return slowed;
+    this.ahead = { now, at };
+    return now;
+  }
+}

@@ -1,0 +1,163 @@
+import type { ForwardReply, ForwardRequest } from "../base/ports.js";
+import { isMember, quorumReached } from "../core/configuration.js";
+import type { NodeId } from "../core/entry.js";
+import type { NodeContext } from "./context.js";
+
+/**
+ * A message travels as a forwarded `admin` call, which every transport carries. All have this id, which no call has. So
+ * an older node refuses the first, and drops the others as duplicates. NaN stands for a time that is not known:
+ *
+ *     question   u8 2 · f64 the asker's monotonic time
+ *     answer     u8 2 · f64 that time again · f64 the wall clock · f64 the cluster's time
+ */
+const MESSAGE_ID = 2;
+const TAG = 2;
+
+const POLL_MS = 1_000;
+/** The next question of a node that doesn't know the time, after an answer that didn't help. */
+const RETRY_MS = 20;
+/** The clock of a voter that has been silent for this long is unknown. */
+const SILENCE_MS = 3 * POLL_MS;
+/** Clocks that are closer than this count as equal. */
+const DIFFERENCE_MS = 1_000;
+
+/** True for a message about the clocks, and for an older node's refusal of one. */
+export function isAboutClocks(message: ForwardRequest | ForwardReply): boolean {
+  return message.id === MESSAGE_ID && (message.type === "forwardReply" || message.operation === "admin");
+}
+
+/**
+ * Finds the cluster's time: the time that a majority of the voters' wall clocks has reached. So one wrong clock, even the
+ * leader's, changes nothing. The leader asks the voters, and the other members ask the leader. Nobody asks until a member
+ * needs the time.
+ *
+ * Each time is kept as an *offset* from this node's monotonic clock. So it runs on between two answers, and without a
+ * leader, and no jump of this node's wall clock moves it.
+ */
+export class ClockPoll {
+  /** The offset of the cluster's time; null until it is known. */
+  private agreed: number | null = null;
+  private readonly clocks = new Map<NodeId, { readonly offsetMs: number; readonly heardAt: number }>();
+  /** Null while no member needs the time. */
+  private cancelPoll: (() => void) | null = null;
+  private asked: { readonly leaderId: NodeId | null; readonly since: number } = { leaderId: null, since: 0 };
+  private listener: ((offsetMs: number) => void) | null = null;
+  private reportedAheadMs = 0;
+
+  constructor(private readonly node: Pick<NodeContext, "clock" | "core" | "loop" | "transport">) {}
+
+  /** Tells `listener` the offset of the cluster's time, whenever it changes. */
+  follow(listener: (offsetMs: number) => void): void {
+    this.listener = listener;
+    if (this.agreed !== null) listener(this.agreed);
+    if (this.cancelPoll === null) this.poll();
+  }
+
+  /** Called in each turn. */
+  settle(): void {
+    if (this.cancelPoll !== null && this.node.core.leaderId !== this.asked.leaderId) this.poll();
+  }
+
+  handle(from: NodeId, message: ForwardRequest | ForwardReply): void {
+    const { clock, core } = this.node;
+    if (message.type === "forwardReply" || core.isForeign(message) || !isMember(core.configuration, from)) return;
+    const [askedAt, wallTime, time = NaN] = numbersIn(message.payload);
+    if (askedAt === undefined) return;
+    if (wallTime === undefined) {
+      if (core.isLeader && this.cancelPoll === null) this.poll();
+      return this.send(from, [askedAt, clock.wallTime(), (this.agreed ?? NaN) + clock.now()]);
+    }
+    const now = clock.now();
+    if (!(askedAt <= now && askedAt >= this.asked.since)) return; // it answers a question of another run, or leader
+    if (core.isLeader) {
+      // A leader that has just started goes on from the time of the leaders before it.
+      if (this.agreed === null && isTime(time)) this.set(time - now);
+      if (isTime(wallTime)) this.noteClock(from, wallTime, askedAt);
+      this.agree();
+    } else if (isTime(time)) this.set(refined(this.agreed, time - now, now - askedAt));
+    if (this.agreed === null) this.pollIn(RETRY_MS);
+  }
+
+  close(): void {
+    this.cancelPoll?.();
+  }
+
+  private poll(): void {
+    const { clock, core } = this.node;
+    const { leaderId, configuration } = core;
+    const now = clock.now();
+    if (leaderId !== this.asked.leaderId) this.asked = { leaderId, since: now };
+    this.pollIn(this.agreed === null && leaderId !== null ? POLL_MS / 4 : POLL_MS);
+    const sources = core.isLeader ? new Set([...configuration.voters, ...configuration.votersOutgoing]) : [leaderId];
+    for (const id of sources) if (id !== null && id !== core.id) this.send(id, [now]);
+    if (core.isLeader) this.agree();
+  }
+
+  private pollIn(delayMs: number): void {
+    this.cancelPoll?.();
+    this.cancelPoll = this.node.clock.schedule(delayMs, () => this.poll());
+  }
+
+  private noteClock(id: NodeId, wallTime: number, askedAt: number): void {
+    const now = this.node.clock.now();
+    const offsetMs = refined(this.clocks.get(id)?.offsetMs ?? null, wallTime - now, now - askedAt);
+    this.clocks.set(id, { offsetMs, heardAt: now });
+  }
+
+  /**
+   * With a silent voter, the others may leave the time open: of two clocks that differ, either may be the wrong one. The
+   * time then runs on as it did. Without an earlier time, the leader waits a moment, and then takes the earlier clock.
+   */
+  private agree(): void {
+    const { clock, core } = this.node;
+    const now = clock.now();
+    this.noteClock(core.id, clock.wallTime(), now);
+    for (const [id, { heardAt }] of this.clocks) if (now - heardAt > SILENCE_MS) this.clocks.delete(id);
+    const [earliest, latest] = [-Infinity, Infinity].map((unknown) =>
+      quorumReached(core.configuration, (id) => this.clocks.get(id)?.offsetMs ?? unknown),
+    ) as [number, number];
+    if (this.agreed !== null) this.set(Math.min(Math.max(this.agreed, earliest), latest));
+    else if (earliest > -Infinity && (latest - earliest < DIFFERENCE_MS || now - this.asked.since >= POLL_MS))
+      this.set(earliest);
+  }
+
+  private set(offsetMs: number): void {
+    const { clock, core, loop } = this.node;
+    const aheadMs = Math.round(clock.wallTime() - clock.now() - offsetMs);
+    if (Math.abs(aheadMs - this.reportedAheadMs) >= DIFFERENCE_MS) {
+      this.reportedAheadMs = Math.abs(aheadMs) >= DIFFERENCE_MS ? aheadMs : 0;
+      loop.report({ type: "ClockDiffers", term: core.term, aheadMs: this.reportedAheadMs });
+    }
+    if (offsetMs === this.agreed) return;
+    this.agreed = offsetMs;
+    this.listener?.(offsetMs);
+  }
+
+  private send(to: NodeId, numbers: readonly number[]): void {
+    const payload = new Uint8Array(1 + 8 * numbers.length);
+    const view = new DataView(payload.buffer);
+    payload[0] = TAG;
+    numbers.forEach((number, i) => view.setFloat64(1 + 8 * i, number));
+    this.node.transport.send(to, { type: "forwardRequest", id: MESSAGE_ID, operation: "admin", payload, timeoutMs: 0 });
+  }
+}
+
+/**
+ * An answer was written at some moment of its round trip, and a wall clock counts whole ms. So the true offset is at most
+ * that much above the measured one. A known offset in that range stays, and a slow answer never sets the time back.
+ */
+function refined(known: number | null, measured: number, roundTripMs: number): number {
+  return known !== null && known >= measured - 1 && known <= measured + roundTripMs + 1 ? known : measured;
+}
+
+/** Empty if the bytes are neither a question nor an answer. */
+function numbersIn(payload: Uint8Array): number[] {
+  const count = (payload.length - 1) / 8;
+  const view = new DataView(payload.buffer, payload.byteOffset, payload.length);
+  return count === 1 || count === 3 ? Array.from({ length: count }, (_, i) => view.getFloat64(1 + 8 * i)) : [];
+}
+
+/** True for what a `Date` can hold, from 1970 on. */
+function isTime(value: number): boolean {
+  return value >= 0 && value <= 8.64e15;
+}

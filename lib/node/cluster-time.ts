@@ -1,0 +1,24 @@
+import { BehaviorSubject, first, ignoreElements } from "rxjs";
+import type { Backend } from "../engine/backend.js";
+import type { ClusterTime } from "../events/internals.js";
+import type { EventStream } from "../events/stream.js";
+
+/** Brings the cluster's time from the engine into the application's thread. */
+export function clusterTimeOf({ folds }: EventStream, backend: Backend): ClusterTime {
+  const offsetMs = new BehaviorSubject<number | null>(null);
+  const end = (): void => offsetMs.complete();
+  let isFollowed = false;
+  folds.pipe(ignoreElements()).subscribe({ error: end, complete: end });
+  return {
+    offsetMs,
+    follow() {
+      if (isFollowed) return;
+      isFollowed = true;
+      folds.pipe(first(({ current }) => current.runningState === "running")).subscribe({
+        // The engine may be in the middle of a turn.
+        next: () => void Promise.resolve().then(() => backend.followTime((offset) => offsetMs.next(offset))),
+        error: end,
+      });
+    },
+  };
+}

@@ -1,0 +1,118 @@
+import { OverloadedError } from "../base/errors.js";
+import { digestOf } from "../codec/digest.js";
+import { defaultCommandCodec } from "../codec/index.js";
+import type { Capacity } from "../coordination/tally.js";
+import type { Testator, Timer, TimerTable } from "../coordination/timer-table.js";
+import type { LogIndex } from "../core/entry.js";
+
+/**
+ * The third argument of a reducer, in a store with `context: true`. It is the same on every member and in every replay.
+ * `A` is the type of an action. The functions work only while the reducer runs, and a refused action changes no timer.
+ */
+export interface ReducerContext<A = unknown> {
+  /** The time that a majority of the voters' clocks had reached when the action was proposed, in ms since 1970. It never falls. */
+  readonly now: number;
+  /** The `user` of the client's grant, as a text. Empty for a role, a member and a timer. */
+  readonly user: string;
+  /** Stands for the store that has dispatched the action, for as long as its session lasts. 0 for a timer. */
+  readonly client: number;
+  /** Like `Math.random`. It is not for secrets. */
+  random(this: void): number;
+  /**
+   * Sets a timer: the reducer gets `action` once, when `now` has reached `time`. Replaces the timer or will of that name.
+   * @throws if the action is not plain data, or the timers have no room for it.
+   */
+  at(this: void, name: string, time: number, action: A): void;
+  /** Like `at`, but makes a will: the reducer gets `action` when the client has stopped, or has been silent for 10 s. */
+  whenGone(this: void, name: string, action: A): void;
+  /** Removes the timer or will of that name, if there is one. */
+  cancel(this: void, name: string): void;
+}
+
+/** The bytes of a store's timers and wills. They decide what an action does, so a change needs a new format. */
+export const TIMER_BYTES: Capacity = { all: 128 << 20, ofUser: 16 << 20 };
+
+/** What the log says of an entry, beside its action. */
+export interface Occasion {
+  readonly now: number;
+  readonly seed: number;
+  readonly user: string;
+  /** Null for a timer, and for a command without a session. */
+  readonly client: Testator | null;
+}
+
+/** Calls a reducer with its context. */
+export class Contexts<A> {
+  private readonly codec = defaultCommandCodec<A>();
+  /** `payer` is the user whose share the new timers take. Null while no reducer runs. */
+  private running: { readonly occasion: Occasion; readonly index: LogIndex; readonly payer: string } | null = null;
+  /** The timers of one entry share its random numbers. */
+  private drawn = { index: 0, count: 0 };
+
+  constructor(private readonly timers: TimerTable) {}
+
+  /** If `work` throws, the timers stay as they were. */
+  run<T>(occasion: Occasion, index: LogIndex, payer: string, work: (context: ReducerContext<A>) => T): T {
+    const { now, user, client } = occasion;
+    const { random, at, whenGone, cancel } = this;
+    this.running = { occasion, index, payer };
+    try {
+      return this.timers.attempt(() => work({ now, user, client: client?.id ?? 0, random, at, whenGone, cancel }));
+    } finally {
+      this.running = null;
+    }
+  }
+
+  actionOf({ payload }: Timer): A {
+    return this.codec.decode(payload as Uint8Array); // `set` gives each timer one
+  }
+
+  /** Call it before a replay. */
+  reset(): void {
+    this.drawn = { index: 0, count: 0 };
+  }
+
+  private readonly random = (): number => {
+    const { occasion, index } = this.current("random");
+    this.drawn = { index, count: index === this.drawn.index ? this.drawn.count + 1 : 0 };
+    const { high, low } = digestOf([occasion.seed, index, this.drawn.count]);
+    return ((high >>> 11) * 2 ** 32 + (low >>> 0)) / 2 ** 53;
+  };
+
+  private readonly at = (name: string, time: number, action: A): void => {
+    if (!Number.isFinite(time)) throw new TypeError("at() needs a time in ms since 1970, such as now + 1000");
+    this.set("at", { name, time }, action);
+  };
+
+  private readonly whenGone = (name: string, action: A): void => {
+    const { client } = this.current("whenGone").occasion;
+    if (client === null) throw new TypeError("whenGone() needs a client, and the action of a timer has none");
+    this.set("whenGone", { name, time: Infinity, client }, action);
+  };
+
+  private readonly cancel = (name: string): void => {
+    this.current("cancel");
+    this.timers.cancel(checkedName(name, "cancel"));
+  };
+
+  private set(call: string, timer: Omit<Timer, "user" | "payload">, action: A): void {
+    const user = this.current(call).payer;
+    checkedName(timer.name, call);
+    if (action === undefined) throw new TypeError(`${call}() needs an action as its last argument`);
+    // The copy frees the buffer that the codec shares among its results.
+    const limit = this.timers.set({ ...timer, user, payload: this.codec.encode(action).slice() });
+    if (limit === null) return;
+    const resource = `bytes of the timers and wills of ${limit === "all" ? "all users" : "one user"}`;
+    throw new OverloadedError(resource, TIMER_BYTES[limit], "cancel some, or let them fire", "cluster");
+  }
+
+  private current(call: string): NonNullable<Contexts<A>["running"]> {
+    if (this.running === null) throw new TypeError(`${call}() works only while the reducer runs`);
+    return this.running;
+  }
+}
+
+function checkedName(name: unknown, call: string): string {
+  if (typeof name === "string") return name;
+  throw new TypeError(`${call}() needs a text as the name of the timer`);
+}

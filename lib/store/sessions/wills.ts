@@ -1,0 +1,140 @@
+import { filter, merge, type Observable } from "rxjs";
+import { RaftError } from "../../base/errors.js";
+import type { Limits } from "../../base/limits.js";
+import { within } from "../../base/waits.js";
+import { type ClientWills, WILL_MS, type WillStanding } from "../../coordination/coordinator.js";
+import type { Countdown, Lapsing } from "../../coordination/countdown.js";
+import type { Desk } from "../../coordination/desk.js";
+import { FIRST_LIMIT } from "../../coordination/firing.js";
+import { type Gatherer, MERGE_MS } from "../../coordination/gatherer.js";
+import { type Stamps, TIME_FORMAT } from "../../coordination/stamps.js";
+import type { TimerTable } from "../../coordination/timer-table.js";
+import { diagnoseMetrics } from "../../events/diagnosis.js";
+import type { FiringCommand, SessionId, StayCommand } from "./session-command.js";
+import type { SessionTable } from "./session-table.js";
+
+const TICK_MS = 100;
+const ENTRY_MS = 5_000;
+/** A member writes at most one entry of routine renewals in this time. */
+const GATHER_MS = 1_000;
+/** Wills of this age have missed a renewal. */
+const OVERDUE_MS = WILL_MS.renewal + GATHER_MS;
+/** Keeps the entry below 4 kB. The other clients follow at the next tick. */
+const MAX_SILENT = 200;
+
+type Renewal = StayCommand["sessions"][number];
+
+interface LapsingWills extends Lapsing {
+  readonly id: SessionId;
+}
+
+interface WillsParts {
+  readonly table: () => SessionTable;
+  readonly timers: TimerTable;
+  readonly stamps: Stamps;
+  /** Emits when a session may have ended. */
+  readonly sessionsChanged: Observable<void>;
+}
+
+/**
+ * Renews the wills of this member's clients, and fires those of any client that is gone. The session is the lease: each
+ * entry that uses it renews all its wills.
+ *
+ * A client relies on nothing while it has wills. So a routine renewal is answered at once, and logged later with others.
+ * If that fails, the client's next renewal finds the wills overdue, and waits for its entry.
+ */
+export class Wills implements ClientWills {
+  readonly ownSessions = new Set<SessionId>();
+  private readonly renewals: Gatherer<Renewal, null>;
+  /** The sessions whose routine renewal is not applied yet. */
+  private readonly gathered = new Set<SessionId>();
+  private readonly countdown: Countdown<LapsingWills>;
+
+  constructor(
+    private readonly desk: Desk,
+    private readonly parts: WillsParts,
+  ) {
+    const { timers, sessionsChanged } = parts;
+    const changes = merge(timers.changes, sessionsChanged).pipe(filter(() => timers.hasWills));
+    this.renewals = desk.gatherer({
+      resource: "renewals of wills",
+      bytesOf: ([, secret]) => 48 + (secret?.length ?? 0),
+      propose: async (sessions) => {
+        await this.propose(() => ({ type: "stay", format: TIME_FORMAT, sessions }));
+        return sessions.map(() => null);
+      },
+    });
+    this.countdown = desk.countDown(changes, {
+      maxTickMs: TICK_MS,
+      items: () => this.lapsing(),
+      expire: (due) => this.fire(due.slice(0, MAX_SILENT)),
+    });
+    desk.countDown(changes, {
+      maxTickMs: TICK_MS,
+      items: () => this.ownLapsing(),
+      expire: (due) => Promise.all(due.map(({ id }) => this.renewals.add([[id, null]], GATHER_MS))),
+    });
+  }
+
+  has(session: SessionId): boolean {
+    return this.parts.timers.testator(session) !== undefined;
+  }
+
+  async renew(id: SessionId, secret: string, limits: Limits): Promise<WillStanding> {
+    const { clock, node } = this.desk;
+    const session = this.parts.table().find(id, secret);
+    const isRoutine = session !== undefined && this.has(id) && this.countdown.ageOf(session.activeIndex) < OVERDUE_MS;
+    if (isRoutine && node.metrics.value.leaderId !== null) void this.gather(id, secret);
+    else
+      await within(this.renewals.add([[id, secret]], MERGE_MS), limits, clock, () =>
+        diagnoseMetrics(node.metrics.value),
+      );
+    const lapsedAt = this.parts.table().find(id, secret)?.lapsedAt ?? Infinity;
+    return [lapsedAt !== Infinity && this.has(id), lapsedAt];
+  }
+
+  private async gather(id: SessionId, secret: string): Promise<void> {
+    if (this.gathered.has(id)) return;
+    this.gathered.add(id);
+    try {
+      await this.renewals.add([[id, secret]], GATHER_MS);
+    } catch (error) {
+      if (!(error instanceof RaftError)) this.desk.reportRefusal(error);
+    }
+    this.gathered.delete(id);
+  }
+
+  /** The wills of a session that has ended are due at once. */
+  private *lapsing(): IterableIterator<LapsingWills> {
+    const { table, timers } = this.parts;
+    for (const { id, isRenewing } of timers.testators()) {
+      const index = table().activeIndexOf(id);
+      if (index === 0 || isRenewing) yield { id, index, ttlMs: index === 0 ? 0 : WILL_MS.silence };
+    }
+  }
+
+  private *ownLapsing(): IterableIterator<LapsingWills> {
+    for (const id of this.ownSessions) {
+      const index = this.parts.table().activeIndexOf(id);
+      if (index !== 0 && this.has(id)) yield { id, index, ttlMs: WILL_MS.renewal };
+    }
+  }
+
+  private fire(due: readonly LapsingWills[]): Promise<void> {
+    const silent = due.map(({ id, index }) => [id, index] as const);
+    return this.propose(() => ({
+      type: "fire",
+      format: TIME_FORMAT,
+      limit: FIRST_LIMIT,
+      silent,
+      ...this.parts.stamps.next(),
+    }));
+  }
+
+  private async propose(commandOf: () => FiringCommand | StayCommand): Promise<void> {
+    const { desk, parts } = this;
+    const limits = desk.limitsOf("keepAlive", { timeoutMs: ENTRY_MS, signal: undefined });
+    if (!parts.stamps.isReady) await parts.stamps.whenReady(limits);
+    await desk.propose(commandOf(), limits);
+  }
+}
