@@ -55,15 +55,18 @@ interface Row {
 
 type Replaced = readonly [name: string, row: Row | undefined];
 
-/** Tells a `Firing` that a `FireCommand` begins, or how it has ended. */
+/** Says that a `FireCommand` begins, or how it has ended. */
 export type FireStep =
   | { readonly type: "begun" }
   | {
       readonly type: "ended";
       readonly index: LogIndex;
-      readonly isFull: boolean;
+      /** The clients whose wills have become due. */
+      readonly gone: readonly LogIndex[];
       readonly count: number;
       readonly errors: readonly unknown[];
+      /** True if the `limit` was reached. */
+      readonly isFull: boolean;
     };
 
 /**
@@ -87,12 +90,17 @@ export class TimerTable {
   private hasChanged = false;
 
   /** @param capacity in bytes. */
-  constructor(capacity: Capacity) {
+  constructor(private readonly capacity: Capacity) {
     this.bytes = new Tally(capacity);
   }
 
   get size(): number {
     return this.rows.size;
+  }
+
+  /** From 0 to 1. */
+  get fullness(): number {
+    return this.bytes.size / this.capacity.all;
   }
 
   get hasWills(): boolean {
@@ -144,9 +152,17 @@ export class TimerTable {
   /**
    * Applies the `FireCommand` at `index`: removes the due timers one by one, by time and then in the order of setting, and
    * calls `run` for each. A timer that `run` sets waits for the next entry. If `run` throws, the timer is dropped.
+   * @param silent the wills of these clients first become timers for `now`.
    */
-  fire({ limit }: Pick<FireCommand, "limit">, index: LogIndex, now: number, run: (timer: Timer) => void): void {
+  fire(
+    { limit, silent = [] }: { readonly limit: number; readonly silent?: readonly LogIndex[] },
+    index: LogIndex,
+    now: number,
+    run: (timer: Timer) => void,
+  ): void {
     this.fires.next({ type: "begun" });
+    const gone = silent.filter((id) => this.wills.has(id));
+    for (const id of gone) this.makeDue(id, now);
     const due: Row[] = [];
     for (const row of this.queue.keys()) {
       if (due.length === limit || row.timer.time > now) break;
@@ -164,7 +180,7 @@ export class TimerTable {
         errors.push(error);
       }
     }
-    this.fires.next({ type: "ended", index, isFull: due.length === limit, count, errors });
+    this.fires.next({ type: "ended", index, gone, count, errors, isFull: due.length === limit });
   }
 
   /** Each client that has wills. */
@@ -175,14 +191,6 @@ export class TimerTable {
   /** Undefined if this client has no wills. */
   testator(id: LogIndex): Testator | undefined {
     return this.wills.get(id)?.values().next().value?.timer.client;
-  }
-
-  /** Turns the wills of a client into timers for `now`. Returns how many there were. */
-  execute(id: LogIndex, now: number): number {
-    const wills = [...(this.wills.get(id) ?? [])].sort(compareRows);
-    for (const { name, user, payload } of wills.map(({ timer }) => timer))
-      this.put(name, this.rowOf({ name, time: now, user, payload }));
-    return wills.length;
   }
 
   /** All timers, in the order of firing. */
@@ -200,6 +208,11 @@ export class TimerTable {
     if (!this.hasChanged) return;
     this.hasChanged = false;
     this.changes.next();
+  }
+
+  private makeDue(client: LogIndex, time: number): void {
+    for (const { timer } of [...(this.wills.get(client) ?? [])].sort(compareRows))
+      this.put(timer.name, this.rowOf({ name: timer.name, time, user: timer.user, payload: timer.payload }));
   }
 
   private rowOf(timer: Timer): Row {

@@ -248,6 +248,13 @@ const ROUTINE_EVENTS: ReadonlySet<EventType> = new Set([
   "SessionClosed",
   "SnapshotReceived",
   "MessagesDropped",
+  "LocksChanged",
+  "SlotsChanged",
+  "TablesCounted",
+  "ClientsGone",
+  "StreamsChanged",
+  "OwnLocksChanged",
+  "JobStarted",
 ]);
 /** Clients or unknown senders can flood a node with these events. The summary keeps one per kind per second. */
 const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
@@ -257,6 +264,11 @@ const FLOODING_EVENTS: ReadonlySet<EventType> = new Set([
   "ProposalsDropped",
   "MembershipRejected",
   "TransferRejected",
+  "LockExpired",
+  "TimersFired",
+  "LockLost",
+  "JobEnded",
+  "RequestsDenied",
 ]);
 const SAMPLE_EVERY_MS = 1000;
 /** A lower bound on `estimatedBytes` of any event. */

@@ -74,8 +74,8 @@ export type Probe = <T>(action: StoreEntry<unknown>, apply: () => T, machine: { 
 /** What `withSessions` passes to the machine of a store: an action, or a change or a firing with no `command`. */
 export interface StoreEntry<A> extends Committed<A> {
   readonly change?: StateChange;
-  /** `gone` has the sessions whose wills are due. */
-  readonly firing?: { readonly limit: number; readonly gone: readonly LogIndex[] };
+  /** `silent` has the sessions whose wills are due. */
+  readonly firing?: { readonly limit: number; readonly silent: readonly LogIndex[] };
   /** Missing for an action if the reducer gets no context. */
   readonly occasion?: Occasion;
 }
@@ -191,7 +191,6 @@ export function storeMachine<S, A>(
   const fire = (entry: Required<StoreEntry<A>>, fired: A[]): Reduced => {
     const { term, firing, occasion } = entry;
     begin(entry);
-    for (const client of firing.gone) timers.execute(client, occasion.now);
     timers.fire(firing, index, occasion.now, (timer) => {
       const action = { index, term, command: contexts.actionOf(timer), format: PROTOTYPE_FORMAT, occasion };
       fired.push(action.command);

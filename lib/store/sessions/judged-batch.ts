@@ -114,7 +114,7 @@ export class JudgedBatch<C, R> {
       case "openSchedule":
       case "startSlot":
       case "finishSlot":
-        return { type: "schedule", ...table.coordination.applyOfLeader(command, term) };
+        return { type: "schedule", ...table.coordination.applyOfLeader(command, term, index) };
       case "initial":
       case "migrate":
         return this.passChange(entry, command);
@@ -214,10 +214,10 @@ export class JudgedBatch<C, R> {
   private passFiring({ index, term }: Committed<unknown>, command: FiringCommand): Verdict<R> {
     const { table, watch } = this;
     if (!this.inner.evolves) return this.refuse(index, "malformed");
-    const { limit, silent = [], randomSeed: seed } = command;
-    const gone = silent.filter(([id, activeIndex]) => table.lapse(id, activeIndex, index)).map(([id]) => id);
+    const { limit, silent: suspects = [], randomSeed: seed } = command;
+    const silent = suspects.filter(([id, activeIndex]) => table.lapse(id, activeIndex, index)).map(([id]) => id);
     const occasion = { now: table.now, seed, user: "", client: null };
-    const entry: StoreEntry<C> = { index, term, command: undefined as C, occasion, firing: { limit, gone } };
+    const entry: StoreEntry<C> = { index, term, command: undefined as C, occasion, firing: { limit, silent } };
     watch.haveSessionsChanged = true; // a session without wills may expire
     this.entries.push(entry);
     this.records.push(null);

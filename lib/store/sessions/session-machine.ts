@@ -137,6 +137,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   ) {
     this.store =
       (machine as Partial<Evolving>).evolution instanceof Evolution ? (machine as unknown as Evolving) : null;
+    if (this.store !== null) this.watch.journal.watchTimers(this.store.timers);
     this.versioning = { version, neededFor: (command) => this.neededFor(command) };
     this.inner = {
       hasFormats: hasMethod(machine, "shortenedForKey"),
@@ -195,6 +196,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const judged = new JudgedBatch<C, R>(batch, this.table, this.watch, this.inner);
     this.watch.publish();
     const results = judged.entries.length === 0 ? [] : this.machine.apply(judged.entries);
+    this.watch.journal.noteBatch(batch);
     if (isPromise(results)) return results.then((late) => this.keeper.conclude(judged, late));
     return this.keeper.conclude(judged, results);
   }
@@ -230,6 +232,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
 
   reset(): void | Promise<void> {
     this.table = this.emptyTable();
+    this.watch.journal.noteLoaded();
     return this.machine.reset();
   }
 

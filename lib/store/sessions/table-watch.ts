@@ -3,6 +3,7 @@ import { type CoordinatedMachine, Desk, type DeskNode } from "../../coordination
 import { COORDINATION_FORMAT } from "../../coordination/fields.js";
 import { Firing } from "../../coordination/firing.js";
 import type { Stamps } from "../../coordination/stamps.js";
+import { Journal } from "../../coordination/journal.js";
 import type { CoordinationTables } from "../../coordination/tables.js";
 import type { TimerTable } from "../../coordination/timer-table.js";
 import type { ExpiryCommand, SessionCommand } from "./session-command.js";
@@ -17,6 +18,10 @@ const MAX_SESSIONS_PER_ENTRY = 200;
 /** Connects the session table with what happens outside the log: the waits for locks, and the timers of expiry. */
 export class TableWatch implements CoordinatedMachine {
   readonly locksChanged = new Subject<void>();
+  readonly journal = new Journal(
+    () => this.coordination,
+    () => this.table().sizes(),
+  );
   /** The state machine sets these two during a batch. Sessions count as changed if one may have begun or ended, or a key. */
   haveLocksChanged = false;
   haveSessionsChanged = false;
@@ -77,6 +82,7 @@ export class TableWatch implements CoordinatedMachine {
 
   /** Call it after a restore. */
   publishAll(): void {
+    this.journal.noteLoaded();
     this.haveLocksChanged = this.haveSessionsChanged = true;
     this.publish();
   }
