@@ -6,6 +6,7 @@ import { plainValues } from "../support/plain-values.js";
 
 function search(...states: unknown[]): { path: string; surveys: number; values: string[] } {
   const samples = states.map((data) => new Sample(() => ({ data }), undefined, [], new WeakMap()));
+  for (const sample of samples) finished(sample.digest());
   const steps = searchPath();
   let [step, surveys] = [steps.next(), 0];
   for (; step.done !== true; surveys += 1) {

@@ -2,6 +2,7 @@ import { connect } from "node:net";
 import { firstValueFrom } from "rxjs";
 import { msgpackCodec, ofType, openRaftNode, OutdatedError, type RaftEvent, waitFor } from "../../lib/index.js";
 import { oldDirectory } from "../migration/old-directory.js";
+import { started } from "../time/support.js";
 import { defined } from "./defined.js";
 import { stopAndCollect } from "./event-scenarios.js";
 import { ListMachine } from "./list-machine.js";
@@ -17,6 +18,13 @@ export const FIELD_SCENARIOS = {
     await cluster.start("b", { peers: { a: "a:1", b: "b:1" } });
     await cluster.advance(3_000);
     return stopAndCollect(cluster);
+  },
+
+  "a clock is wrong": async () => {
+    const { cluster, events } = await started();
+    cluster.member("a").clock.wallOffsetMs = 5_000;
+    await cluster.clock.advance(2_000);
+    return events;
   },
 
   "network, disks and codec take time": async () => {

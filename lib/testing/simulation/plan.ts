@@ -132,6 +132,8 @@ export interface SimulationPlan {
    * that, and no server is upgraded. Default false.
    */
   readonly hasWrongReducer?: boolean;
+  /** With `store`: true if the reducer has a context, and sets timers and wills. Clocks are wrong at times. Default false. */
+  readonly hasTimers?: boolean;
   /** True if the founders have `founding: 'manual'`, and an operator calls `found()`. Default false. */
   readonly isFoundedManually?: boolean;
   readonly node: SimulatedNodeOptions;
@@ -188,6 +190,7 @@ export function planOf(seed: number): SimulationPlan {
     hasRollouts,
     lacksInitial: new Dice(seed, "lacks initial").chance(0.3),
     hasWrongReducer: !hasRollouts && new Dice(seed, "wrong reducer").chance(0.3),
+    hasTimers: new Dice(seed, "timers").chance(0.5),
     hasSchedules: new Dice(seed, "schedules").chance(0.4),
     isFoundedManually: new Dice(seed, "founding").chance(0.3),
     node: {
@@ -292,7 +295,7 @@ export interface Decision {
   readonly family: DecisionFamily;
   readonly number: number;
   /**
-   * The name of the fault or the operation, or "client fault" for any fault of a remote store. In the `call` family, the
+   * The name of the fault or the operation, "client fault" for any fault of a remote store, or "time fault" for a wrong clock or a busy leader. In the `call` family, the
    * name is "calls", "roaming client" or "store calls".
    */
   readonly name: string;

@@ -1,6 +1,7 @@
 /** The reducer of the `store` workload. It changes objects and arrays in many ways, so that views get many kinds of patches. */
+import type { ReducerContext } from "../../../store/context.js";
 import { type Reduced, storeMachine } from "../../../store/replicated-machine.js";
-import type { SimulatedMachine } from "../machines.js";
+import type { SimulatedMachine, TaggedCommand } from "../machines.js";
 import type { Dice } from "../plan.js";
 
 export const USERS = ["ann", "bob"] as const;
@@ -32,6 +33,22 @@ export interface ListAction {
   readonly user: User;
   readonly item: string;
   readonly value: number;
+  /** Only in a run with timers. */
+  readonly timer?: TimerOrder;
+}
+
+/** Sets a timer for so many ms later, makes a will, or cancels either. Once it has fired, it `repeats` at once. */
+export interface TimerOrder {
+  readonly name: string;
+  readonly when: number | "gone" | "never";
+  readonly repeats: number;
+}
+
+/** The action of a timer. It changes no list, so that a replay of the actions alone gives the same results. */
+export interface Ring extends TimerOrder {
+  readonly type: "ring";
+  /** The id of the action. */
+  readonly setBy: number;
 }
 
 /** The result of an action: the counts of the state and of the user's list after it. */
@@ -62,6 +79,41 @@ export const LISTS: SimulatedMachine<ListAction, Reduced, void, Lists> = {
 export function nextAction(dice: Dice, user: User): ListAction {
   const type = dice.pick(["put", "put", "put", "put", "remove", "remove", "reverse", "refuse"] as const);
   return { type, user, item: dice.pick(["a", "b", "c", "d", "e", "1", "2"]), value: dice.whole(1, 1e9) };
+}
+
+export function nextTimer(dice: Dice): TimerOrder {
+  const when = dice.pick([
+    -100,
+    0,
+    dice.whole(1, 300),
+    dice.whole(1, 3000),
+    dice.whole(1, 3000),
+    "gone",
+    "gone",
+    "never",
+  ] as const);
+  return {
+    name: `${when === "gone" && dice.chance(0.8) ? "will" : "timer"} ${dice.whole(1, 8)}`,
+    when,
+    repeats: dice.pick([0, 0, 0, 2]),
+  };
+}
+
+/** Does what an action asks of the timers. */
+export function setTimers(
+  { id, command }: TaggedCommand,
+  { now, at, whenGone, cancel }: ReducerContext<TaggedCommand>,
+): void {
+  const action = command as ListAction | Ring;
+  if (action.type === "ring") {
+    if (action.repeats > 0) at(action.name, now, { id, command: { ...action, repeats: action.repeats - 1 } });
+  } else if (action.timer !== undefined) {
+    const { name, when } = action.timer;
+    const ringing = { id, command: { ...action.timer, type: "ring", setBy: id } satisfies Ring };
+    if (when === "never") cancel(name);
+    else if (when === "gone") whenGone(name, ringing);
+    else at(name, now + when, ringing);
+  }
 }
 
 /** The reducer of a version. */

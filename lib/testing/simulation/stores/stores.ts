@@ -17,6 +17,7 @@ import type { ServingMember } from "./link.js";
 import type { Counted, Counts } from "./lists.js";
 import { type ListsMachine, Programs } from "./programs.js";
 import { CLIENT_FAULTS, RemoteClient } from "./remote-client.js";
+import { Time } from "./time.js";
 
 type MemberStore = ReplicatedStore<Counted, TaggedCommand, Counts>;
 type StoreParts = ConstructorParameters<typeof ReplicatedStore<Counted, TaggedCommand, Counts>>[0];
@@ -37,6 +38,8 @@ export class Stores {
   readonly locks: LockInvariants;
   readonly states: StoreInvariants;
   readonly programs: Programs;
+  /** Null in a run without timers. */
+  readonly time: Time | null;
   readonly wrongReducer: WrongReducer | null;
   /** The actions that have a key, for others to repeat. */
   readonly keyed: DispatchedAction[] = [];
@@ -51,6 +54,8 @@ export class Stores {
   constructor(private readonly cluster: SimulatedCluster) {
     this.#dice = new Dice(cluster.seed, "stores");
     this.locks = new LockInvariants(cluster);
+    this.time =
+      cluster.plan.hasTimers === true ? new Time(cluster, this.locks, (problem) => this.#await(problem)) : null;
     this.programs = new Programs(cluster, this);
     const { initial, wrongId } = this.programs;
     this.states = new StoreInvariants(cluster, this.locks, initial);
@@ -73,6 +78,7 @@ export class Stores {
   begin(): void {
     for (const client of this.#clients) client.boot();
     if (this.cluster.plan.faults.length > 0) this.#injectLater(this.#dice.pick([200, 600, 2000]));
+    if (this.cluster.plan.faults.length > 0) this.time?.begin();
     this.programs.begin();
   }
 
@@ -85,7 +91,7 @@ export class Stores {
     for (const { run, application } of this.#running(this.cluster.servers)) run.inApplication(() => application.end());
   }
 
-  /** Checks that all waiters get their turn, that all stores work again, and that no claim is left once they stop. */
+  /** Checks that all waiters get their turn, that all stores work again, and that no claim or timer is left once they stop. */
   async settle(): Promise<void> {
     const members = (): Member[] => this.#running(this.cluster.members);
     const backlog = (): string | null =>
@@ -98,9 +104,15 @@ export class Stores {
     for (const { run, application } of members()) run.inApplication(() => application.prove());
     await this.#await(backlog);
     await this.#await(() => this.programs.missingEntry, SETTLE_MS + this.retrialMs);
+    await this.time?.prove(members(), this.#clients[0]?.application);
+    await this.#await(backlog);
     let running = this.#clients.length;
     for (const { application } of this.#clients) void application?.stop().then(() => (running -= 1));
     await this.#await(() => (running > 0 ? "a client does not stop" : this.locks.hasClaims ? "a claim is left" : null));
+    if (this.time === null) return;
+    const { timers } = this.time;
+    this.closeSessions();
+    await this.#await(() => timers.someName && `${timers.someName} has not fired`, 3 * SETTLE_MS);
   }
 
   /** Closes the sessions of the members' stores, because an open session keeps sending keep-alive commands. */
@@ -162,6 +174,8 @@ export class Stores {
     this.#applied.push(index);
     const [logged, answer] = [command as LoggedCommand<unknown>, result as LoggedResult<unknown>];
     if (logged.type === "locks" && answer.type === "locks") this.locks.applied(index, logged, answer.states);
+    this.time?.timers.applied(index, logged, answer, action);
+    if (logged.type === "fire") this.states.fired(index);
     if (logged.type === "initial") this.states.began(index, logged);
     if (logged.type === "migrate") this.states.migrated(index, logged);
     if (action !== null) this.states.applied(index, action, ("version" in logged ? logged.version : 0) ?? 0);
@@ -175,8 +189,8 @@ export class Stores {
     const right = states.stateAt(stored.index);
     wrongReducer?.observeState(id, stored.state, right);
     if (wrongReducer !== null && stored.state.removals.bob !== right.removals.bob) return;
-    // Until the entry `initial`, a later version replays the log from its own.
-    if (stored.state.shape > 0 && last < (states.origin?.index ?? Infinity)) return;
+    // Until the first action or `initial`, each version has its own option.
+    if (stored.index === 0 && this.cluster.plan.hasRollouts === true) return;
     states.isRight(id, stored);
     states.replicasAreEqual(id, last, layers.sessions.snapshot()).catch((error: unknown) => this.cluster.fail(error));
   }

@@ -1,0 +1,168 @@
+import { isStamped } from "../../coordination/stamps.js";
+import type { LogIndex, NodeId } from "../../core/entry.js";
+import type { LoggedCommand, LoggedResult } from "../../store/sessions/session-command.js";
+import { must } from "../invariants.js";
+import type { SimulatedCluster } from "../simulated-cluster.js";
+import type { TaggedCommand } from "../simulation/machines.js";
+import type { ListAction, Ring } from "../simulation/stores/lists.js";
+import { textOf } from "./clients.js";
+import { FAIR_CLOCK_RATES } from "../simulation/plan.js";
+
+/** What a server's reducer has got for one entry. */
+export interface Reduction {
+  readonly now: number;
+  readonly rings: readonly Ring[];
+}
+
+interface Pending {
+  readonly ring: Ring;
+  /** Infinity for a will. */
+  readonly time: number;
+  readonly client: LogIndex | null;
+}
+
+/** No right clock of a simulation is off by this much. */
+export const WRONG_CLOCK_MS = 8 * 3_600_000;
+/** A client is promised this much silence after an entry of its session, on a member's clock. */
+const SILENCE_MS = 9_000;
+const ONCE = "a timer fires once";
+
+/** Follows the timers and wills in the log, and compares them with what the reducers get. */
+export class TimerInvariants {
+  /** By name, in the order of setting. */
+  readonly #pending = new Map<string, Pending>();
+  readonly #reductions = new Map<LogIndex, Reduction>();
+  /** The entry that has used each session last, and when the first server applied it. */
+  readonly #uses = new Map<LogIndex, { readonly index: LogIndex; readonly at: number }>();
+  /** The sessions that may end at any moment: those that are closed, and those of members, which may be evicted. */
+  readonly #mayEnd = new Set<LogIndex>();
+  #now = 0;
+
+  /** @param wrongId the server whose wall clock may be wrong. */
+  constructor(
+    private readonly cluster: SimulatedCluster,
+    private readonly wrongId: NodeId | null,
+    private readonly areClocksFair: boolean,
+  ) {}
+
+  /** The name of a timer or will that has not fired; null if there is none. */
+  get someName(): string | null {
+    return this.#pending.keys().next().value ?? null;
+  }
+
+  /** True for a timer that has not fired, and for a will whose client has not been found gone. */
+  has(name: string, kind: "timer" | "will"): boolean {
+    const time = this.#pending.get(name)?.time;
+    return time !== undefined && (time === Infinity) === (kind === "will");
+  }
+
+  /** Call this whenever a server has passed an entry to its reducer. */
+  reduced(id: NodeId, index: LogIndex, reduction: Reduction): void {
+    const agreed = this.#reductions.get(index) ?? reduction;
+    this.#reductions.set(index, agreed);
+    must(
+      textOf(agreed) === textOf(reduction),
+      "timers fire alike on all members",
+      () => `at ${index}, the reducer of ${id} gets ${textOf(reduction)}, that of another server ${textOf(agreed)}`,
+    );
+  }
+
+  /** Call this when the first server has applied an entry. @param action what it has passed to the reducer. */
+  applied(
+    index: LogIndex,
+    command: LoggedCommand<unknown>,
+    result: LoggedResult<unknown>,
+    action: TaggedCommand | null,
+  ): void {
+    if (isStamped(command)) this.#stamped(index, command.clusterTime);
+    const reduction = this.#reductions.get(index);
+    must(
+      reduction === undefined || reduction.now === this.#now,
+      "`now` is the greatest stamp so far",
+      () => `the reducer gets ${String(reduction?.now)} at ${index}, not ${this.#now}`,
+    );
+    this.#noteSessions(index, command, result);
+    if (command.type === "fire") {
+      for (const [session, activeIndex] of command.silent ?? []) this.#silent(index, session, activeIndex);
+      this.#fired(index, command.limit, reduction?.rings ?? []);
+    }
+    const { type, timer } = (action?.command ?? {}) as Partial<ListAction>;
+    if (timer === undefined || type === "refuse" || command.type !== "command") return;
+    this.#pending.delete(timer.name);
+    if (timer.when === "never") return;
+    const [time, client] = timer.when === "gone" ? [Infinity, command.session] : [this.#now + timer.when, null];
+    this.#pending.set(timer.name, { ring: { ...timer, type: "ring", setBy: action?.id ?? 0 }, time, client });
+  }
+
+  #stamped(index: LogIndex, time: number): void {
+    const { cluster, wrongId } = this;
+    this.#now = Math.max(this.#now, time);
+    const aheadMs = time - cluster.clock.wallTime();
+    const wasOnlyVoter = (): boolean =>
+      cluster.invariants.log.configurations.committed.some(
+        ({ configuration }) => configuration.voters.join() === wrongId,
+      );
+    must(
+      aheadMs < WRONG_CLOCK_MS / 2 || wasOnlyVoter(),
+      "one wrong clock does not move `now`",
+      () => `the stamp of entry ${index} is ${aheadMs.toFixed(0)} ms ahead`,
+    );
+  }
+
+  #noteSessions(index: LogIndex, command: LoggedCommand<unknown>, result: LoggedResult<unknown>): void {
+    const use = { index, at: this.cluster.clock.now() };
+    if (command.type === "closeSession") this.#mayEnd.add(command.session);
+    if (command.type === "openSession" && command.terms === undefined && this.cluster.plan.sessions.maxSessions < 100)
+      this.#mayEnd.add(index);
+    if (command.type === "stay") for (const [session] of command.sessions) this.#uses.set(session, use);
+    if (command.type !== "command" && command.type !== "keepAlive") return;
+    if (result.type !== "refused" || result.reason !== "noSession") this.#uses.set(command.session, use);
+  }
+
+  /** @param activeIndex 0 if the proposer has found that the session has ended. */
+  #silent(index: LogIndex, session: LogIndex, activeIndex: LogIndex): void {
+    const wills = [...this.#pending].filter(([, { client }]) => client === session);
+    const use = this.#uses.get(session);
+    if (use === undefined || wills.length === 0) return;
+    if (activeIndex !== 0 && activeIndex !== use.index)
+      return this.cluster.count("checked", "will that a renewal has saved");
+    const silentMs = this.cluster.clock.now() - use.at;
+    must(
+      !this.areClocksFair ||
+        silentMs >= SILENCE_MS / FAIR_CLOCK_RATES[1] ||
+        (activeIndex === 0 && this.#mayEnd.has(session)),
+      "no will of a client that stays in touch fires",
+      () =>
+        `entry ${index} fires the wills of session ${session}, ${silentMs.toFixed(0)} ms after its entry ${use.index}`,
+    );
+    this.cluster.count("checked", activeIndex === 0 ? "will of a client that has stopped" : "will of a silent client");
+    for (const [name, { ring }] of wills) {
+      this.#pending.delete(name);
+      this.#pending.set(name, { ring, time: this.#now, client: null });
+    }
+  }
+
+  #fired(index: LogIndex, limit: number, rings: readonly Ring[]): void {
+    const due = [...this.#pending.values()].filter(({ time }) => time <= this.#now).sort((a, b) => a.time - b.time);
+    for (const ring of rings) {
+      const pending = this.#pending.get(ring.name);
+      must(
+        textOf(pending?.ring) === textOf(ring),
+        ONCE,
+        () => `entry ${index} fires ${textOf(ring)}, which is not set`,
+      );
+      const earlyMs = (pending?.time ?? 0) - this.#now;
+      must(earlyMs <= 0, "a timer never fires early", () => `entry ${index} fires ${ring.name} ${earlyMs} ms early`);
+      this.#pending.delete(ring.name);
+      if (ring.repeats > 0)
+        this.#pending.set(ring.name, { ring: { ...ring, repeats: ring.repeats - 1 }, time: this.#now, client: null });
+      this.cluster.count("checked", "timer");
+    }
+    const expected = due.slice(0, limit).map(({ ring }) => ring);
+    must(
+      textOf(rings) === textOf(expected),
+      ONCE,
+      () => `entry ${index} fires ${textOf(rings)}, not ${textOf(expected)}`,
+    );
+  }
+}
