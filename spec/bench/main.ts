@@ -15,6 +15,7 @@ import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { largeState, restart } from "./parts/recovery.js";
 import { service } from "./parts/service.js";
 import { sqlite } from "./parts/sqlite.js";
+import { presence, stamps, timers } from "./parts/time.js";
 import { Report } from "./report.js";
 import { type Setting, Stage } from "./stage.js";
 
@@ -30,6 +31,9 @@ const PARTS = [
   { name: "live", measure: liveState, title: "1,000 clients that follow the state, beside etcd" },
   { name: "remote", measure: remoteDispatch, title: "dispatch of a remote store, beside etcd3's puts" },
   { name: "held", measure: heldLocks, title: "the cost of 1,000 held locks, beside etcd" },
+  { name: "stamps", measure: stamps, title: "the cost of a reducer's context" },
+  { name: "timers", measure: timers, title: "50,000 timers in one second" },
+  { name: "presence", measure: presence, title: "the cost of 1,000 idle pages with presence" },
   { name: "bundle", measure: bundle, title: "the size of connect in a bundle" },
   { name: "large", measure: largeCommands, title: "commands of 64 KiB, beside an earlier release" },
   { name: "keys", measure: manyKeys, title: "a million keys" },
@@ -61,8 +65,8 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
-                        dispatch, propose, memory, service, handover, live, remote and large. May be given more than
-                        once. "--against dist" shows how much the ratios vary by chance.
+                        dispatch, propose, memory, service, handover, live, remote, held and large. May be given more
+                        than once. "--against dist" shows how much the ratios vary by chance.
   --help                this text
 `;
 

@@ -60,6 +60,7 @@ describe("npm run chaos", () => {
         expect.stringMatching(/^each of [\d,]+ acknowledged entries is on each node/),
         "the metrics of each node are the fold of its events",
         expect.stringMatching(/^each of [\d,]+ dispatches took effect once and got its own result$/),
+        expect.stringMatching(/^each of [\d,]+ timers fired once, and none early$/),
         expect.stringMatching(/^[\d,]+ fencing tokens never went back, and none of [\d,]+ finished slots/),
         ...(remotes === 0 ? [] : [expect.stringMatching(/^[\d,]+ grants of 3 locks never overlapped/) as string]),
         "no member has reported a difference, and the last states are equal",

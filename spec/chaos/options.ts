@@ -26,8 +26,8 @@ Runs a cluster of processes with real disks and sockets, and injects faults whil
 afterwards that no acknowledged write is lost, that the history is linearizable, that the events have no gap, and that
 the metrics are the fold of the events.
 
-Each process also runs a store with default options, a job and a schedule. Checks that each dispatch takes effect once
-and gets its own result, that fencing tokens never go back, and that no finished slot starts again.
+Each process also runs a store with timers, a job and a schedule. Checks that each dispatch takes effect once and gets its
+own result, that no timer is lost or doubled, that fencing tokens never go back, and that no finished slot starts again.
 
 The members compare their keys and their stores all the time. Checks that they never differ, and are equal in the end.
 

@@ -1,8 +1,8 @@
-import { jobProblems, type JobRecord, TicketLedger } from "./store-checks.js";
+import { jobProblems, type JobRecord, NO_TICKETS, TicketLedger, ticketsAfter, timerProblems } from "./store-checks.js";
 
 describe("the ledger of tickets", () => {
   const problems = (ledger: TicketLedger, draws: Record<string, number>): string[] =>
-    ledger.problems(new Map([["n1", { count: 0, draws }]]));
+    ledger.problems(new Map([["n1", { draws }]]));
 
   it("allows one more draw than was answered only after an unknown outcome", () => {
     const ledger = new TicketLedger();
@@ -24,6 +24,18 @@ describe("the ledger of tickets", () => {
       "draw 2 of x was counted as draw 3",
     ]);
   });
+});
+
+test("the state of the tickets shows a timer that is lost, doubled or early", () => {
+  const problems = (...actions: [action: string | number, now: number][]): string[] => {
+    const contextAt = (now: number) => ({ now, random: () => 0.5, at: () => undefined }) as never;
+    const state = actions.reduce((before, [action, now]) => ticketsAfter(before, action, contextAt(now)), NO_TICKETS);
+    return timerProblems(new Map([["n1", state]]));
+  };
+  expect(problems(["x", 0], [1, 2_500])).toEqual([]);
+  expect(problems(["x", 0])).toEqual(["on node n1, the timer of ticket 1 is lost"]);
+  expect(problems(["x", 0], [1, 2_500], [1, 2_500])).toEqual(["on node n1, the timer of ticket 1 fired twice"]);
+  expect(problems(["x", 0], [1, 2_499])).toEqual(["on node n1, the timer of ticket 1 fired 1 ms early"]);
 });
 
 describe("the records of jobs", () => {

@@ -1,7 +1,49 @@
-/** The state of the store: how many tickets were drawn in all, and by each drawer. */
+import type { ReducerContext } from "../../lib/index.js";
+
+/** The state of the store: how many tickets were drawn in all, and by each drawer. Each ticket sets a timer. */
 export interface Tickets {
   readonly count: number;
   readonly draws: Readonly<Record<string, number>>;
+  /** By ticket: when its timer is due. */
+  readonly waiting: Readonly<Record<number, number>>;
+  /** What the first of the timers that fired twice or early have done. */
+  readonly misfires: readonly string[];
+}
+
+/** The name of a drawer, or the ticket whose timer fires. */
+export type TicketAction = string | number;
+
+export const NO_TICKETS: Tickets = { count: 0, draws: {}, waiting: {}, misfires: [] };
+/** Many timers outlast a fault, and many fire during one. */
+const MAX_TIMER_MS = 5_000;
+
+export function ticketsAfter(
+  state: Tickets,
+  action: TicketAction,
+  { now, random, at }: ReducerContext<TicketAction>,
+): Tickets {
+  if (typeof action === "number") {
+    const { [action]: dueAt, ...waiting } = state.waiting;
+    if (dueAt !== undefined && dueAt <= now) return { ...state, waiting };
+    const misfire = `the timer of ticket ${action} fired ${dueAt === undefined ? "twice" : `${dueAt - now} ms early`}`;
+    return { ...state, waiting, misfires: [...state.misfires, misfire].slice(0, 10) };
+  }
+  const [count, dueAt] = [state.count + 1, now + Math.floor(MAX_TIMER_MS * random())];
+  at(`ticket ${count}`, dueAt, count);
+  const draws = { ...state.draws, [action]: (state.draws[action] ?? 0) + 1 };
+  return { ...state, count, draws, waiting: { ...state.waiting, [count]: dueAt } };
+}
+
+/** @param states the state of each node, once all timers have had their time. */
+export function timerProblems(states: ReadonlyMap<string, Tickets>): string[] {
+  return [...states].flatMap(([node, { waiting, misfires }]) =>
+    [
+      ...misfires,
+      ...Object.keys(waiting)
+        .slice(0, 10)
+        .map((ticket) => `the timer of ticket ${ticket} is lost`),
+    ].map((problem) => `on node ${node}, ${problem}`),
+  );
 }
 
 /** The result of a draw: the number of the ticket, and how many tickets the drawer has with it. */
@@ -46,7 +88,7 @@ export class TicketLedger {
   }
 
   /** @param states the final state of each node. */
-  problems(states: ReadonlyMap<string, Tickets>): string[] {
+  problems(states: ReadonlyMap<string, Pick<Tickets, "draws">>): string[] {
     const problems = [...this.#problems];
     for (const [node, { draws }] of states) {
       for (const drawer of new Set([...this.#last.keys(), ...Object.keys(draws)])) {

@@ -5,7 +5,7 @@ import { messageOf, number } from "../../lib/cli/terminal.js";
 import { Dice } from "../../lib/testing/simulation/plan.js";
 import type { ChaosCluster } from "./cluster.js";
 import { machineTime } from "./machine-time.js";
-import { jobProblems, type JobRecord, TicketLedger, type Tickets } from "./store-checks.js";
+import { jobProblems, type JobRecord, TicketLedger, type Tickets, timerProblems } from "./store-checks.js";
 
 const DRAWERS = 4;
 const PAUSE_MS = 50;
@@ -61,7 +61,8 @@ export class StoreClients {
 
   /** Call it after `stop`, when all faults are repaired. */
   async judge(withinMs: number): Promise<{ readonly problems: string[]; readonly verified: string[] }> {
-    const tickets = this.ledger.problems(await this.settle(withinMs));
+    const states = await this.#afterTimers(withinMs);
+    const [tickets, timers] = [this.ledger.problems(states), timerProblems(states)];
     if (this.ledger.count === 0) tickets.push("no dispatch to the store was answered");
     const since = machineTime();
     for (const type of ["jobWrote", "slotStarted", "slotFinished"]) {
@@ -76,9 +77,20 @@ export class StoreClients {
     const verified = [];
     if (tickets.length === 0)
       verified.push(`each of ${number(this.ledger.count)} dispatches took effect once and got its own result`);
+    if (timers.length === 0)
+      verified.push(`each of ${number([...states.values()][0]?.count ?? 0)} timers fired once, and none early`);
     if (jobs.length === 0)
       verified.push(`${tokens} fencing tokens never went back, and none of ${slots} finished slots started again`);
-    return { problems: [...tickets, ...jobs], verified };
+    return { problems: [...tickets, ...timers, ...jobs], verified };
+  }
+
+  /** The states once no timer waits, or after `withinMs`. */
+  async #afterTimers(withinMs: number): Promise<Map<string, Tickets>> {
+    for (const deadline = machineTime() + withinMs; ; await pause(PAUSE_AFTER_FAILURE_MS, systemClock)) {
+      const states = await this.settle(withinMs);
+      const isDone = [...states.values()].every(({ waiting }) => Object.keys(waiting).length === 0);
+      if (isDone || machineTime() > deadline) return states;
+    }
   }
 
   async #draw(dice: Dice): Promise<void> {

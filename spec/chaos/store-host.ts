@@ -15,7 +15,14 @@ import {
 } from "../../lib/index.js";
 import { storeHandler } from "../../lib/ops/index.js";
 import { machineTime } from "./machine-time.js";
-import type { Drawn, JobRecord, Tickets } from "./store-checks.js";
+import {
+  type Drawn,
+  type JobRecord,
+  NO_TICKETS,
+  type TicketAction,
+  type Tickets,
+  ticketsAfter,
+} from "./store-checks.js";
 
 /** Where the store of a process is. Every other option of its node has its default, except for `reporter`. */
 export interface StoreOptions {
@@ -51,19 +58,17 @@ const WRITE_EVERY_MS = 50;
 /** Short enough that faults often meet a running slot, long enough that most slots finish. */
 const SLOT_MS = 300;
 
-/** A store that hands out tickets, with a job, a schedule and a `storeHandler`, as an application would run it. */
+/** A store that hands out tickets, with timers, a job, a schedule and a `storeHandler`, as an application would run it. */
 export class StoreHost {
-  readonly #store: ReplicatedStore<Tickets, string, Drawn>;
+  readonly #store: ReplicatedStore<Tickets, TicketAction, Drawn>;
   readonly #jobs: readonly Job[];
 
   static async open({ peers, httpPort, ...node }: StoreOptions, listener: StoreListener): Promise<StoreHost> {
-    const store = await openReplicated<Tickets, string, Drawn>({
+    const store = await openReplicated<Tickets, TicketAction, Drawn>({
       node: { ...node, ...(peers === null ? {} : { peers }), reporter: (event) => listener.onEvent(event) },
-      initial: { count: 0, draws: {} },
-      reducer: ({ count, draws }, drawer) => ({
-        count: count + 1,
-        draws: { ...draws, [drawer]: (draws[drawer] ?? 0) + 1 },
-      }),
+      initial: NO_TICKETS,
+      reducer: ticketsAfter,
+      context: true,
       result: ({ count, draws }, drawer) => ({ ticket: count, own: draws[drawer] ?? 0 }),
     });
     const handler = storeHandler(store, { authorize: () => "write", onError: (error) => listener.onFailed(error) });
@@ -71,7 +76,7 @@ export class StoreHost {
     return new StoreHost(store, listener);
   }
 
-  private constructor(store: ReplicatedStore<Tickets, string, Drawn>, listener: StoreListener) {
+  private constructor(store: ReplicatedStore<Tickets, TicketAction, Drawn>, listener: StoreListener) {
     const { node } = store;
     const origin = (): Pick<JobRecord, "at" | "node"> => ({ at: machineTime(), node: node.id });
     const options = { onError: (error: unknown) => listener.onJobError(error) };

@@ -5,6 +5,7 @@ const MIGRATIONS: Circumstances = {
   turns: 1000,
   plan: {
     workload: "store",
+    hasTimers: false,
     hasRollouts: true,
     hasWrongReducer: false,
     faults: ["stop", "crash", "slow link"],
@@ -59,7 +60,7 @@ export const COMPARISON_MUTANTS: readonly Mutant[] = [
   {
     name: "applies actions with its newest reducer before the migration",
     file: "lib/store/replicated-machine.ts",
-    edits: [["evolution.migrationFrom(previousVersion)?.before ?? options.reducer", "options.reducer"]],
+    edits: [["evolution.migrationFrom(version)?.before ?? options.reducer", "options.reducer"]],
     circumstances: MIGRATIONS,
     expectedFailure: /gets the reducer of the state's version/,
   },

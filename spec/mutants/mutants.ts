@@ -2,6 +2,7 @@ import type { SimulationPlan } from "../../lib/testing/simulation/plan.js";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
+import { TIME_MUTANTS } from "./time-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
 export interface Circumstances {
@@ -580,5 +581,6 @@ export const MUTANTS: readonly Mutant[] = [
   },
   ...DISK_MUTANTS,
   ...STORE_MUTANTS,
+  ...TIME_MUTANTS,
   ...COMPARISON_MUTANTS,
 ];

@@ -12,6 +12,7 @@ const STORES: Circumstances = {
     faultGapMs: [0, 1500],
     operations: [],
     hasSchedules: false,
+    hasTimers: false,
     threadShare: 0,
     node: { electionTimeoutMinMs: 300, electionTimeoutMaxMs: 600, heartbeatIntervalMs: 100 },
   },

@@ -40,7 +40,7 @@ export class Time {
 
   begin(): void {
     const { cluster } = this;
-    cluster.faults.later(this.#dice.between([0, 2000]), () => {
+    cluster.faults.later(this.#dice.between([0, 1000]), () => {
       const dice = cluster.decisions.next("fault", "time fault");
       if (dice !== null) cluster.betweenTurns(() => this.#inject(dice));
       this.begin();

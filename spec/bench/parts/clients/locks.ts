@@ -87,14 +87,20 @@ async function startRivals(stage: Stage, system: System): Promise<Rivals> {
 export async function heldLocks(stage: Stage): Promise<void> {
   const own = await holdMany(stage, await startStore(stage));
   const etcd = await Promise.all((await startEtcdWithGo(stage)).map((system) => holdMany(stage, system)));
-  stage.report.compare("1,000 held locks: entries / ms of the servers' CPU, per second", [own, ...etcd], (each) => [
-    each.entries,
-    each.busyMs,
-  ]);
-  stage.report.budget("entries per second for 1,000 held locks", [own.entries], { atMost: [60] });
+  const others = await stage.otherBuilds(async (name, build) => holdMany(stage, await startStore(stage, name, build)));
+  stage.report.compare(
+    "1,000 held locks: entries / ms of the servers' CPU, per second",
+    [own, ...etcd, ...others],
+    (each) => [each.entries, each.busyMs],
+  );
+  stage.report.budget("entries per second for 1,000 held locks", [own.entries], { atMost: [8] });
+  const ratios = others.slice(0, 1).map(({ busyMs }) => own.busyMs / busyMs);
+  stage.report.budget("CPU time for 1,000 held locks over that of 0.1.0, which `--against` names", ratios, {
+    atMost: [0.3],
+  });
 }
 
-/** The locks are taken over one period of renewal. So their renewals are spread evenly, which needs the most entries. */
+/** The locks are taken over one period of renewal. Renewing each on its own would then need the most entries. */
 async function holdMany(stage: Stage, system: System): Promise<{ name: string; entries: number; busyMs: number }> {
   stage.progress(`holding locks of ${system.name}`);
   const clients = await startClients(system);
