@@ -12,11 +12,12 @@ const user = new URLSearchParams(location.search).get("user") ?? "ada";
 const urls = Object.values(origins).map((origin) => `${origin}/todos`); // behind a load balancer, just "/todos"
 const root = createRoot(document.querySelector("main") as HTMLElement);
 
-const connecting: Promise<Store> = connect(urls, { token: user, state: false });
+const connecting: Promise<Store> = connect(urls, { token: user, state: false, presence: { type: "here" } });
 connecting.then((store) => root.render(<Todos store={store} />), fail);
 
 function Todos({ store }: { readonly store: Store }) {
   const todos = useLive(useMemo(() => store.follow("mine"), [store])) ?? [];
+  const online = useLive(useMemo(() => store.follow("online"), [store])) ?? [];
   const connection = useLive(store.connection);
   const [draft, setDraft] = useState(() => draftOf(""));
   const [problem, setProblem] = useState("");
@@ -27,13 +28,13 @@ function Todos({ store }: { readonly store: Store }) {
     event.preventDefault();
     setProblem("");
     store
-      .dispatch({ type: "add", user, text: draft.text }, { key: draft.key })
+      .dispatch({ type: "add", text: draft.text }, { key: draft.key })
       .then(() => setDraft((current) => (current === draft ? draftOf("") : current)), showProblem);
   }
 
   function mark(id: number, isDone: boolean) {
     setProblem("");
-    store.dispatch({ type: "mark", user, id, isDone }).catch(showProblem);
+    store.dispatch({ type: "mark", id, isDone }).catch(showProblem);
   }
 
   return (
@@ -44,6 +45,11 @@ function Todos({ store }: { readonly store: Store }) {
           {connection === "live" ? "Live" : "Reconnecting…"}
         </p>
       </header>
+      <ul aria-label="Online">
+        {online.map((name) => (
+          <li key={name}>{name}</li>
+        ))}
+      </ul>
       <form onSubmit={add}>
         <input
           aria-label="New to-do"

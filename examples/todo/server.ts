@@ -1,5 +1,5 @@
 /**
- * A shared to-do list for each user. Start it three times, with the NODE_ID a, b and c. Open the page in two windows,
+ * A to-do list for each user, and who is online. Start it three times, with the NODE_ID a, b and c. Open the page in two windows,
  * and kill a process: both windows go on through the other two.
  *
  *   NODE_ID=a npx tsx examples/todo/server.ts
@@ -14,19 +14,20 @@ import { type Action, isAction, origins, queries, reducer, type State } from "./
 
 const peers = { a: "127.0.0.1:7801", b: "127.0.0.1:7802", c: "127.0.0.1:7803" };
 const id = (process.env.NODE_ID ?? "a") as keyof typeof peers;
-const initial: State = { todos: new Table() };
+const initial: State = { todos: new Table(), tabs: new Table() };
 const store = await openReplicated({
   node: { id, peers, clusterId: "todos", dataDir: `./data/todos-${id}` },
   reducer,
   queries,
   initial,
+  context: true,
 });
 
 /** A user sees and changes only their own list. This example believes any name: check your session or JWT here. */
 function authorize(request: express.Request): Grant<State, Action> | null {
   const user = /^Bearer ([a-z]{1,20})$/.exec(request.headers.authorization ?? "")?.[1];
   if (user === undefined) return null;
-  return { user, queries: ["mine"], allow: (action) => isAction(action) && action.user === user };
+  return { user, queries: ["mine", "online"], allow: isAction };
 }
 
 export const handler = storeHandler(store, { authorize, allowedOrigins: Object.values(origins) });

@@ -1,5 +1,5 @@
 /** The state, its actions and its queries. Only the members run them; the page takes the types and the addresses. */
-import type { Table } from "rxraft";
+import type { ReducerContext, Table } from "rxraft";
 
 export const origins = { a: "http://127.0.0.1:8801", b: "http://127.0.0.1:8802", c: "http://127.0.0.1:8803" };
 
@@ -12,35 +12,46 @@ export interface Todo {
 export interface State {
   /** The keys sort by user, so each user's list is one range. */
   readonly todos: Table<Todo, readonly [user: string, id: number]>;
+  /** The user of each open tab. */
+  readonly tabs: Table<string, number>;
 }
 
 export type Action =
-  | { readonly type: "add"; readonly user: string; readonly text: string }
-  | { readonly type: "mark"; readonly user: string; readonly id: number; readonly isDone: boolean };
+  | { readonly type: "add"; readonly text: string }
+  | { readonly type: "mark"; readonly id: number; readonly isDone: boolean }
+  | { readonly type: "here" }
+  | { readonly type: "gone"; readonly client: number };
 
 export const MAX_TEXT = 200;
 const MAX_TODOS = 1_000;
 
-export function reducer({ todos }: State, action: Action): State {
-  const { user } = action;
+/** `user` comes from the grant, so nobody can change another's list. */
+export function reducer(state: State, action: Action, { user, client, whenGone }: ReducerContext<Action>): State {
+  const { todos, tabs } = state;
+  if (action.type === "gone") return { ...state, tabs: tabs.without(action.client) };
+  if (action.type === "here") {
+    whenGone(`tab/${client}`, { type: "gone", client });
+    return { ...state, tabs: tabs.with(client, user) };
+  }
   if (action.type === "mark") {
     const todo = todos.get([user, action.id]);
     if (todo === undefined) throw new Error("there is no such to-do"); // refuses the action
-    return { todos: todos.with([user, todo.id], { ...todo, isDone: action.isDone }) };
+    return { ...state, todos: todos.with([user, todo.id], { ...todo, isDone: action.isDone }) };
   }
   const id = 1 + (todos.range({ prefix: [user], reverse: true, limit: 1 })[0]?.id ?? 0);
   if (id > MAX_TODOS) throw new Error("the list is full");
-  return { todos: todos.with([user, id], { id, text: action.text, isDone: false }) };
+  return { ...state, todos: todos.with([user, id], { id, text: action.text, isDone: false }) };
 }
 
-/** `user` comes from the grant, so nobody can ask for another's list. */
 export const queries = {
   mine: ({ state, user }: { state: State; user: string }) => state.todos.range({ prefix: [user] }),
+  online: ({ state }: { state: State }) => [...new Set(state.tabs.range())].sort(),
 };
 
-/** An action comes from the network, so it may be anything. */
+/** An action comes from the network, so it may be anything. Only a will may say "gone". */
 export function isAction(action: unknown): action is Action {
   const { type, text, id, isDone } = Object(action) as Record<string, unknown>;
   if (type === "add") return typeof text === "string" && text.length <= MAX_TEXT;
-  return type === "mark" && typeof id === "number" && typeof isDone === "boolean";
+  if (type === "mark") return typeof id === "number" && typeof isDone === "boolean";
+  return type === "here";
 }

@@ -1,5 +1,6 @@
 import type { Page } from "playwright-core";
 import { connect } from "../../lib/client/index.js";
+import { WILL_MS } from "../../lib/coordination/coordinator.js";
 import { lineOf, useCopyOf } from "../examples/copy.js";
 import { describeInBrowser } from "../support/browser.js";
 import type { Child } from "../support/child.js";
@@ -17,15 +18,23 @@ describeInBrowser("the example of a shared to-do page", (openTab) => {
 
   beforeAll(() => Promise.all(["a", "b", "c"].map(start)));
 
-  it("lets a user neither change the list of another, nor send what is no action", async () => {
+  it("lets a user neither take another offline, nor send what is no action", async () => {
     await using store = await connect(`${[...members.keys()][0]}/todos`, { token: "constructor", state: false });
     expect(await store.query("mine")).toEqual([]);
-    for (const action of [
-      { type: "add", user: "ada", text: "x" },
-      { type: "add", user: "constructor", text: {} },
-      null,
-    ])
+    for (const action of [{ type: "gone", client: 5 }, { type: "add", text: {} }, null])
       await expect(store.dispatch(action)).rejects.toMatchObject({ name: "AccessError", reason: "forbidden" });
+  });
+
+  it("shows who is online, and drops a closed tab long before its silence would", async () => {
+    const [ada, bob] = [await openTab(), await openTab()];
+    const [origin] = members.keys();
+    await Promise.all([ada.goto(`${origin}/`), bob.goto(`${origin}/?user=bob`)]);
+    await ada.getByRole("listitem").getByText("bob").waitFor();
+    const closedAt = performance.now();
+    await bob.close({ runBeforeUnload: true });
+    await ada.getByRole("listitem").getByText("bob").waitFor({ state: "detached" });
+    expect(performance.now() - closedAt).toBeLessThan(WILL_MS.silence - WILL_MS.renewal);
+    expect(await ada.getByRole("listitem").allTextContents()).toEqual(["ada"]);
   });
 
   it("keeps two tabs of a user in step while their member is killed, and adds a draft once", async () => {
@@ -67,6 +76,7 @@ describeInBrowser("the example of a shared to-do page", (openTab) => {
       ]);
     expect(await bob.locator("label").allTextContents()).toEqual(["Bob's secret"]);
     expect((await statuses.jsonValue()).slice(0, 2)).toEqual(["Reconnecting…", "Live"]);
+    expect(await bob.getByRole("listitem").allTextContents()).toEqual(["ada", "bob"]);
     expect(await left.getByRole("alert").count()).toBe(0);
   });
 });
