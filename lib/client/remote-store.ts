@@ -27,14 +27,17 @@ import { questionOf } from "../store/queries/question.js";
 import { conditionsOf } from "../store/sessions/terms.js";
 import { storeStreams } from "../store/streams.js";
 import { Links } from "./links.js";
+import { pageHides } from "./page.js";
 import { RemoteFold } from "./remote-fold.js";
 import { RemoteSession } from "./remote-session.js";
 import { RemoteState } from "./remote-state.js";
+import { whenShown } from "./remote-wills.js";
 
 export interface RemoteSettings extends Surroundings {
   readonly hasState: boolean;
   readonly version: number;
   readonly requestTimeoutMs: number;
+  readonly presence?: unknown;
   /** The `nodeId` of the events. Default: `client`. */
   readonly name?: string;
   readonly reporter?: Reporter | undefined;
@@ -85,6 +88,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
   /** Aborts once the jobs have ended, so that they can still dispatch while they stop. */
   private readonly stopped = new AbortController();
   private stopping: Promise<void> | null = null;
+  /** The index of the latest `presence`. */
+  private presentAt = Infinity;
 
   constructor(
     private readonly links: Links,
@@ -96,7 +101,18 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     const { failures, metrics } = stream;
     const remoteState = (this.remoteState = new RemoteState(links, settings, stream));
     this.locker = new Locker(links.coordinator(), { clock, random }, requestTimeoutMs, failures, stream.outbox);
-    this.session = new RemoteSession({ ...settings, links, stopped: this.stopped.signal });
+    this.session = new RemoteSession({
+      ...settings,
+      links,
+      locker: this.locker,
+      stopped: this.stopped.signal,
+      onError: failures.ofListener(),
+      onRenewed: async (lapsedAt) => {
+        if (lapsedAt > this.presentAt) await whenShown(settings).then(() => this.announce({}));
+      },
+    });
+    const leave = pageHides().subscribe(() => this.session.hasWills && void this.session.close());
+    listen(this.stopped.signal, () => leave.unsubscribe());
     const views = remoteState.shown.pipe(
       map((shown) => shown?.view as S),
       distinctUntilChanged(),
@@ -124,6 +140,8 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
     remoteState.follow(isShown);
     if (hasState)
       await within(firstValueFrom(remoteState.reaching(0)), limits, settings.clock, () => remoteState.diagnose());
+    if (settings.presence !== undefined)
+      await this.announce({ signal: limits.signal, timeoutMs: limits.timeoutMs } as CallOptions);
   }
 
   dispatch(action: A, options: DispatchOptions = {}): Promise<Dispatched<R>> {
@@ -161,6 +179,10 @@ class StoreOnLinks<S, A, R> implements RemoteStore<S, A, R> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
+  }
+
+  private async announce(options: CallOptions): Promise<void> {
+    this.presentAt = (await this.dispatch(this.settings.presence as A, options)).index;
   }
 
   /** Runs a call that ends at its time limit, by its signal, or when the store stops. */

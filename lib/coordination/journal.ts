@@ -1,4 +1,5 @@
 import type { Subscription } from "rxjs";
+import { messageOf } from "../base/errors.js";
 import type { LockChange, SlotChange, SlotProgress, TableSizes } from "../core/application-events.js";
 import type { LogIndex } from "../core/entry.js";
 import type { ApplicationStream } from "../events/internals.js";
@@ -8,9 +9,12 @@ import { HISTORY_LOCK, isStandIn } from "./history-wait.js";
 import type { Claim } from "./lock-table.js";
 import { MAX_SCHEDULES, type ScheduleRow } from "./schedule-table.js";
 import type { CoordinationTables } from "./tables.js";
+import type { FireStep, TimerTable } from "./timer-table.js";
 
 /** The sizes of the tables that a machine has beside its locks and schedules. */
 export type OtherSizes = Pick<TableSizes, "sessions" | "keys" | "fullness">;
+
+const MAX_ERROR_LENGTH = 500;
 
 /** For each schedule that runs on this member: returns its first slot after a time. */
 type Plans = ReadonlyMap<string, (after: number) => number>;
@@ -34,6 +38,7 @@ export class Journal {
   /** Tables whose index is not known yet. The node tells it once it has more than `snapshotsReceived`. */
   private restored: { readonly sizes: TableSizes; readonly snapshotsReceived: number } | null = null;
   private counted: TableSizes | null = null;
+  private timers: TimerTable | null = null;
   // These three belong to the current batch.
   private readonly lockChanges: LockChange[] = [];
   private readonly slotChanges: SlotChange[] = [];
@@ -64,6 +69,12 @@ export class Journal {
       this.unpublished.length = 0;
     });
     return subscription;
+  }
+
+  /** A machine with timers calls it once. */
+  watchTimers(timers: TimerTable): void {
+    this.timers = timers;
+    timers.fires.subscribe((step) => this.noteFire(step));
   }
 
   /** The machine calls it when it has replaced its tables. */
@@ -107,6 +118,14 @@ export class Journal {
     if (events.length > 0) this.unpublished.push({ index, events });
   }
 
+  private noteFire(step: FireStep): void {
+    if (step.type === "begun") return;
+    const { index, gone, count, errors } = step;
+    const error = errors.length === 0 ? null : messageOf(errors[0]).slice(0, MAX_ERROR_LENGTH);
+    if (gone.length > 0) this.note({ type: "ClientsGone", index, clients: gone });
+    if (count > 0) this.note({ type: "TimersFired", index, count, failed: errors.length, error });
+  }
+
   private watchTables(): void {
     if (this.audience === null) return;
     this.tables().witness = this;
@@ -144,7 +163,13 @@ export class Journal {
       schedules: schedules.size,
       sessions,
       keys,
-      fullness: Math.max(fullness, claims / MAX_CLAIMS.all, schedules.size / MAX_SCHEDULES.all),
+      timers: this.timers?.size ?? 0,
+      fullness: Math.max(
+        fullness,
+        this.timers?.fullness ?? 0,
+        claims / MAX_CLAIMS.all,
+        schedules.size / MAX_SCHEDULES.all,
+      ),
     };
   }
 }

@@ -6,6 +6,7 @@ import type { Limits } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
 import { pause } from "../base/waits.js";
 import type { ListenerFailures } from "../events/failures.js";
+import { Beat } from "./beat.js";
 import type { Outbox } from "../events/outbox.js";
 import { type ClaimRequest, MAX_CLAIMS, tooManyClaims, TTL_MS } from "./claim.js";
 import type { Attempt, Coordinator } from "./coordinator.js";
@@ -57,6 +58,7 @@ export class Locker {
   readonly stopped = new Interruption();
   /** The names of the schedules that run on this store. */
   readonly scheduleNames = new Set<string>();
+  readonly beat = new Beat();
   private readonly own: OwnLocks;
   private readonly open = new Set<OpenClaim>();
   /** Aborts when `stop` no longer waits for releases. */
@@ -72,6 +74,10 @@ export class Locker {
     readonly outbox?: Outbox,
   ) {
     this.own = new OwnLocks(outbox);
+  }
+
+  get hasClaims(): boolean {
+    return this.open.size > 0;
   }
 
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
@@ -99,7 +105,7 @@ export class Locker {
     });
     const stopListening = listen(call.signal, () => wait.abort(call.signal?.reason));
     try {
-      const parts = { ...this.surroundings, coordinator: this.coordinator };
+      const parts = { ...this.surroundings, coordinator: this.coordinator, beat: this.beat };
       const onDoubt = (): void => void (claim.isInDoubt = true);
       const grant = await awaitGrant(request, { ...parts, ...call, signal: wait, onDoubt });
       wait.throwIfAborted();

@@ -38,6 +38,20 @@ export interface ApplicationEventBodies {
    */
   SlotsOverdue: { readonly count: number; readonly slots: readonly ScheduleSlot[] };
 
+  // — Timers and wills, on every member —
+  /**
+   * ⊞ The entry at `index` has fired `count` timers and wills. The reducer has refused `failed` of them, which are dropped;
+   * `error` is the message of the first. A start or a snapshot reports none; after a crash, the last ones may come again.
+   */
+  TimersFired: {
+    readonly index: LogIndex;
+    readonly count: number;
+    readonly failed: number;
+    readonly error: string | null;
+  };
+  /** ⊞ The entry at `index` has found clients stopped or silent, so their wills fire. Each is a reducer's `client`. */
+  ClientsGone: { readonly index: LogIndex; readonly clients: readonly number[] };
+
   // — The clients of one member —
   /** ⊞ Remote stores have opened or closed their streams of the state. `streams` are open now. */
   StreamsChanged: { readonly streams: number; readonly changes: readonly StreamChange[] };
@@ -123,7 +137,9 @@ export interface TableSizes {
   readonly sessions: number;
   /** The remembered keys of `dispatch`. */
   readonly keys: number;
-  /** From 0 to 1: how near the claims, the schedules, the remote sessions or the keys are to their limit. */
+  /** The timers and wills that have not fired yet. */
+  readonly timers: number;
+  /** From 0 to 1: how near the claims, the schedules, the remote sessions, the keys or the timers are to their limit. */
   readonly fullness: number;
 }
 

@@ -3,9 +3,11 @@ import { NO_OWN_METRICS, OWN_RULES, type OwnMetrics, type Rules } from "./own-me
 
 /** The numbers of a member's locks, jobs and clients. The counters begin at 0 when the node is created. */
 export interface ApplicationMetrics extends OwnMetrics, TableSizes {
-  /** These two count for the whole cluster, as far as this node has applied the entries since its start. */
+  /** These four count for the whole cluster, as far as this node has applied the entries since its start. */
   readonly locksGranted: number;
   readonly locksExpired: number;
+  readonly timersFired: number;
+  readonly timersFailed: number;
   /** The `count` of the latest `SlotsOverdue`. */
   readonly overdueSlots: number;
   /** The open streams of this member's remote stores. */
@@ -21,9 +23,12 @@ export const NO_APPLICATION_METRICS: ApplicationMetrics = Object.freeze({
   schedules: 0,
   sessions: 0,
   keys: 0,
+  timers: 0,
   fullness: 0,
   locksGranted: 0,
   locksExpired: 0,
+  timersFired: 0,
+  timersFailed: 0,
   overdueSlots: 0,
   streams: 0,
   requestsDenied: Object.freeze({ unauthorized: 0, forbidden: 0, host_not_allowed: 0, cross_origin: 0 }),
@@ -36,15 +41,21 @@ export const APPLICATION_RULES: Rules<ApplicationMetrics, keyof ApplicationEvent
   }),
   LockExpired: ({ locksExpired }) => ({ locksExpired: locksExpired + 1 }),
   SlotsChanged: () => ({}),
-  TablesCounted: (_, { locks, claims, schedules, sessions, keys, fullness }) => ({
+  TablesCounted: (_, { locks, claims, schedules, sessions, keys, timers, fullness }) => ({
     locks,
     claims,
     schedules,
     sessions,
     keys,
+    timers,
     fullness,
   }),
   SlotsOverdue: (_, { count }) => ({ overdueSlots: count }),
+  TimersFired: ({ timersFired, timersFailed }, { count, failed }) => ({
+    timersFired: timersFired + count,
+    timersFailed: timersFailed + failed,
+  }),
+  ClientsGone: () => ({}),
   StreamsChanged: (_, { streams }) => ({ streams }),
   RequestsDenied: ({ requestsDenied }, { reason, count }) => ({
     requestsDenied: Object.freeze({ ...requestsDenied, [reason]: (requestsDenied[reason] ?? 0) + count }),

@@ -19,12 +19,20 @@ export const APPLICATION_KINDS: { readonly [K in keyof ApplicationEventBodies]: 
   TablesCounted: [
     "debug",
     (e, node) =>
-      `${node} has ${e.isLoaded ? "loaded " : ""}${some(e.locks, "lock")}, ${some(e.claims, "claim")}, ${some(e.schedules, "schedule")}, ${some(e.sessions, "session")} and ${some(e.keys, "key")}`,
+      `${node} has ${e.isLoaded ? "loaded " : ""}${some(e.locks, "lock")}, ${some(e.claims, "claim")}, ${some(e.schedules, "schedule")}, ${some(e.sessions, "session")}, ${some(e.keys, "key")} and ${some(e.timers, "timer")}`,
   ],
   SlotsOverdue: [
     (e) => warnIf(e.count > 0),
     (e) => (e.count === 0 ? "no slot is overdue any more" : firstOf(e.slots, describeOverdue, e.count)),
   ],
+
+  // — Timers and wills, on every member —
+  TimersFired: [
+    (e) => (e.failed > 0 ? "warn" : "debug"),
+    (e) =>
+      `entry ${e.index} has fired ${some(e.count, "timer")}${e.error === null ? "" : `; ${e.failed} failed: ${e.error}`}`,
+  ],
+  ClientsGone: ["debug", (e) => `entry ${e.index} has made the wills of ${some(e.clients.length, "client")} due`],
 
   // — The clients of one member —
   StreamsChanged: [

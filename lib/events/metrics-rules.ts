@@ -65,6 +65,7 @@ const FOLD_RULES: { readonly [K in Exclude<EventType, keyof ApplicationEventBodi
     if (draft.runningState !== "failed") draft.runningState = event.reason === "fatalError" ? "failed" : "stopped";
     draft.application = withNumbers(draft.application, AFTER_THE_END);
   },
+  ClockDiffers: changesNothing,
   EventLoopStalled(draft, event) {
     if (event.stalledMs > draft.eventLoopStallMaxMs) draft.eventLoopStallMaxMs = event.stalledMs;
   },

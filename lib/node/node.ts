@@ -49,6 +49,7 @@ import {
 import { type Pace, UNPACED } from "../events/pace.js";
 import { EventStream } from "../events/stream.js";
 import { viewsOf } from "../events/views.js";
+import { clusterTimeOf } from "./cluster-time.js";
 import { PendingCalls } from "./pending-calls.js";
 import type { RaftNode } from "./raft-node.js";
 
@@ -156,7 +157,16 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     const encoded = this.encodedProposals();
     const { maxPendingProposals } = resolved.limits;
     const compareNow = comparer?.compareNow.bind(comparer);
-    const others = { ...this.waits(), ended, compareNow, maxPendingProposals, stream };
+    const time = clusterTimeOf(stream, backend);
+    const others = {
+      ...this.waits(),
+      ended,
+      compareNow,
+      maxPendingProposals,
+      stream,
+      time,
+      seed: resolved.core.seed >>> 0,
+    };
     attachInternals(stream.metrics, {
       clock,
       clusterId: resolved.clusterId,
@@ -208,10 +218,9 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
   // Not `async`, because a second promise would slow down every proposal. The same holds for `readOnce`.
   propose(command: C, options: CallOptions = {}): Promise<Applied<R>> {
     try {
-      const { limits } = this.resolved;
-      const { commandCodec, stateMachine } = this.options;
-      const timeoutMs = timeoutOf(options, limits.requestTimeoutMs);
-      const payload = encodeCommand(commandCodec, prepareCommand(stateMachine, command), limits.maxCommandBytes);
+      const { commandCodec } = this.options;
+      const timeoutMs = timeoutOf(options, this.resolved.limits.requestTimeoutMs);
+      const payload = this.encoded(command);
       // If a command that can't be decoded got into the log, it would stop every node, and again after each restart.
       const decoded = commandCodec.decode(payload);
       this.checked(options);
@@ -220,7 +229,12 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       const release = this.pending.reserve(payload.length);
       return this.whenAllowed(command, call)
         .finally(release)
-        .then(() => this.submit(payload, decoded, Math.max(1, call.deadline - this.clock.now()), options));
+        .then(() => {
+          const leftMs = Math.max(1, call.deadline - this.clock.now());
+          if (this.gate?.preparesAnew !== true) return this.submit(payload, decoded, leftMs, options);
+          const anew = this.encoded(decoded);
+          return this.submit(anew, commandCodec.decode(anew), leftMs, options);
+        });
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -318,6 +332,11 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     } catch (error) {
       return Promise.reject(error as Error);
     }
+  }
+
+  private encoded(command: C): Uint8Array {
+    const { commandCodec, stateMachine } = this.options;
+    return encodeCommand(commandCodec, prepareCommand(stateMachine, command), this.resolved.limits.maxCommandBytes);
   }
 
   private submit(payload: Uint8Array, decoded: C, timeoutMs: number, options: CallOptions): Promise<Applied<R>> {

@@ -23,6 +23,7 @@ export interface TestClientOptions<S, A> {
   readonly state?: boolean;
   readonly version?: number;
   readonly name?: string;
+  readonly presence?: unknown;
   readonly reporter?: Reporter;
   readonly onUnhandledError?: (error: unknown) => void;
 }
@@ -55,6 +56,7 @@ export class TestClients {
       state: hasState,
       version,
       name,
+      presence,
       reporter,
       onUnhandledError,
     } = checked(options, {
@@ -63,6 +65,7 @@ export class TestClients {
       state: rule("true or false", (value) => typeof value === "boolean", true),
       version: whole({ min: 0 }, 0),
       name: rule("a text", isName, `client ${this.#clients.size + 1}`),
+      presence: anything(undefined),
       ...LISTENER_OPTIONS,
     });
     const [rights, caller, network] = [
@@ -84,6 +87,7 @@ export class TestClients {
       hasState,
       version,
       name,
+      presence,
       reporter,
       onUnhandledError,
     });

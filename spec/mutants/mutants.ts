@@ -3,6 +3,7 @@ import { COMPARISON_MUTANTS } from "./comparison-mutants.js";
 import { DISK_MUTANTS } from "./disk-mutants.js";
 import { EVENT_MUTANTS } from "./event-mutants.js";
 import { STORE_MUTANTS } from "./store-mutants.js";
+import { TIME_MUTANTS } from "./time-mutants.js";
 
 /** Settings of the simulation for all seeds. They replace the random settings of each seed. */
 export interface Circumstances {
@@ -581,6 +582,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   ...DISK_MUTANTS,
   ...STORE_MUTANTS,
+  ...TIME_MUTANTS,
   ...EVENT_MUTANTS,
   ...COMPARISON_MUTANTS,
 ];

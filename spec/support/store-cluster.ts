@@ -52,7 +52,7 @@ export interface ClientNetwork {
 }
 
 interface ClientOptions extends Partial<
-  Pick<RemoteSettings, "hasState" | "version" | "isShown" | "name" | "reporter">
+  Pick<RemoteSettings, "hasState" | "version" | "isShown" | "name" | "reporter" | "presence" | "onUnhandledError">
 > {
   readonly members?: readonly string[];
   readonly grant?: "read" | "write" | Grant<Words, string>;

@@ -48,17 +48,21 @@ export class LockInvariants {
   /** For each lock, the last caller that has got it. */
   readonly #holders = new Map<string, Holder>();
   /** Locks exclude each other only if the clocks run at nearly the same rate. */
-  readonly #areClocksFair: boolean;
+  readonly areClocksFair: boolean;
 
   constructor(private readonly cluster: SimulatedCluster) {
     const { clockRates, clockJumpMs } = cluster.plan;
     const [slowest, fastest] = FAIR_CLOCK_RATES;
-    this.#areClocksFair =
+    this.areClocksFair =
       clockRates.every((rate) => rate >= slowest && rate <= fastest) && clockJumpMs[1] <= FAIR_JUMP_MS;
   }
 
   get hasClaims(): boolean {
     return [...this.#queues.values()].some(({ size }) => size > 0);
+  }
+
+  isTaken(name: string): boolean {
+    return this.#queueOf(name).size > 0;
   }
 
   isHeldBy({ name, id, token }: LockProof): boolean {
@@ -107,7 +111,7 @@ export class LockInvariants {
       "grants follow the queue",
       () => `${host.name} gets ${name} with the token ${token}, which the log has not granted to its claim`,
     );
-    if (!this.#areClocksFair || !lock.held) return;
+    if (!this.areClocksFair || !lock.held) return;
     this.#holders.set(name, { host, lock });
     must(
       this.isHeldBy(lock.proof()),
@@ -187,7 +191,7 @@ export class LockInvariants {
   #hasLasted({ ttlMs, renewedAt }: QueuedClaim, name: string, index: LogIndex): void {
     const ageMs = this.cluster.clock.now() - renewedAt;
     must(
-      !this.#areClocksFair || ageMs >= (ttlMs - 2 * FAIR_JUMP_MS) / FAIR_CLOCK_RATES[1],
+      !this.areClocksFair || ageMs >= (ttlMs - 2 * FAIR_JUMP_MS) / FAIR_CLOCK_RATES[1],
       "a claim lasts for its TTL",
       () => `entry ${index} ends a claim of ${name} ${ageMs.toFixed(0)} ms after its renewal; its TTL is ${ttlMs} ms`,
     );

@@ -97,6 +97,11 @@ export class StoreInvariants {
     this.#keys.set(`${action.user} ${action.key}`, id);
   }
 
+  /** Call this when the first server has applied an entry that fires timers. Their actions leave the lists alone. */
+  fired(index: LogIndex): void {
+    this.#noteState(index);
+  }
+
   /** Call this when a server tries a migration on the state of the entry at `index`. */
   tried(id: NodeId, migration: number, index: LogIndex): void {
     this.#trials.add(`${id} ${migration} ${index}`);
