@@ -29,6 +29,8 @@ export interface ClientCommand {
 export interface ProcessContext {
   /** Writes data to standard output without changing it. */
   write(data: string | Uint8Array): void;
+  /** Resolves once standard output has taken all that was written to it. */
+  whenWritten(): Promise<void>;
   /** Writes human-readable text to standard output. */
   readonly terminal: Terminal;
   /** Writes progress and remarks to standard error, so that they don't mix with results that are piped to a program. */

@@ -84,6 +84,26 @@ export class ClusterClient {
   }
 
   /**
+   * Opens a stream at any node that has it. A node of an earlier release refuses the parameters, and is passed over.
+   * @throws {CliError} like `anyNode`, or when the response is an error.
+   */
+  async stream(path: string, call: HttpCall): Promise<AsyncIterable<Uint8Array>> {
+    const reply = await this.#retry(false, async (endpoint, until) => {
+      const reply = await this.#attempt(endpoint, "GET", path, { ...call, isStreamed: true }, until);
+      if (reply.status !== 400 || refusalOf(reply).code !== "bad_parameter") return reply;
+      throw new UnsentError(`${endpoint}: the node may run an older rxraft: ${refusalOf(reply).message}`);
+    });
+    if (reply.stream === undefined) throw refusalError(reply);
+    return reply.stream;
+  }
+
+  /** Learns the members' addresses while the given endpoints still answer, and can vouch for them. */
+  async learnMembers(): Promise<void> {
+    const report = await this.json<MembersReport>(this.anyNode("GET", "/members"));
+    if (this.#learnFrom(report).length > 0) void this.learned.askGiven(this.options.timeoutMs);
+  }
+
+  /**
    * Sends a request to the leader, or to a node that forwards the request to the leader.
    * @throws {CliError} like `anyNode`; also with exit code 3 if no leader is found.
    */

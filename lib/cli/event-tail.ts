@@ -8,7 +8,7 @@ import { type ClientCredentials, fetchWith } from "./http-client.js";
 export type TailItem = RaftEvent | (EventsMissed & Pick<RaftEvent, "nodeId" | "runId">);
 
 /** The server sends a heartbeat every 15 s. After two missing heartbeats, the connection counts as lost. */
-const SILENCE_MS = 40_000;
+export const SILENCE_MS = 40_000;
 const RETRY_MS = 500;
 
 /** The events of the one node at `url`. After a lost connection or a restart, they continue with the next event. */

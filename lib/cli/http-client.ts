@@ -32,6 +32,8 @@ export interface HttpCall {
    * response.
    */
   readonly isStreamed?: boolean;
+  /** With `isStreamed`: replaces the timeout once the response has begun. */
+  readonly silenceMs?: number;
 }
 
 export interface ClientCredentials {
@@ -96,7 +98,8 @@ export class HttpClient {
       outgoing.on("error", (error) => reject(isConnected ? error : new UnsentError(error)));
       outgoing.on("response", (incoming) => {
         if (!isStreamed || incoming.statusCode !== 200) return void readReply(incoming).then(resolve, reject);
-        incoming.setTimeout(timeoutMs, () => incoming.destroy(new Error(`no data for ${timeoutMs} ms`)));
+        const { silenceMs = timeoutMs } = call;
+        incoming.setTimeout(silenceMs, () => incoming.destroy(new Error(`no data for ${silenceMs} ms`)));
         resolve({ status: 200, headers: incoming.headers, body: Buffer.alloc(0), stream: incoming });
       });
       outgoing.end(body);

@@ -62,6 +62,7 @@ function clusterContext(): CommandContext {
 function processContext(): ProcessContext {
   return {
     write: (data) => void process.stdout.write(data),
+    whenWritten,
     terminal: createTerminal(process.stdout, process.env),
     notes: createTerminal(process.stderr, process.env),
     readInput: (maxBytes) => readInput(process.stdin, maxBytes),
@@ -100,8 +101,12 @@ async function serveUntilSignalled(flags: ServeFlags): Promise<never> {
   void stopped.then(killLater);
   const tellParent = (message: object): void => void process.send?.(message, () => undefined); // see `disconnect`
   const exitCode = await serve(flags, log, tellParent, stopped, reloads, killLater);
-  await Promise.race([new Promise((resolve) => process.stdout.write("", resolve)), sleep(LOG_FLUSH_MS)]);
+  await Promise.race([whenWritten(), sleep(LOG_FLUSH_MS)]);
   process.exit(exitCode);
+}
+
+function whenWritten(): Promise<void> {
+  return new Promise((resolve) => process.stdout.write("", () => resolve()));
 }
 
 async function ask(question: string): Promise<string | null> {
@@ -147,5 +152,5 @@ try {
   process.stderr.write(`rxraft: ${printableLines(text)}\n`);
   process.exitCode = error instanceof CliError ? error.exitCode : EXIT.failed;
 }
-await new Promise<void>((resolve) => process.stdout.write("", () => resolve())); // waits until the output is written
+await whenWritten();
 process.exit(); // an open handle, such as the IPC channel to the parent, would keep the process alive

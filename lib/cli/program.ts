@@ -42,6 +42,7 @@ import { statusCommand } from "./status-command.js";
 import { EXIT, messageOf } from "./terminal.js";
 import { pathOf } from "./text-file.js";
 import { upgradeCommand } from "./upgrade-command.js";
+import { watchCommand } from "./watch-command.js";
 
 /** The functions behind the commands. Each resolves with the exit code. */
 export interface Actions {
@@ -139,7 +140,9 @@ function endsWith(args: readonly string[], last: readonly string[]): boolean {
  * the whole argument, and a command that takes keys or a command line must have no other.
  */
 function asksForVersion(args: readonly string[]): boolean {
-  const takesKeys = [putCommand, getCommand, delCommand, listCommand, lockCommand].some(({ name }) => name === args[0]);
+  const takesKeys = [putCommand, getCommand, delCommand, listCommand, watchCommand, lockCommand].some(
+    ({ name }) => name === args[0],
+  );
   return (!takesKeys || args.length === 2) && (args.includes("-V") || args.includes("--version"));
 }
 
@@ -430,6 +433,7 @@ export const CLIENT_COMMANDS: readonly ClientCommand[] = [
   getCommand,
   delCommand,
   listCommand,
+  watchCommand,
   lockCommand,
   locksCommand,
   resetScheduleCommand,

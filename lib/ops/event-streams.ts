@@ -22,12 +22,10 @@ import type { EventType } from "../core/events.js";
 import type { StreamItem } from "../events/buffer.js";
 import { recent, type RecentEvents } from "../events/recent.js";
 import { isEventType } from "../events/text.js";
-import { tokenHashOf } from "./access.js";
 import { badParameter, choiceParam, type Exchange, HttpProblem, paramsOf } from "./exchange.js";
 import type { OpsService } from "./handler.js";
+import { badLastEventId, endNow, StreamPool } from "./stream-pool.js";
 
-/** How long a client should wait before it connects again after a lost connection. */
-const RETRY_MS = 500;
 /**
  * How often a stream checks whether the HTTP server is closing or the node has stopped. The stream can't wait for the
  * server's `close` event instead: that event comes only after all connections have ended, including the stream's own.
@@ -56,14 +54,14 @@ export class EventStreams {
    * is connected. The subscription closes when the node's events end, or after `end()`.
    */
   readonly #recording: Subscription;
-  /** The open streams, oldest first, each with its client: the hash of a token, or else an IP address. */
-  readonly #open = new Map<ServerResponse, string>();
+  readonly #open: StreamPool;
   readonly #nodeId: string;
   readonly #runId: string;
   #endsWithServer = true;
 
   constructor(private readonly service: Pick<OpsService, "node" | "limits" | "access" | "onError">) {
     const { node, limits } = service;
+    this.#open = new StreamPool("event streams", limits.maxEventStreams, limits);
     this.#history = recent(node, limits.maxBufferedEvents, {
       maxBytes: limits.maxBufferedEventBytes,
       maxSummaryBytes: limits.maxEventSummaryBytes,
@@ -93,7 +91,7 @@ export class EventStreams {
   open(exchange: Exchange): void {
     const { incoming, outgoing, query } = exchange;
     const { node, limits, access, onError } = this.service;
-    const { maxEventStreams, heartbeatMs, streamStallMs } = limits;
+    const { heartbeatMs } = limits;
     const params = paramsOf(query, ["type", "since", "metrics"]);
     const types = typesOf(params.get("type"));
     const since = choiceParam(params, "since", ["start", "now"], "now");
@@ -102,22 +100,7 @@ export class EventStreams {
       throw badParameter("metrics=true needs all kinds of event; remove the parameter type");
     const lastEventId = exchange.header("last-event-id") ?? "";
     let position = this.#positionOf(lastEventId, since);
-    const client = tokenHashOf(incoming) ?? incoming.socket.remoteAddress ?? "";
-    if (this.#open.size >= maxEventStreams && !this.#makeRoomFor(client))
-      throw new HttpProblem(503, "overloaded", `${maxEventStreams} event streams are already open; retry later`, {
-        "Retry-After": "5",
-      });
-
-    this.#open.set(outgoing, client);
-    outgoing.on("close", () => this.#open.delete(outgoing));
-    outgoing.shouldKeepAlive = false;
-    outgoing.socket?.setTimeout(heartbeatMs + streamStallMs); // disconnects a client that stops reading
-    outgoing.writeHead(200, {
-      "Content-Type": "text/event-stream",
-      "Cache-Control": "no-store, no-transform", // compression would hold events back
-      "X-Accel-Buffering": "no",
-    });
-    outgoing.write(`retry: ${RETRY_MS}\n\n`);
+    this.#open.begin(exchange);
 
     const send = (item: StreamItem): void => {
       // `position` becomes the message's id, from which a client resumes. With `?metrics=true`, a gap is sent as an
@@ -160,24 +143,6 @@ export class EventStreams {
   }
 
   /**
-   * Ends a stream of the client that has the most, if that makes the shares more equal. So one client may use all
-   * streams, but can't keep others out. Returns false if no stream was ended.
-   */
-  #makeRoomFor(client: string): boolean {
-    const shares = new Map<string, number>();
-    let largest = { share: 0, stream: null as ServerResponse | null };
-    for (const [stream, owner] of this.#open) {
-      const share = (shares.get(owner) ?? 0) + 1;
-      shares.set(owner, share);
-      if (share > largest.share) largest = { share, stream };
-    }
-    if (largest.stream === null || largest.share <= (shares.get(client) ?? 0) + 1) return false;
-    this.#open.delete(largest.stream);
-    largest.stream.destroy();
-    return true;
-  }
-
-  /**
    * Emits when a stream must end: the HTTP server is closing, or the node's events have ended. An open stream would
    * keep `server.close()` waiting for ever. `skip(1)` waits for one more check, so that the client can read the last
    * events.
@@ -199,12 +164,7 @@ export class EventStreams {
     const { seq } = this.service.node.metrics.value;
     if (lastEventId === "") return since === "start" ? null : seq;
     const match = /^([\x21-\x7e]{1,128}):(\d{1,15})$/.exec(lastEventId);
-    if (match === null)
-      throw new HttpProblem(
-        400,
-        "bad_last_event_id",
-        `Last-Event-ID is ${JSON.stringify(lastEventId)}; send the id of an event of this service`,
-      );
+    if (match === null) throw badLastEventId(lastEventId);
     return match[1] === this.#runId ? Math.min(Number(match[2]), seq) : null;
   }
 
@@ -237,10 +197,4 @@ function typesOf(list: string | undefined): ReadonlySet<EventType> | null {
 function drained(outgoing: ServerResponse, count: number): Observable<unknown> {
   const drains = fromEvent(outgoing, "drain");
   return count % DRAINS_PER_TURN === 0 ? drains.pipe(exhaustMap(() => setImmediate())) : drains;
-}
-
-/** Ends a response without waiting for its client to read. */
-function endNow(outgoing: ServerResponse): void {
-  outgoing.end();
-  outgoing.destroy();
 }

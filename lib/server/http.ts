@@ -9,15 +9,18 @@ import { BODY_STEP_BYTES, HttpProblem, type OpsRequest } from "../ops/exchange.j
 import { type OpsOptions, OpsService } from "../ops/handler.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "../ops/limits.js";
 import { isLoopback } from "../transport/tcp/options.js";
-import { KV_LIMITS } from "./kv-machine.js";
+import { KV_LIMITS, type KvMachine } from "./kv-machine.js";
 import { kvRoutes } from "./kv-routes.js";
 import type { KvNode } from "./kv-server.js";
 import { LockService } from "./lock-service.js";
 import type { Quota } from "./quota.js";
+import { Watches } from "./watches.js";
 
 /** Without `authorize`, clients on this machine may do everything, and other clients get only health and metrics. */
 export interface HttpServiceOptions extends Pick<OpsOptions, "authorize" | "allowedHosts" | "onError" | "onAccess"> {
   readonly limits?: Partial<HttpLimits>;
+  /** The state machine of the node. Without it, keys can't be watched. */
+  readonly machine?: KvMachine;
   /** Default: the store may grow without a limit. */
   readonly quota?: Quota;
   /**
@@ -80,6 +83,7 @@ export class HttpService {
   readonly checksums: AdmissionControl;
   readonly quota: Quota | undefined;
   readonly ops: OpsService;
+  readonly watches: Watches | null;
   readonly #locks: LockService;
   readonly #server: Server;
   #isDraining = false;
@@ -89,7 +93,7 @@ export class HttpService {
   /** @throws {ConfigError} when a limit is out of range. */
   constructor(
     readonly node: KvNode,
-    { limits, quota, tls, ...options }: HttpServiceOptions = {},
+    { limits, machine, quota, tls, ...options }: HttpServiceOptions = {},
   ) {
     this.limits = resolveLimits(DEFAULT_HTTP_LIMITS, limits, {
       maxBodyBytes: KV_LIMITS.maxValueBytes,
@@ -101,13 +105,14 @@ export class HttpService {
     this.#locks = new LockService(node, this.limits, (error) => this.ops.onError(error));
     const routes = { ...kvRoutes(this), ...this.#locks.routes };
     this.ops = new OpsService(node, this.limits, opsOptions, routes, quota?.readings);
+    this.watches = machine === undefined ? null : new Watches(machine, this);
     this.#server = this.#createServer(tls);
   }
 
   /** The resources in use. All counts drop to zero soon after `close()`. */
   get load(): { connections: number; requests: number; bodyBytes: number; eventStreams: number } {
     const { connections, admission } = this.ops;
-    const eventStreams = this.ops.eventStreams?.count ?? 0;
+    const eventStreams = (this.ops.eventStreams?.count ?? 0) + (this.watches?.count ?? 0);
     return {
       connections: connections.count,
       requests: connections.unanswered - eventStreams,
@@ -133,13 +138,14 @@ export class HttpService {
 
   /**
    * Stops accepting connections. Resolves when every request in progress has its response, or after `deadlineMs`. Does
-   * not wait for event streams. Requests that wait for a lock are answered at once, so that they go to another node.
+   * not wait for event streams. Watches and requests that wait for a lock end at once, so that they go to another node.
    */
   async drain(deadlineMs: number): Promise<void> {
     this.#isDraining = true;
     this.ops.readiness.shutDown();
     for (const outgoing of this.ops.connections.responses) outgoing.shouldKeepAlive = false;
     this.#locks.close();
+    this.watches?.close();
     this.ops.eventStreams?.outliveServer();
     if (this.#server.listening) this.#server.close();
     await this.#until(() => this.load.requests === 0, deadlineMs);

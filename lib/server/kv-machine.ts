@@ -13,6 +13,7 @@ import {
   CoordinationTables,
   isCoordinationCommand,
 } from "../coordination/tables.js";
+import { type Change, ChangeHistory } from "./change-history.js";
 import { decodeSnapshot, encodeSnapshot, encodeStore, type Stored } from "./kv-snapshot.js";
 import { SortedMap } from "./sorted-map.js";
 
@@ -60,7 +61,8 @@ export type KvAnswer =
   | {
       readonly type: "page";
       readonly index: number;
-      readonly entries: readonly KvListed[];
+      /** `value` is null unless the query asked for values. */
+      readonly entries: readonly (KvListed & { readonly value: Uint8Array | null })[];
       readonly next: string | null;
     }
   | {
@@ -76,8 +78,6 @@ interface KvListed {
   readonly key: string;
   readonly revision: number;
   readonly bytes: number;
-  /** Null unless the query asked for values. */
-  readonly value: Uint8Array | null;
 }
 
 /**
@@ -99,6 +99,8 @@ export const KV_LIMITS = Object.freeze({
 /** The memory that the store needs for a key, beyond the bytes of key and value. Measured: 400 to 570 bytes. */
 const KEY_OVERHEAD_BYTES = 512;
 
+const NO_BYTES = new Uint8Array(0);
+
 const COMPARED_PAGE_BYTES = 4 << 20;
 
 /** `#stats` lets the event loop run each time it has hashed this many bytes. */
@@ -119,15 +121,27 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>, CoordinatedMachine {
   readonly [OWN_MACHINE] = true;
   readonly locksChanged = new Subject<void>();
+  /** Emits after a batch that had a command for a key, and when the `history` has been replaced. */
+  readonly keysChanged = new Subject<void>();
   #coordination = new CoordinationTables();
+  #history = new ChangeHistory(0);
   #entries = new SortedMap<Stored>();
-  /** The log index of the last command for a key. */
   #index = 0;
   /** The total size of all keys (in UTF-8) and values, in bytes. */
   #bytes = 0;
 
   get coordination(): CoordinationTables {
     return this.#coordination;
+  }
+
+  /** `reset` and `restore` replace the object. */
+  get history(): ChangeHistory {
+    return this.#history;
+  }
+
+  /** The log index of the last command for a key. */
+  get index(): number {
+    return this.#index;
   }
 
   /** An estimate of the memory that the store needs, in bytes. */
@@ -141,14 +155,24 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     return stored === undefined ? 0 : footprintOf(key, stored.value);
   }
 
+  /** The keys that begin with `prefix` and sort after `after`. The store must not change during the iteration. */
+  *entries(prefix: string, after: string): IterableIterator<readonly [string, Stored]> {
+    for (const entry of this.#entries.entriesFrom(after > prefix ? after : prefix)) {
+      if (!entry[0].startsWith(prefix)) return;
+      if (entry[0] > after) yield entry;
+    }
+  }
+
   apply(batch: readonly Committed<CoordinationCommand>[]): readonly CoordinationResult[];
   apply(batch: readonly Committed<KvCommand>[]): readonly KvResult[];
   apply(batch: readonly Committed<KvCommand | CoordinationCommand>[]): readonly (KvResult | CoordinationResult)[] {
     for (const { index, command } of batch) checkCommandFormat(command, index);
+    const indexBefore = this.#index;
     const results = batch.map(({ index, command }) =>
       isCoordinationCommand(command) ? this.#coordination.apply(command, index) : this.#execute(index, command),
     );
     if (results.some(({ type }) => type === "locks")) this.locksChanged.next();
+    if (this.#index !== indexBefore) this.keysChanged.next();
     return results;
   }
 
@@ -207,6 +231,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#index = index;
     this.#bytes = 0;
     for (const [key, stored] of entries.entriesFrom("")) this.#bytes += sizeOf(key, stored);
+    this.#beginHistory();
     this.locksChanged.next();
   }
 
@@ -215,6 +240,17 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#entries = new SortedMap();
     this.#index = 0;
     this.#bytes = 0;
+    this.#beginHistory();
+  }
+
+  #beginHistory(): void {
+    this.#history = new ChangeHistory(this.#index);
+    this.keysChanged.next();
+  }
+
+  #note(key: string, outcome: Change["outcome"], rest = 0): void {
+    const bytes = footprintOf(key, typeof outcome === "string" ? NO_BYTES : outcome.value);
+    this.#history.add({ index: this.#index, rest, key, outcome, bytes });
   }
 
   #execute(index: number, command: KvCommand): KvResult {
@@ -226,27 +262,26 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     if (current !== undefined) this.#bytes -= sizeOf(command.key, current);
     if (command.type === "delete") {
       this.#entries.delete(command.key);
+      if (current !== undefined) this.#note(command.key, "delete");
       return { type: "deleted", existed: current !== undefined };
     }
     const stored = { value: command.value, revision: index };
     this.#entries.set(command.key, stored);
     this.#bytes += sizeOf(command.key, stored);
+    this.#note(command.key, stored);
     return { type: "stored", revision: index, created: current === undefined };
   }
 
   #list({ prefix, after, limit, values }: KvQuery & { type: "list" }): KvAnswer {
-    const entries: KvListed[] = [];
+    const entries: (KvListed & { value: Uint8Array | null })[] = [];
     let bytes = 0;
-    for (const [key, { value, revision }] of this.#entries.entriesFrom(
-      after !== null && after > prefix ? after : prefix,
-    )) {
-      if (!key.startsWith(prefix)) break;
-      if (after !== null && key <= after) continue;
+    for (const [key, stored] of this.entries(prefix, after ?? "")) {
+      const { value } = stored;
       bytes += key.length + (values ? value.length : 0);
       if (entries.length === limit || (entries.length > 0 && bytes > KV_LIMITS.maxPageBytes)) {
         return { type: "page", index: this.#index, entries, next: entries.at(-1)?.key ?? null };
       }
-      entries.push({ key, revision, bytes: value.length, value: values ? value : null });
+      entries.push({ ...listedOf(key, stored), value: values ? value : null });
     }
     return { type: "page", index: this.#index, entries, next: null };
   }
@@ -265,6 +300,11 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     }
     return { type: "stats", ...counts, sha256: hash.digest("hex") };
   }
+}
+
+/** A key as lists and watches show it, without its value. */
+export function listedOf(key: string, { revision, value }: Stored): KvListed {
+  return { key, revision, bytes: value.length };
 }
 
 function holds(expect: Expectation | undefined, current: Stored | undefined): boolean {
@@ -339,12 +379,16 @@ function expectationProblem(expect: unknown): string | null {
 
 function listProblem(query: Readonly<Record<string, unknown>>): string | null {
   const { prefix, after, limit, values } = query as Partial<Record<"prefix" | "after" | "limit" | "values", unknown>>;
-  if (typeof prefix !== "string" || prefix.length > KV_LIMITS.maxKeyBytes)
-    return `the prefix is not a string of at most ${KV_LIMITS.maxKeyBytes} characters`;
   if (after !== null && keyProblem(after) !== null) return "after is neither null nor a key";
   if (typeof limit !== "number" || !Number.isInteger(limit) || limit < 1 || limit > KV_LIMITS.maxPageEntries)
     return `the limit is not within 1–${KV_LIMITS.maxPageEntries}`;
   if (typeof values !== "boolean") return "values is neither true nor false";
+  return prefixProblem(prefix);
+}
+
+export function prefixProblem(prefix: unknown): string | null {
+  if (typeof prefix !== "string" || prefix.length > KV_LIMITS.maxKeyBytes)
+    return `the prefix is not a string of at most ${KV_LIMITS.maxKeyBytes} characters`;
   return textProblem(prefix, "the prefix");
 }
 

@@ -1,6 +1,7 @@
 import type { Applied, ReadOptions } from "../base/call.js";
 import { messageOf } from "../base/errors.js";
 import {
+  badParameter,
   choiceParam,
   countParam,
   decodePercent,
@@ -20,6 +21,7 @@ import {
   type KvCommand,
   type KvQuery,
   type KvResult,
+  prefixProblem,
 } from "./kv-machine.js";
 
 /**
@@ -39,8 +41,8 @@ export function kvRoutes(service: HttpService): Routes {
       DELETE: (exchange, { admission }) => admission.admit(0, () => remove(exchange, service)),
     },
     "/kv": {
-      help: "GET: keys in order; ?prefix=&after=&limit=&values=none|base64",
-      GET: (exchange, { admission }) => admission.admit(0, () => list(exchange, service)),
+      help: "GET: keys in order; ?prefix=&after=&limit=&values=none|base64. With ?watch&prefix=&values=: the keys and then their changes, as server-sent events; the header Last-Event-ID resumes",
+      GET: (exchange, { admission }) => admission.admit(0, () => (isWatch(exchange) ? watch : list)(exchange, service)),
     },
     "/state.json": {
       help: "GET: size and checksum of this node's copy of the store; with ?consistency=linearizable, the copy has every acknowledged write",
@@ -114,13 +116,13 @@ async function remove(exchange: Exchange, service: HttpService): Promise<void> {
 const LARGE_PAGE_BYTES = 32 * 1024;
 
 async function list(exchange: Exchange, service: HttpService): Promise<void> {
-  const params = paramsOf(exchange.query, ["prefix", "limit", "after", "values", ...READ_PARAMS]);
+  const params = paramsOf(exchange.query, ["prefix", "limit", "after", "values", "watch", ...READ_PARAMS]);
   const query: KvQuery = {
     type: "list",
     prefix: params.get("prefix") ?? "",
     after: params.get("after") ?? null,
     limit: countParam(params, "limit", 100, KV_LIMITS.maxPageEntries),
-    values: choiceParam(params, "values", ["none", "base64"], "none") === "base64",
+    values: wantsValues(params),
   };
   const answer = await read(
     exchange,
@@ -141,6 +143,28 @@ function sendPage(exchange: Exchange, answer: Extract<KvAnswer, { type: "page" }
   );
   exchange.set("X-Raft-Index", String(answer.index));
   exchange.json({ entries, next: answer.next });
+}
+
+function isWatch({ query }: Exchange): boolean {
+  return new URLSearchParams(query).has("watch");
+}
+
+async function watch(exchange: Exchange, { watches }: HttpService): Promise<void> {
+  const params = paramsOf(exchange.query, ["watch", "prefix", "values"]);
+  if (!["", "true"].includes(params.get("watch") ?? ""))
+    throw badParameter("watch takes no value; leave the parameter out to get a list");
+  const prefix = params.get("prefix") ?? "";
+  const problem = prefixProblem(prefix);
+  if (problem !== null) throw badParameter(problem);
+  if (exchange.incoming.method === "HEAD")
+    throw new HttpProblem(405, "method_not_allowed", "a watch takes GET, not HEAD", { Allow: "GET" });
+  if (watches === null)
+    throw new HttpProblem(409, "no_watches", "this node has no watches, because its stateMachine is no KvMachine");
+  await watches.open(exchange, prefix, wantsValues(params));
+}
+
+function wantsValues(params: ReadonlyMap<string, string>): boolean {
+  return choiceParam(params, "values", ["none", "base64"], "none") === "base64";
 }
 
 /** Returns the key in `/kv/<key>`, which may contain slashes. @throws {HttpProblem} 400 when the key is not valid. */

@@ -49,7 +49,7 @@ interface KvServerOptions {
   readonly quotaBytes?: number;
   /** Called at most once, when the node has caught up and finds the store near or above its quota. */
   readonly onQuotaWarning?: (message: string) => void;
-  /** Default: a new `KvMachine`. A wrapper has no quota, and has locks only if it is made by `withSessions`. */
+  /** Default: a new `KvMachine`. A wrapper has no quota and no watches, and has locks only if it is made by `withSessions`. */
   readonly stateMachine?: KvStateMachine;
   /** Called with the node before it starts, so that subscribers get every event. */
   readonly onCreated?: (node: KvNode) => void;
@@ -78,7 +78,8 @@ const STOP_SHARES = { requests: 0.3, node: 0.4, eventStreams: 0.1 } as const;
 export async function openKvServer(options: KvServerOptions, httpOptions: HttpServiceOptions = {}): Promise<KvServer> {
   const { http: address, electionTimeoutMs, electionTimeoutMaxMs, onCreated, stopTimeoutMs = 5000, ...more } = options;
   const { quotaBytes, onQuotaWarning, stateMachine = new KvMachine(), ...rest } = more;
-  const quota = stateMachine instanceof KvMachine ? { quota: new Quota(stateMachine, quotaBytes) } : {};
+  const parts =
+    stateMachine instanceof KvMachine ? { machine: stateMachine, quota: new Quota(stateMachine, quotaBytes) } : {};
   const drainTimeoutMs = Math.floor(stopTimeoutMs * STOP_SHARES.node);
   const services: HttpService[] = [];
   try {
@@ -92,7 +93,7 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
       },
       (created) => {
         if (stateMachine instanceof KvMachine) new Desk(created, stateMachine); // lives as long as the node
-        services.push(new HttpService(created, { ...httpOptions, ...quota }));
+        services.push(new HttpService(created, { ...httpOptions, ...parts }));
         onCreated?.(created);
       },
     );

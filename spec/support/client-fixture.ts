@@ -24,6 +24,7 @@ export class ClientFixture {
   isTerminal = false;
   /** Every pause that a command has requested, in milliseconds. The commands don't really wait. */
   readonly pauses: number[] = [];
+  whenWritten: () => Promise<void> = () => Promise.resolve();
   /** Called with each note that a command prints. */
   onNote: (text: string) => void = () => undefined;
   /** Called with the whole output so far, each time a command prints something. */
@@ -62,6 +63,7 @@ export class ClientFixture {
       flags,
       cluster: this.client(endpoints, (flags.timeoutS ?? 600) * 1000),
       write,
+      whenWritten: () => this.whenWritten(),
       terminal,
       notes: { ...terminal, line: note, progress: note },
       now: () => this.now(),

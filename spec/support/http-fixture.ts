@@ -17,6 +17,7 @@ export class HttpFixture {
     this.node = new FakeKvNode(id);
     this.service = new HttpService(this.node, {
       limits,
+      machine: this.node.machine,
       quota: new Quota(this.node.machine, quotaBytes),
       allowedHosts: ["x"],
       onError: (error) => this.errors.push(error),

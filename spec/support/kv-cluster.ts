@@ -3,6 +3,9 @@ import { join } from "node:path";
 import { findFree } from "../../lib/cli/cluster.js";
 import { connect, type ConnectOptions } from "../../lib/client/connect.js";
 import { requireDesk } from "../../lib/coordination/desk.js";
+import { isJoint } from "../../lib/core/configuration.js";
+import type { RaftMetrics } from "../../lib/events/metrics.js";
+import { recoverLostMajority, restoreBackup } from "../../lib/recovery/index.js";
 import type { HttpServiceOptions } from "../../lib/server/http.js";
 import { type KvServer, openKvServer } from "../../lib/server/kv-server.js";
 import type { Store } from "../../lib/store/interface.js";
@@ -33,15 +36,38 @@ export class KvCluster {
     return cluster;
   }
 
-  async start(id: string, open = openKvServer): Promise<void> {
-    const peers = Object.fromEntries(
+  get peers(): Record<string, { address: string; metadata: { http: string } }> {
+    return Object.fromEntries(
       [...this.#ports].map(([peer, { raft }]) => [
         peer,
         { address: `127.0.0.1:${raft}`, metadata: { http: this.url(peer) } },
       ]),
     );
+  }
+
+  pathOf(name: string): string {
+    return join(this.#root, name);
+  }
+
+  /** Stops all nodes, and goes on from the directory of `a`, or from a backup. */
+  async beginHistory(backup?: string): Promise<void> {
+    const ids = [...this.#ports.keys()];
+    await Promise.all(ids.map((id) => this.server(id).stop()));
+    for (const id of ids) if (id !== "a" || backup !== undefined) rmSync(this.pathOf(id), { recursive: true });
+    const dataDir = this.pathOf("a");
+    if (backup === undefined) await recoverLostMajority(dataDir);
+    else await restoreBackup(backup, { id: "a", clusterId: "c", peers: this.peers, dataDir });
+    const joining: typeof openKvServer = ({ peers, ...options }, httpOptions) =>
+      openKvServer({ ...options, listen: defined(peers?.[options.id]).address }, httpOptions);
+    await Promise.all(ids.map((id) => this.start(id, joining)));
+    const hasVoters = ({ membership: { committed } }: RaftMetrics): boolean =>
+      committed.voters.length === ids.length && !isJoint(committed);
+    await eventually(() => ids.every((id) => hasVoters(this.server(id).node.metrics.value)));
+  }
+
+  async start(id: string, open = openKvServer): Promise<void> {
     const http = { host: "127.0.0.1", port: defined(this.#ports.get(id)).http };
-    const options = { id, clusterId: "c", peers, http, dataDir: join(this.#root, id) };
+    const options = { id, clusterId: "c", peers: this.peers, http, dataDir: this.pathOf(id) };
     // A sole voter can be quick, but a busy machine must not depose the leader of several.
     const electionTimeoutMs = this.#ports.size === 1 ? 100 : 500;
     this.#servers.set(id, await open({ ...options, electionTimeoutMs }, this.httpOptions));
