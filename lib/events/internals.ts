@@ -1,4 +1,4 @@
-import type { Observable } from "rxjs";
+import type { BehaviorSubject, Observable } from "rxjs";
 import type { Applied } from "../base/call.js";
 import type { Limits } from "../base/limits.js";
 import type { CallSignal, Clock } from "../base/ports.js";
@@ -7,6 +7,11 @@ import type { Comparison } from "../core/events.js";
 import type { ListenerFailures } from "./failures.js";
 import { guarded } from "./guard.js";
 import type { LeaseWatch } from "./leadership.js";
+import type { Outbox } from "./outbox.js";
+import type { EventStream } from "./stream.js";
+
+/** What the parts of the application need to put their events into the node's stream. */
+export type ApplicationStream = Pick<EventStream, "fold" | "published" | "closing" | "tell" | "outbox">;
 
 /**
  * What stores and jobs need of a real node beyond its public interface. It is attached to the node's `metrics`, so that
@@ -17,6 +22,8 @@ export interface NodeInternals {
   readonly clusterId?: string;
   readonly lease: Pick<LeaseWatch, "leadership" | "check">;
   readonly failures: ListenerFailures;
+  /** Missing in a node of an older copy of rxraft. */
+  readonly stream?: ApplicationStream;
   /** True if the state machine has `notices`, as one from `withSessions` has. */
   readonly hasSessions: boolean;
   /** Waits until the cluster has the version and the migration that a command needs. Returns null if it has already. */
@@ -27,12 +34,23 @@ export interface NodeInternals {
   readonly whenVersion?: (version: number, limits: Limits) => Promise<unknown> | null;
   /** Lets the members compare their states at once. Missing if the state machine has no `comparable`. */
   readonly compareNow?: ((limits: Limits) => Promise<Compared>) | undefined;
+  readonly time?: ClusterTime;
+  /** The node's option `seed`, as 32 bits. */
+  readonly seed?: number;
   readonly maxPendingProposals?: number;
   /** Emits nothing, and ends like the node's streams. A subscription costs next to nothing. */
   readonly ended?: Observable<never>;
   readonly encoded?: EncodedProposals;
   /** Call it once the node has started. */
   readonly restart: () => Restart;
+}
+
+/** The time that a majority of the voters' clocks has reached. */
+export interface ClusterTime {
+  /** That time minus the node's monotonic clock; null until it is known. Completes when the node ends. */
+  readonly offsetMs: BehaviorSubject<number | null>;
+  /** Lets the node find out the time as soon as it runs, and keep it from then on. */
+  follow(): void;
 }
 
 /** The result of `compareNow`. */
@@ -91,6 +109,11 @@ export function attachInternals(metrics: Observable<unknown>, internals: NodeInt
 
 export function internalsOf(metrics: Observable<unknown>): NodeInternals | undefined {
   return (metrics as { readonly [INTERNALS]?: NodeInternals })[INTERNALS];
+}
+
+/** Takes the events of the jobs and clients of the node that owns `metrics`. */
+export function outboxOf(metrics: Observable<unknown>): Outbox | undefined {
+  return internalsOf(metrics)?.stream?.outbox;
 }
 
 /** Guards `source` like the streams of the node that owns `metrics`. */

@@ -7,6 +7,7 @@ import { checkCommandFormat } from "../base/formats.js";
 import type { Committed, StateMachine } from "../base/ports.js";
 import { digestOf } from "../codec/digest.js";
 import type { CoordinatedMachine } from "../coordination/desk.js";
+import { Journal } from "../coordination/journal.js";
 import {
   type CoordinationCommand,
   type CoordinationResult,
@@ -121,6 +122,7 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
 export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvAnswer>, CoordinatedMachine {
   readonly [OWN_MACHINE] = true;
   readonly locksChanged = new Subject<void>();
+  readonly journal = new Journal(() => this.#coordination);
   /** Emits after a batch that had a command for a key, and when the `history` has been replaced. */
   readonly keysChanged = new Subject<void>();
   #coordination = new CoordinationTables();
@@ -171,6 +173,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     const results = batch.map(({ index, command }) =>
       isCoordinationCommand(command) ? this.#coordination.apply(command, index) : this.#execute(index, command),
     );
+    this.journal.noteBatch(batch);
     if (results.some(({ type }) => type === "locks")) this.locksChanged.next();
     if (this.#index !== indexBefore) this.keysChanged.next();
     return results;
@@ -231,6 +234,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#index = index;
     this.#bytes = 0;
     for (const [key, stored] of entries.entriesFrom("")) this.#bytes += sizeOf(key, stored);
+    this.journal.noteLoaded();
     this.#beginHistory();
     this.locksChanged.next();
   }
@@ -240,6 +244,7 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#entries = new SortedMap();
     this.#index = 0;
     this.#bytes = 0;
+    this.journal.noteLoaded();
     this.#beginHistory();
   }
 

@@ -17,6 +17,7 @@ import type { LiveValue, RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { Shown } from "./evolution/shown-state.js";
 import type { Connection, Dispatched, DispatchOptions, Store } from "./interface.js";
+import { connectionOf, reportConnection } from "./member-connection.js";
 import type { AnswerOf, ArgumentOf, LiveAnswer, NoQueries, Queries, Querying } from "./queries/interface.js";
 import { MemberQueries } from "./queries/member-queries.js";
 import { QueryRunner } from "./queries/runner.js";
@@ -65,6 +66,8 @@ export interface Served<S, A> {
   readonly isMutable: boolean;
   /** True if the store has a `result` function. */
   readonly hasResult: boolean;
+  /** True if the reducer gets a context. */
+  readonly hasContext: boolean;
   readonly actionCodec: Codec<A>;
   readonly version: number;
   readonly queries: QueryRunner;
@@ -139,13 +142,14 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     this.events = node.events;
     this.metrics = node.metrics;
     this.machine = machine;
-    const { format = 0 } = reduced;
+    const { format = 0, hasContext = false } = reduced;
     this.session = new StoreSession(node, {
       clock,
       requestTimeoutMs,
       maxPendingBytes,
       maxPendingProposals,
       format,
+      hasStamps: hasContext,
       actionCodec,
       hasSessionCodec,
       resultOf: (applied) => dispatched(applied, reduced) as Dispatched<R>,
@@ -160,6 +164,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
       shown,
       isMutable: reduced.isFrozen !== true,
       hasResult,
+      hasContext,
       actionCodec,
       version,
       queries: new QueryRunner(queries, queryContext, clock),
@@ -187,6 +192,7 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     });
     this.state = streams.state;
     this.connection = streams.connection;
+    reportConnection(node.metrics);
   }
 
   /**
@@ -251,7 +257,8 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
     const { clock, random, requestTimeoutMs } = this.surroundings;
     const desk = requireDesk(this.metrics);
     const coordinator = desk.coordinatorOf({ user: "", owner: this.node.id });
-    const locker = new Locker(coordinator, { clock, random }, requestTimeoutMs, internalsOf(this.metrics)?.failures);
+    const { failures, stream } = internalsOf(this.metrics) ?? {};
+    const locker = new Locker(coordinator, { clock, random }, requestTimeoutMs, failures, stream?.outbox);
     desk.lifetime.add(() => void locker.stop(new StoppedError("stopped"), false));
     return (this.madeLocker = locker);
   }
@@ -326,10 +333,6 @@ export class ReplicatedStore<S, A, R = never, Q = NoQueries> implements Store<S,
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
   }
-}
-
-function connectionOf({ runningState, leaderId, isOutdated }: RaftMetrics): Connection {
-  return runningState === "running" && leaderId !== null && !isOutdated ? "live" : "stale";
 }
 
 /** Turns the outcome of an action into the value or the error of its `dispatch`. */

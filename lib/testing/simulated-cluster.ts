@@ -6,6 +6,7 @@ import { type Configuration, configurationOf, isMember, membersOf } from "../cor
 import type { NodeId, Term } from "../core/entry.js";
 import type { NewNode } from "../core/membership.js";
 import { isAboutVersions } from "../engine/calls/upgrades.js";
+import { isAboutClocks } from "../engine/clock-poll.js";
 import { compareOptionsOf } from "../engine/comparison/options.js";
 import type { ObservedTurn } from "../engine/turn-loop.js";
 import { MemoryNetwork } from "../transport/memory.js";
@@ -266,7 +267,7 @@ export class SimulatedCluster {
       ),
     );
     if (!this.faults.isOver || type === "heartbeat" || type === "heartbeatReply") return;
-    if (type === "forwardRequest" && isAboutVersions(message)) return;
+    if (type === "forwardRequest" && (isAboutVersions(message) || isAboutClocks(message))) return;
     if (isMember(this.configuration, from) && isMember(this.configuration, to))
       this.lastTraffic = { at: this.clock.now(), text: `${from} sends ${to} a ${type}` };
   }

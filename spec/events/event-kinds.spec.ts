@@ -1,3 +1,4 @@
+import type { ApplicationEventBodies } from "../../lib/core/application-events.js";
 import type { EventType, RaftEvent } from "../../lib/core/events.js";
 import { EVENT_SCENARIOS, type EventScenario } from "../support/event-scenarios.js";
 import { EVENT_TYPES } from "../support/events.js";
@@ -6,9 +7,13 @@ import { EVENT_TYPES } from "../support/events.js";
 type OnFiles = "DataMigrated" | "StorageMeasured";
 /** Needs a port, so spec/scenarios/secret.spec.ts checks it. */
 type OnTcp = "ExposureChanged";
+/** Needs a wrong clock, so spec/time/context.spec.ts checks it. */
+type OfClocks = "ClockDiffers";
 
 /** The scenario in which a real node publishes each kind of event. The compiler asks for an entry for each new kind. */
-const REACHED_BY: Readonly<Record<Exclude<EventType, OnFiles | OnTcp>, EventScenario>> = {
+const REACHED_BY: Readonly<
+  Record<Exclude<EventType, OnFiles | OnTcp | OfClocks | keyof ApplicationEventBodies>, EventScenario>
+> = {
   NodeStarted: "a cluster starts, is given commands and queries, and stops",
   ClusterBootstrapped: "a cluster is founded late, and a server loses its data",
   FoundingDelayed: "a cluster is founded late, and a server loses its data",

@@ -22,7 +22,18 @@ import { isRefusal } from "../clients.js";
 import { needsOwnVersion, type TaggedCommand } from "../machines.js";
 import { Dice } from "../plan.js";
 import { errorName } from "../run.js";
-import { type Counted, type Counts, nextAction, RARE_CASE, type User, USERS, viewOf } from "./lists.js";
+import {
+  type Counted,
+  type Counts,
+  type ListAction,
+  nextAction,
+  nextTimer,
+  RARE_CASE,
+  type TimerOrder,
+  type User,
+  USERS,
+  viewOf,
+} from "./lists.js";
 import type { Stores } from "./stores.js";
 
 export interface ApplicationParts {
@@ -93,9 +104,7 @@ export class Application {
       const lock = await store.lock("red", { timeoutMs: 3_600_000 });
       this.#noteLock(lock);
       const command = { ...nextAction(this.#dice, user === "" ? "ann" : user), type: "put" } as const;
-      const newAction = (): DispatchedAction => this.stores.states.newAction(this.#name, command, user, undefined);
-      const action = newAction();
-      await this.#dispatch(needsOwnVersion(action.tagged.id) ? newAction() : action, 60_000, lock);
+      await this.#dispatch(this.#actionOfAnyVersion(command), 60_000, lock);
       await lock.release();
       if (this.stores.wrongReducer === null || this.parts.isRemote) return;
       await this.#dispatch(
@@ -103,6 +112,18 @@ export class Application {
         60_000,
       );
     });
+  }
+
+  /** Must succeed, like the calls of `prove`. */
+  setTimer(timer: TimerOrder): void {
+    const { user } = this.parts;
+    const command = { ...nextAction(this.#dice, user === "" ? "ann" : user), type: "put", timer } as const;
+    this.#start("last timer", () => this.#dispatch(this.#actionOfAnyVersion(command), 60_000));
+  }
+
+  #actionOfAnyVersion(command: ListAction): DispatchedAction {
+    const action = this.stores.states.newAction(this.#name, command, this.parts.user, undefined);
+    return needsOwnVersion(action.tagged.id) ? this.#actionOfAnyVersion(command) : action;
   }
 
   #watchState(): void {
@@ -161,7 +182,8 @@ export class Application {
     const earlier = keyed.findLast((action) => action.user === user && dice.chance(0.5));
     const kind = dice.pick(["plain", "plain", "plain", "key", "key", "repeat", "repeat", "reuse"] as const);
     const key = kind === "plain" ? undefined : ((kind === "reuse" ? earlier?.key : null) ?? `key ${keyed.length}`);
-    const command = nextAction(dice, user === "" ? dice.pick(USERS) : user);
+    const change = nextAction(dice, user === "" ? dice.pick(USERS) : user);
+    const command = this.stores.time !== null && dice.chance(0.6) ? { ...change, timer: nextTimer(dice) } : change;
     const action = (kind === "repeat" ? earlier : null) ?? states.newAction(this.#name, command, user, key);
     if (key !== undefined) keyed.push(action);
     const signal = dice.chance(0.1) ? this.#givingUp(dice.between([0, 100])) : undefined;

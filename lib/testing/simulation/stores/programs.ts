@@ -1,7 +1,8 @@
 import type { Committed } from "../../../base/ports.js";
 import type { NodeId } from "../../../core/entry.js";
+import type { ReducerContext } from "../../../store/context.js";
 import type { Migration } from "../../../store/evolution/migrations.js";
-import { type Evolving, type Reducer, storeMachine } from "../../../store/replicated-machine.js";
+import { type Evolving, storeMachine } from "../../../store/replicated-machine.js";
 import type { SimulatedCluster } from "../../simulated-cluster.js";
 import { isRefusal } from "../clients.js";
 import type { TaggedCommand, TaggedMachine } from "../machines.js";
@@ -14,6 +15,8 @@ import {
   listsAfter,
   migrated,
   NO_LISTS,
+  type Ring,
+  setTimers,
   wrongListsAfter,
 } from "./lists.js";
 import type { Stores } from "./stores.js";
@@ -37,14 +40,14 @@ export class Programs {
 
   constructor(
     private readonly cluster: SimulatedCluster,
-    private readonly stores: Pick<Stores, "states">,
+    private readonly stores: Pick<Stores, "states" | "time">,
   ) {
     const { seed, plan, servers, maxPayloadBytes } = cluster;
     const dice = (this.#dice = new Dice(seed, "programs"));
     const isLarge = dice.chance(0.5) && maxPayloadBytes < Infinity;
     this.wrongId = plan.hasWrongReducer === true ? dice.pick(servers).id : null;
     this.initial = isLarge ? { ...NO_LISTS, padding: "-".repeat(maxPayloadBytes) } : NO_LISTS;
-    this.#lacksInitial = plan.lacksInitial === true;
+    this.#lacksInitial = plan.lacksInitial === true && plan.hasTimers !== true; // an earlier release has no timers
     this.firstVersion = dice.chance(0.3) && !this.#lacksInitial && this.wrongId === null ? 1 : 0;
   }
 
@@ -53,9 +56,9 @@ export class Programs {
     return this.#logsInitial && this.wrongId === null;
   }
 
-  /** True while no action can be logged unless all members are up, because they must agree on the version of `initial`. */
+  /** True while no action can be logged unless all members are up, because they must agree on a version or a format. */
   get needsAllMembers(): boolean {
-    return this.cluster.rollouts.floor > 0 && this.stores.states.origin === null;
+    return (this.cluster.rollouts.floor > 0 || this.stores.time !== null) && this.stores.states.origin === null;
   }
 
   /** Names the entry that the members should log once the faults have ended; null for none. */
@@ -91,9 +94,12 @@ export class Programs {
     this.#earlier[this.#logsInitial ? "delete" : "add"](id);
     const after = id === this.wrongId ? wrongListsAfter : listsAfter;
     const reducerOf =
-      (of: number): Reducer<Lists, TaggedCommand> =>
-      (state, { command }) =>
-        after(state, command as ListAction, of);
+      (of: number) =>
+      (state: Lists, tagged: TaggedCommand, context?: ReducerContext<TaggedCommand>): Lists => {
+        const action = tagged.command as ListAction | Ring;
+        if (context !== undefined) setTimers(tagged, context);
+        return action.type === "ring" ? state : after(state, action, of);
+      };
     const result = (state: Lists, { command }: TaggedCommand): Counts => countsOf(state, command as ListAction);
     const hasOldResults = this.#dice.chance(0.5);
     const migrationFrom = (from: number): Migration => ({
@@ -110,9 +116,15 @@ export class Programs {
       migrations: Object.fromEntries(migrations),
       result,
       logsInitial: this.#logsInitial,
-      probe: (action, apply) => {
-        onAction(action);
-        return apply();
+      context: this.stores.time !== null,
+      probe: (entry, apply) => {
+        const { index, command, firing, occasion } = entry;
+        if (firing === undefined) onAction(entry);
+        const outcome = apply();
+        const rings = firing === undefined ? [] : (command as TaggedCommand[]).map((tagged) => tagged.command as Ring);
+        if (occasion !== undefined)
+          this.cluster.guard(() => this.stores.time?.timers.reduced(id, index, { now: occasion.now, rings }));
+        return outcome;
       },
     });
     const tryOut = machine.comparableAfter.bind(machine);
