@@ -1,6 +1,6 @@
-import { findFree } from "../../lib/cli/cluster.js";
+import { reservePorts } from "../support/ports.js";
 
-/** Gives every address in an example a free port of this machine, so that examples can run at the same time. */
+/** Gives every address in an example a port of its own, so that examples can run at the same time. */
 export class Addresses {
   readonly #ports = new Map<string, number>();
 
@@ -20,7 +20,7 @@ export class Addresses {
 
   async #reserve(address: string): Promise<void> {
     if (this.#ports.has(address)) return;
-    const [port = 0] = await findFree(1);
+    const [port = 0] = await reservePorts(1);
     this.#ports.set(address, port);
   }
 }

@@ -4,6 +4,7 @@ import { basename } from "node:path";
 import type FastCheck from "fast-check";
 import type * as Cluster from "../../lib/cli/cluster.js";
 import { numbers } from "../storage/children/random.js";
+import { releasePorts, reservePorts } from "./ports.js";
 import { SEED } from "./seed.js";
 
 // The factory runs only in the files that import fast-check, which is slow to load.
@@ -13,19 +14,12 @@ jest.mock("fast-check", () => {
   return fc;
 });
 
-// Ports stay a matter of chance. Otherwise two runs on one machine would want the same ones.
-const { random: realRandom } = Math;
-jest.mock("../../lib/cli/cluster.js", () => {
-  const actual = jest.requireActual<typeof Cluster>("../../lib/cli/cluster.js");
-  const findFree: typeof actual.findFree = (count) => {
-    const { random } = Math;
-    Math.random = realRandom;
-    const ports = actual.findFree(count); // draws before its first `await`
-    Math.random = random;
-    return ports;
-  };
-  return { ...actual, findFree };
-});
+// `findFree` finds ports that are free now. A test listens later, or again after a restart, while other tests search.
+jest.mock("../../lib/cli/cluster.js", () => ({
+  ...jest.requireActual<typeof Cluster>("../../lib/cli/cluster.js"),
+  findFree: reservePorts,
+}));
+afterAll(releasePorts);
 
 seedMathRandom();
 beforeEach(seedMathRandom);
