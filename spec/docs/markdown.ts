@@ -23,6 +23,7 @@ export interface Block {
    * - `continues`: the block continues the last program.
    * - `quotes <path>`: the block is no program, but lines of this file.
    * - `not run: <why>`: the block is no program.
+   * - `step: <name>`: the block works only with others. The test that follows its page finds it by this name.
    */
   readonly note: string;
 }
@@ -105,7 +106,7 @@ export function programsOf({ path, blocks }: Pick<Document, "path" | "blocks">):
 
 /** True if the block's note says that it is no program. */
 export function isFragment({ note }: Block): boolean {
-  return /^(quotes|not run:) /.test(note);
+  return /^(quotes|not run:|step:) /.test(note);
 }
 
 function atTheirLines(parts: readonly Block[]): string {
