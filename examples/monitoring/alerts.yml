@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} has stopped, or needs a newer version"
           description: Read the last error in its log, then restart or upgrade the node.
+      - alert: RxraftNodeUnfit
+        expr: rxraft_unfit == 1 and rxraft_running == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.node_id }} is unfit to lead and to serve"
+          description: "`rxraft status` and the node's /readyz say why."
       - alert: RxraftStatesDiffer
         expr: max by (job) (rxraft_comparison_differs) == 1
         labels: { severity: critical }
@@ -94,8 +101,29 @@ groups:
           summary: "{{ $labels.node_id }} refuses puts, because the store is at its quota"
           description: Reads and deletions still work. Delete keys, or give all nodes more memory and a higher --quota-mib.
       - alert: RxraftAccessDenied
-        expr: increase(rxraft_http_denied_total[5m]) > 20
+        expr: increase(rxraft_requests_denied_total[5m]) > 20
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node_id }} denies many requests ({{ $labels.reason }})"
           description: A client has an old token, or somebody guesses. The log has the addresses.
+      # Each process counts its own runs, so scrape the replicas too. `increase` extrapolates, hence `round`.
+      - alert: RxraftJobKeepsFailing
+        expr: round(increase(rxraft_jobs_failed_total[15m])) >= 3
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs have failed {{ $value }} times on {{ $labels.node_id }} within 15 minutes"
+          description: The event JobEnded has the name of the job and its error.
+      - alert: RxraftSlotOverdue
+        expr: max by (job) (rxraft_slots_overdue) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A schedule of {{ $labels.job }} has not started its slot"
+          description: No process runs the schedule, or its last run hangs. The event SlotsOverdue names it.
+      - alert: RxraftTableNearLimit
+        expr: max by (job) (rxraft_table_fullness) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A table of {{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit"
+          description: At the limit, new claims, schedules, sessions or keys are refused. The event TablesCounted has their numbers.

@@ -15,7 +15,7 @@ import {
   exitText,
   type NodeProcess,
 } from "./cluster.js";
-import { EventPrinter } from "./event-line.js";
+import { EventPrinter, isEssential } from "./event-line.js";
 import { tailEvents } from "./event-tail.js";
 import { HttpClient } from "./http-client.js";
 import { EXIT, type Terminal } from "./terminal.js";
@@ -86,6 +86,7 @@ export async function runCluster(options: ClusterOptions, context: CommandContex
 function printEvents(member: NodePlan, showsAll: boolean, printer: EventPrinter, interrupt: AbortSignal): Subscription {
   const types = showsAll ? "" : `&type=${ESSENTIAL_EVENTS.join(",")}`;
   return tailEvents(member.url, `since=start${types}`).subscribe((item) => {
+    if (!showsAll && !isEssential(item)) return;
     if (!interrupt.aborted || item.type === "NodeStopped") printer.item(member.id, item);
   });
 }

@@ -50,6 +50,11 @@ export class EventPrinter {
   }
 }
 
+/** Some kinds in `ESSENTIAL_EVENTS` are routine most of the time, such as the end of a job that has not failed. */
+export function isEssential(item: StreamItem): boolean {
+  return item.type === "EventsMissed" || item.type === "CurrentState" || severityOf(item) !== "debug";
+}
+
 /** The width of the column with the kind of the event. Every name in `ESSENTIAL_EVENTS` fits. */
 const KIND_WIDTH = 25;
 const SEVERITY_TONES: Readonly<Record<Severity, Tone>> = { debug: "dim", info: "plain", warn: "notice", error: "bad" };

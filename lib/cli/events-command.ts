@@ -1,6 +1,7 @@
 import {
   catchError,
   defer,
+  filter,
   fromEvent,
   lastValueFrom,
   map,
@@ -22,7 +23,7 @@ import { type Answer, followCluster, type Report, type View } from "../watch/fol
 import { type Batch, isDenial, Refusal } from "../watch/node-client.js";
 import { type ClientCommand, type ClientContext, printJson } from "./client-command.js";
 import { AccessError, accessError, type ClusterClient, setAddressCommand } from "./cluster-client.js";
-import { EventPrinter } from "./event-line.js";
+import { EventPrinter, isEssential } from "./event-line.js";
 import { eventsOf } from "./event-tail.js";
 import { metricsAt, PROBE_TIMEOUT_MS, type Survey, survey } from "./status-command.js";
 import { CliError, EXIT, interruptedExit } from "./terminal.js";
@@ -35,6 +36,7 @@ export const eventsCommand: ClientCommand = {
   examples: [
     ["rxraft events", "the essential events of all nodes"],
     ["rxraft events --type NewLeader,LeadershipTransferEnded --since start", "past and new changes of the leader"],
+    ["rxraft events --type LocksChanged,TablesCounted --node a", "who gets which lock, and the sizes of the tables"],
     ["rxraft events --node a --all --json", "every event of one node, as one JSON object per line"],
   ],
   run: async (context) => {
@@ -48,6 +50,7 @@ export const eventsCommand: ClientCommand = {
     const printed = follow(context, types, end.signal).pipe(
       tap((report) => notes.take(report)),
       mergeMap((report) => (report.type === "items" ? report.items.map((item) => [report.node, item] as const) : [])),
+      filter(([, item]) => types !== ESSENTIAL_EVENTS || isEssential(item)),
       take(context.flags.count ?? Infinity),
       tap(([node, item]) => (context.flags.json === true ? printJson(context, item) : printer.item(node, item))),
       takeUntil(interrupt.aborted ? of(null) : fromEvent(interrupt, "abort")),
@@ -92,8 +95,8 @@ function follow(context: ClientContext, types: readonly string[], end: AbortSign
       if (flags.node?.includes(node) === false) return NEVER;
       // A filtered stream may break before it has sent any id. It must still resume where it began.
       const position = lastEventId === "" && since === "now" ? `${runId}:${seq}` : lastEventId;
-      const open = (filter: string): Observable<Batch> =>
-        eventsOf(cluster.urlOf(url, ""), `since=${since}${filter}`, position, credentials);
+      const open = (selection: string): Observable<Batch> =>
+        eventsOf(cluster.urlOf(url, ""), `since=${since}${selection}`, position, credentials);
       return open(query).pipe(
         catchError((error: unknown) => {
           if (!(error instanceof Refusal) || error.status !== 400 || query === "") throw error;

@@ -43,12 +43,6 @@ export interface CoordinatedMachine {
   readonly journal: Journal;
 }
 
-/** A client of this member, as the dashboard lists it. */
-export interface ConnectedClient extends Claimant {
-  /** True if the client follows the state. */
-  readonly hasStream: boolean;
-}
-
 const DESK = Symbol.for("rxraft.desk");
 const TICK_MS = 100;
 /** The time limit of an entry. Each of its callers has a limit of its own, too. */
@@ -78,8 +72,6 @@ export class Desk {
   readonly lifetime = new Subscription();
   /** For each schedule that runs on this member: returns its first slot after a time. */
   readonly plans = new Map<string, (after: number) => number>();
-  /** Each of them lists the clients of one handler. */
-  readonly clientLists = new Set<() => Iterable<ConnectedClient>>();
   readonly streams: OpenStreams;
   private readonly entries: LockEntries;
   private readonly historyWait: HistoryWait;
@@ -123,6 +115,11 @@ export class Desk {
   /** `tables` include the entries up to this one, and no later one. */
   get index(): LogIndex {
     return Math.max(this.node.metrics.value.applied.index, this.machine.journal.lastIndex);
+  }
+
+  /** See `Journal.untold`. */
+  get untold(): Journal["untold"] {
+    return this.machine.journal.untold;
   }
 
   /** The format of the next entry for the tables. */

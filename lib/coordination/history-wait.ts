@@ -8,7 +8,7 @@ import type { Claim, LockStep, LockTable } from "./lock-table.js";
 /** The lock whose claim records that the wait is over. */
 export const HISTORY_LOCK = "rxraft/history";
 
-const STAND_IN = { id: "holder-of-the-old-history", user: "", owner: "the wait after a recovery" } as const;
+export const STAND_IN = { id: "holder-of-the-old-history", user: "", owner: "the wait after a recovery" } as const;
 
 /**
  * After a restore or a recovery, a process may hold a lock of which the data knows nothing. So the new history grants

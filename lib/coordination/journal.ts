@@ -44,6 +44,14 @@ export class Journal {
     private readonly otherSizes: () => OtherSizes = () => ({ sessions: 0, keys: 0, fullness: 0 }),
   ) {}
 
+  /** The events that the tables are ahead of the stream. Null if no events would lead from there to the tables. */
+  get untold(): readonly Report[] | null {
+    const events = this.unpublished.flatMap((batch) => batch.events);
+    const isLoading = this.restored !== null || events.some((each) => each.type === "TablesCounted" && each.isLoaded);
+    if (this.audience === null || isLoading) return null;
+    return [...events, { type: "LocksChanged", changes: this.lockChanges }, this.slotsChanged(this.slotChanges)];
+  }
+
   /** Publishes in the stream of a node that has not started yet. */
   publishIn(stream: ApplicationStream, plans: Plans): Subscription {
     const subscription = stream.published.subscribe(() => {

@@ -1,33 +1,31 @@
 import type { ComponentChildren, VNode } from "preact";
-import { useEffect, useState } from "preact/hooks";
-import { EMPTY, exhaustMap, filter, timer } from "rxjs";
+import { useMemo, useState } from "preact/hooks";
 import { printable } from "../base/printable.js";
-import type { LockOverview, ScheduleOverview } from "../coordination/overview.js";
-import type { Application } from "./application.js";
+import { type ClientOverview, type LockOverview, overviewOf, type ScheduleOverview } from "../coordination/overview.js";
+import { type Application, applicationAt, type Scene } from "./application.js";
 import { Sentence } from "./badges.js";
-import type { Source } from "./source.js";
 import { clock, count, duration, GLOSSARY, list, named } from "./words.js";
 
-const POLL_MS = 1000;
-/** Lets the visitor finish a word before the members are asked. */
-const TYPING_MS = 150;
 const MAX_MATCH = 256;
+const NONE = { items: [], total: 0 };
 
-/** The locks, schedules and clients. They are no events, so the section has no past. It is absent without a store. */
-export function ApplicationSection({ source }: { source: Source }): VNode | null {
+/** The locks, schedules and clients at the chosen moment. Absent if the nodes have no locks. */
+export function ApplicationSection(scene: Scene): VNode | null {
   const [match, setMatch] = useState("");
-  const shown = useApplication(source, match);
-  if (shown === null) return null;
-  const { locks, schedules, clients } = shown;
-  const isEmpty = shown.match === "" && locks.total + schedules.total + clients.total === 0;
-  const empty = (text: string): string => (shown.match === "" ? text : "Nothing matches.");
+  const application = applicationAt(scene);
+  const sources = application?.sources;
+  const overview = useMemo(() => sources && overviewOf(sources, match), [application?.version, match]);
+  if (application === null) return null;
+  const { locks, schedules, clients } = overview ?? { locks: NONE, schedules: NONE, clients: NONE };
+  const isEmpty = !overview || (match === "" && locks.total + schedules.total + clients.total === 0);
+  const empty = (text: string): string => (match === "" ? text : "Nothing matches.");
   return (
     <section class="application" aria-label="Application">
       <header class="row">
         <h2>
           Application{" "}
           <span class="muted">
-            <Sentence text={noteOn(shown, isEmpty)} />
+            <Sentence text={noteOn(application, isEmpty)} />
           </span>
         </h2>
         {!isEmpty && (
@@ -42,7 +40,7 @@ export function ApplicationSection({ source }: { source: Source }): VNode | null
         )}
       </header>
       {!isEmpty && (
-        <div class={shown.isStale ? "lists stale" : "lists"}>
+        <div class={application.isStale ? "lists stale" : "lists"}>
           <List title="Locks" total={locks.total} shown={locks.items.length} empty={empty("Nobody holds a lock.")}>
             {locks.items.map((lock) => (
               <LockRow key={lock.name} lock={lock} />
@@ -55,7 +53,7 @@ export function ApplicationSection({ source }: { source: Source }): VNode | null
             empty={empty("No job has a schedule.")}
           >
             {schedules.items.map((schedule) => (
-              <ScheduleRow key={schedule.name} schedule={schedule} nowMs={source.now()} />
+              <ScheduleRow key={schedule.name} schedule={schedule} nowMs={scene.moment.timeMs} />
             ))}
           </List>
           <List
@@ -74,34 +72,18 @@ export function ApplicationSection({ source }: { source: Source }): VNode | null
   );
 }
 
-interface Shown extends Application {
-  /** The text that the members were asked for. */
-  readonly match: string;
-  /** True if no member has answered the last poll. */
-  readonly isStale: boolean;
-}
-
-function useApplication(source: Source, match: string): Shown | null {
-  const [shown, setShown] = useState<Shown | null>(null);
-  useEffect(() => {
-    const polls = timer(TYPING_MS, POLL_MS)
-      .pipe(
-        filter(() => !document.hidden),
-        exhaustMap(() => source.application?.(match) ?? EMPTY),
-      )
-      .subscribe((next) =>
-        setShown((last) => (next ? { ...next, match, isStale: false } : last && { ...last, isStale: true })),
-      );
-    return () => polls.unsubscribe();
-  }, [source, match]);
-  return shown;
-}
-
-function noteOn({ isStale, silent, older }: Shown, isEmpty: boolean): string {
-  if (isStale) return "No member answers. This is the last known state.";
-  const notes = [isEmpty ? "No locks, schedules or clients." : "Always shows the present."];
-  if (silent.length > 0) notes.push(`The clients of ${list(silent.map(named))} are unknown.`);
-  if (older.length > 0) notes.push(`Locks need a newer rxraft on ${list(older.map(named))}.`);
+function noteOn({ sources, isStale, sizes, unknown, failures }: Application, isEmpty: boolean): string {
+  const notes = [];
+  if (sources === undefined) notes.push("The page doesn't know the locks of this moment.");
+  else if (isStale) notes.push("No member reports. This is the last known state.");
+  else {
+    if (isEmpty) notes.push("No locks, schedules or clients.");
+    if (sizes && sizes.sessions + sizes.keys > 0)
+      notes.push(`${count(sizes.sessions, "session")} and ${count(sizes.keys, "key")}.`);
+    if (unknown.length > 0) notes.push(`The streams of ${list(unknown.map(named))} are unknown.`);
+  }
+  for (const [failure, nodes] of failures)
+    notes.push(`The page can't follow the tables of ${list(nodes.map(named))}: ${failure}.`);
   return notes.join(" ");
 }
 
@@ -192,14 +174,19 @@ function Slot({ timeMs, nowMs }: { timeMs: number; nowMs: number }): VNode {
   );
 }
 
-function ClientRow({ client }: { client: Application["clients"]["items"][number] }): VNode {
-  const { owner, user, hasStream, node } = client;
+function ClientRow({ client }: { client: ClientOverview }): VNode {
+  const { owner, user, members, holds, waits } = client;
+  const doings = [
+    holds > 0 && `holds ${count(holds, "lock")}`,
+    waits > 0 && `waits for ${holds > 0 ? count(waits) : count(waits, "lock")}`,
+    members.length > 0 && `follows ${list(members.map(named))}`,
+  ];
   return (
     <li class="line">
       <Name text={user === null ? owner : `${user} · ${owner}`} />
       {client.count > 1 && <span class="muted">×{count(client.count)}</span>}
       <span class="muted aside">
-        <Sentence text={`${hasStream ? "follows the state of" : "has called"} ${named(node)}`} />
+        <Sentence text={doings.filter(Boolean).join(" · ")} />
       </span>
     </li>
   );

@@ -1,77 +1,61 @@
-import { catchError, defaultIfEmpty, forkJoin, map, type Observable, of } from "rxjs";
-import type { ApplicationOverview, ClientOverview, Excerpt } from "../coordination/overview.js";
-import type { NodeId } from "../index.js";
-import { type NodeClient, Refusal } from "../watch/node-client.js";
+import type { Sources } from "../coordination/overview.js";
+import type { TableSizes } from "../core/application-events.js";
+import type { NodeId, RaftMetrics } from "../index.js";
+import type { ClusterView } from "./cluster.js";
+import type { Moment } from "./facts.js";
+import type { History } from "./history.js";
 
-/** The locks, schedules and clients of the whole cluster. */
-export interface Application extends Omit<ApplicationOverview, "clients"> {
-  readonly clients: Excerpt<ClientOverview & { readonly node: NodeId }>;
-  /** The members whose clients are missing, because they don't answer. */
-  readonly silent: readonly NodeId[];
-  /** The members whose release has no locks and no clients. */
-  readonly older: readonly NodeId[];
+/** What the page shows at one moment. */
+export interface Scene {
+  readonly history: History;
+  readonly moment: Moment;
+  readonly cluster: ClusterView;
+  readonly metrics: ReadonlyMap<NodeId, RaftMetrics>;
 }
 
-/** The response to `GET /application.json`. */
-interface Report {
-  readonly node: NodeId;
-  /** The last entry that the node has applied. */
-  readonly index: number;
-  /** Null if the node's state machine has no locks. */
-  readonly application: ApplicationOverview | null;
+/** The locks, schedules and clients of the whole cluster at one moment. */
+export interface Application {
+  /** Undefined if no member's tables are known. The next call of `applicationAt` changes its mirrors. */
+  readonly sources: Sources | undefined;
+  /** Differs whenever the content of `sources` does. */
+  readonly version: string;
+  readonly sizes: TableSizes | undefined;
+  /** True if the tables come from a member that the page no longer hears. */
+  readonly isStale: boolean;
+  /** The members that may have streams which the page doesn't know. */
+  readonly unknown: readonly NodeId[];
+  /** For each reason, the members whose tables the page can't get. */
+  readonly failures: ReadonlyMap<string, readonly NodeId[]>;
 }
 
-type Outcome = Report | { readonly node: NodeId; readonly failure: "silent" | "older" };
+/** Null if no member has ever had tables. */
+export function applicationAt({ history, moment, cluster, metrics }: Scene): Application | null {
+  const ledgers = history.nodes.map((node) => ({ node, ledger: history.ledgerOf(node) }));
+  if (ledgers.every(({ ledger }) => ledger?.isBlank !== false)) return null;
+  const known = ledgers.flatMap(({ node, ledger }) => {
+    const view = ledger?.at(moment);
+    return view ? { ...view, node, isHeard: cluster.nodes.get(node)?.isWitness === true } : [];
+  });
+  // All members have the same locks and schedules, so they come from the one that is furthest.
+  const [newest] = known.toSorted((a, b) => b.index - a.index || Number(b.isHeard) - Number(a.isHeard));
+  const heard = known.filter(({ isHeard }) => isHeard);
+  const mirrors = new Map(heard.map(({ node, mirror }) => [node, mirror]));
+  const members = [...cluster.nodes.keys()];
 
-/** See `Source.application`. @param members has null for a member that is out of reach. */
-export function askForApplication(
-  members: ReadonlyMap<NodeId, Pick<NodeClient, "get"> | null>,
-  match: string,
-): Observable<Application | null> {
-  const path = `/application.json?${new URLSearchParams({ match }).toString()}`;
-  const outcomes = [...members].map(([node, client]) =>
-    (client?.get(path) ?? of(null)).pipe(
-      map((body): Outcome => (isReportOf(node, body) ? body : { node, failure: "silent" })),
-      catchError((error: unknown) =>
-        of<Outcome>({ node, failure: error instanceof Refusal && error.status === 404 ? "older" : "silent" }),
-      ),
-    ),
-  );
-  return forkJoin(outcomes).pipe(map(merged), defaultIfEmpty(null));
-}
-
-/** All members have the same locks and schedules, so they come from the one that has applied most. */
-function merged(outcomes: readonly Outcome[]): Application | null {
-  const reports = outcomes.flatMap((each) =>
-    "failure" in each || each.application === null ? [] : { ...each, ...each.application },
-  );
-  const [newest] = reports.toSorted((a, b) => b.index - a.index);
-  if (newest === undefined) return null;
-  // The next slot of a leader's schedule is known only to the members that run it.
-  const everywhere = reports.flatMap(({ schedules }) => schedules.items).filter(({ nextSlot }) => nextSlot !== null);
-  const schedules = newest.schedules.items.map((own) =>
-    own.nextSlot === null
-      ? (everywhere.find(({ name, lastSlot }) => name === own.name && lastSlot === own.lastSlot) ?? own)
-      : own,
-  );
-  const failedAs = (failure: "silent" | "older"): NodeId[] =>
-    outcomes.flatMap((each) => ("failure" in each && each.failure === failure ? each.node : []));
+  const failures = new Map<string, NodeId[]>();
+  const unknown: NodeId[] = [];
+  for (const [node, { status }] of cluster.nodes) {
+    if (mirrors.has(node) || status === "down" || status === "removed") continue;
+    const failure = ledgers.find((each) => each.node === node)?.ledger?.failure ?? null;
+    if (failure === null) unknown.push(node);
+    else failures.set(failure, [...(failures.get(failure) ?? []), node]);
+  }
   return {
-    locks: newest.locks,
-    schedules: { ...newest.schedules, items: schedules },
-    clients: {
-      items: reports.flatMap(({ node, clients }) => clients.items.map((client) => ({ ...client, node }))),
-      total: reports.reduce((sum, { clients }) => sum + clients.total, 0),
-    },
-    silent: failedAs("silent"),
-    older: failedAs("older"),
+    sources: newest && { tables: newest.mirror, mirrors, members },
+    version: JSON.stringify([members, known.map(({ node, version, isHeard }) => [node, version, isHeard])]),
+    sizes: newest && metrics.get(newest.node)?.application,
+    isStale: heard.length === 0,
+    unknown,
+    failures,
   };
-}
-
-function isReportOf(node: NodeId, body: unknown): body is Report {
-  const { node: sender, application } = (body ?? {}) as Partial<Report>;
-  if (sender !== node || application === undefined) return false;
-  const lists: (Partial<Excerpt<unknown>> | undefined)[] =
-    application === null ? [] : [application.locks, application.schedules, application.clients];
-  return lists.every((list) => Array.isArray(list?.items));
 }

@@ -1,8 +1,9 @@
-import type { ComponentChildren, ComponentType, RefObject, VNode } from "preact";
+import type { ComponentType, RefObject, VNode } from "preact";
 import { useImperativeHandle, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { EXPOSURE_ADVICE } from "../events/text.js";
 import type { NodeId, RaftMetrics } from "../index.js";
 import { AddMember, Dialog, ManageNode, type Perform } from "./actions.js";
+import { ApplicationSection } from "./application-section.js";
 import { Sentence, STATUS_LABELS, ToneSign } from "./badges.js";
 import { Charts } from "./charts.js";
 import { type ClusterView, comparisonOf, type Frame, framesOf, healthOf, NO_CLUSTER } from "./cluster.js";
@@ -33,8 +34,6 @@ interface BoardProps {
    * visible time span as a file.
    */
   readonly saver: RefObject<() => Promise<Blob>>;
-  /** Stands below the nodes. */
-  readonly children: ComponentChildren;
 }
 
 const ZOOMS = [
@@ -46,7 +45,7 @@ const ZOOMS = [
 ] as const;
 
 /** Shows the cluster as it was at the point in time that the visitor has chosen. */
-export function Board({ shown, isFile, Stage, perform, saver, children }: BoardProps): VNode {
+export function Board({ shown, isFile, Stage, perform, saver }: BoardProps): VNode {
   const { history, endMs } = shown;
   // While the visitor views the past, the end of the visible span (`toMs`) is frozen. If the span kept advancing, the
   // slider's track would move under the pointer.
@@ -187,7 +186,7 @@ export function Board({ shown, isFile, Stage, perform, saver, children }: BoardP
       </section>
       {Stage && summary}
       <Members cluster={cluster} metrics={metrics} perform={perform} isLive={isLive} />
-      {children}
+      <ApplicationSection history={history} moment={moment} cluster={cluster} metrics={metrics} />
       <div class="details">
         <Charts history={history} span={span} timeMs={timeMs} />
         <Timeline history={history} span={span} cursor={cursor} filter={filter} onFilter={setFilter} onSeek={seek} />

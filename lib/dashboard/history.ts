@@ -1,4 +1,5 @@
 import { initialMetrics, isEventType, type NodeId, type RaftEvent, type RaftMetrics } from "../index.js";
+import { MAX_MESSAGE_CHARACTERS } from "../watch/sse-parser.js";
 import {
   checkedFold,
   compare,
@@ -13,6 +14,8 @@ import {
   severityOfItem,
   stateItem,
 } from "./facts.js";
+import { Ledger } from "./ledger.js";
+import { Orphans } from "./lock-incidents.js";
 import { hasItemShape, isTime, MAX_NODES } from "./shapes.js";
 import { count, duration, messageOf } from "./words.js";
 
@@ -36,6 +39,8 @@ interface Track {
   jumpedMs: number;
   /** For each kind of event in `FLOODS`, the time of the last event that counted as a change. */
   readonly changedMs: Map<string, number>;
+  readonly orphans: Orphans;
+  readonly ledger: Ledger;
 }
 
 const CHECKPOINT_EVERY = 1000;
@@ -44,7 +49,8 @@ const CHECKPOINT_EVERY = 1000;
  * `isChange`. Frames count towards the history's `maxBytes`, which limits their memory and the time to compute them.
  */
 const FRAME_BYTES_PER_NODE = 1000;
-export const MAX_ITEM_CHARACTERS = 256 * 1024;
+/** The ledgers of all nodes may take this share of `maxBytes`, on top of it. */
+const LEDGER_SHARE = 0.5;
 /**
  * An offset between a node's clock and the page's clock is ignored below this size, because it is mostly measurement
  * error. Correcting such an offset could put effects before their causes.
@@ -59,6 +65,9 @@ const FLOODS: ReadonlySet<string> = new Set([
   "SessionExpired",
   "MembershipRejected",
   "TransferRejected",
+  "LockExpired",
+  "LockLost",
+  "JobEnded",
 ]);
 
 /**
@@ -123,7 +132,7 @@ export class History {
     try {
       if (!hasItemShape(item)) throw new Error("it is not an event of rxraft");
       const { length } = JSON.stringify(item);
-      if (length > MAX_ITEM_CHARACTERS) throw new Error("it is too large");
+      if (length > MAX_MESSAGE_CHARACTERS) throw new Error("it is too large");
       const track = this.#trackOf(node);
       if (isRepeated(track, item)) return;
       const metrics = checkedFold(track.metrics, item);
@@ -154,11 +163,20 @@ export class History {
       this.#arrived.push(fact);
       this.#bytes += fact.bytes;
       if (isLink(item)) track.link = item.type;
-      else this.#append(track, fact, saved?.metrics ?? metrics, saved?.metrics !== undefined);
+      else {
+        // A recording has the ledgers in lines of their own, because its events may be thinned.
+        if (saved === undefined) track.ledger.add(fact, metrics);
+        this.#append(track, fact, saved?.metrics ?? metrics, saved?.metrics !== undefined);
+      }
     } catch (error) {
       this.skip(`an item of ${node}`, error);
     }
     if (this.#bytes > this.maxBytes) this.#shrink();
+  }
+
+  /** The past of a node's locks, schedules and streams. Undefined if the page has no room for another node. */
+  ledgerOf(node: NodeId): Ledger | undefined {
+    return this.#tracks.has(node) || this.#tracks.size < MAX_NODES ? this.#trackOf(node).ledger : undefined;
   }
 
   /** Counts a malformed piece of input, and reports it in `problems`. */
@@ -220,6 +238,8 @@ export class History {
       lastEvent: undefined,
       jumpedMs: 0,
       changedMs: new Map(),
+      orphans: new Orphans(),
+      ledger: new Ledger(() => (LEDGER_SHARE * this.maxBytes) / this.#tracks.size),
     };
     this.#tracks.set(node, track);
     return track;
@@ -426,8 +446,9 @@ function hidesChange(before: RaftMetrics, after: RaftMetrics): boolean {
 }
 
 /** True if the item counts as a change although its severity is `debug`. */
-function isQuietChange({ metrics }: Track, item: Item): boolean {
+function isQuietChange({ metrics, orphans }: Track, item: Item): boolean {
   const { type } = item;
+  if (type === "LocksChanged") return orphans.follow(item.changes);
   // A busy cluster has a verdict every second. Count only the one that may end a difference.
   if (type === "ComparisonChanged")
     return item.comparison.verdict === "equal" && metrics.comparison?.verdict !== "equal";

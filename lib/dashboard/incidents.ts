@@ -5,7 +5,8 @@
  */
 import type { EventOf, EventType, MembershipMetrics, NodeId } from "../index.js";
 import { type Frame, hasWitness, spareVoters, type Tone } from "./cluster.js";
-import { compare, countThrough, endOf, type Moment, sentenceOf } from "./facts.js";
+import { compare, countThrough, endOf, type Item, type Moment, sentenceOf } from "./facts.js";
+import { deadHolders } from "./lock-incidents.js";
 import { capitalized, duration, list, named, plainError } from "./words.js";
 
 export interface Incident extends Moment {
@@ -93,6 +94,7 @@ export function incidentsOf(frames: readonly Frame[], findings = new Findings())
     ...absences(frames, told),
     ...memberChanges(frames),
     ...stateChanges(frames),
+    ...deadHolders(frames),
     ...warnings(frames, told, findings),
   ].sort(compare);
 }
@@ -320,6 +322,7 @@ function* stateChanges(frames: readonly Frame[]): Iterable<Incident> {
 
 const TOLD_ELSEWHERE: ReadonlySet<string> = new Set([
   "StatesDiffer",
+  "LockExpired",
   "LeadershipLost",
   "NodeStopped",
   "FatalErrorRaised",
@@ -356,7 +359,7 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
       );
       if (!isLinkFault) continue;
     }
-    const key = `${item.type} ${item.type === "MemberLostData" ? item.member : ends.join(" ")}`;
+    const key = `${item.type} ${subjectOf(item) ?? ends.join(" ")}`;
     let group = latest.get(key);
     if (group === undefined || !isWrong || frame.timeMs - group.last.timeMs > REPEAT_MS) {
       group = { first: frame, last: frame };
@@ -366,6 +369,13 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
     group.last = frame;
   }
   return groups.map(({ first, last }) => findings.warnings.get(first, last, () => warning(first, last.timeMs)));
+}
+
+/** What a warning is about, if that is not the node that reports it. */
+function subjectOf(item: Item): string | undefined {
+  if (item.type === "MemberLostData") return item.member;
+  if (item.type === "SlotsOverdue") return JSON.stringify(item.slots[0]);
+  return item.type === "JobEnded" ? item.name : undefined;
 }
 
 function warning(first: Frame, lastMs: number): Incident {

@@ -2,7 +2,8 @@ import { defer, firstValueFrom, Observable, share, Subject, takeUntil, tap } fro
 import type { NodeId, StreamItem } from "../index.js";
 import { followCluster, type Report, type View } from "../watch/follow-cluster.js";
 import { type Discovery, NodeClient, Refusal } from "../watch/node-client.js";
-import { type Application, askForApplication } from "./application.js";
+import { fetchTables } from "./fetch-tables.js";
+import { breaksTables } from "./ledger.js";
 import { isOwnMachine, isSameServer } from "./origins.js";
 import type { Action, Source, Update } from "./source.js";
 
@@ -24,6 +25,7 @@ export interface LiveSourceOptions {
 export class LiveSource implements Source {
   readonly updates = new Observable<Update>((subscriber) => {
     subscriber.add(this.#updates.subscribe(subscriber));
+    subscriber.add(fetchTables(this.#needsTables, (node) => this.#clientOf(node)).subscribe(this.#updates));
     return followCluster({
       urls: [this.options.url],
       since: "start",
@@ -38,6 +40,7 @@ export class LiveSource implements Source {
   readonly delayMs = 200;
 
   readonly #updates = new Subject<Update>();
+  readonly #needsTables = new Subject<NodeId>();
   readonly #reloads = new Subject<void>();
   #view: View<Discovery> = { given: new Map(), members: {}, links: new Map(), positions: new Map(), answers: [] };
   /** The last update about the connection to each node. */
@@ -69,15 +72,6 @@ export class LiveSource implements Source {
 
   now(): number {
     return Date.now();
-  }
-
-  application(match: string): Observable<Application | null> {
-    const { members, links } = this.#view;
-    const clients = Object.keys(members).map((node) => {
-      const link = links.get(node);
-      return [node, link !== undefined && isAnswer(link.state) ? this.#client(link.url) : null] as const;
-    });
-    return askForApplication(new Map(clients), match);
   }
 
   async perform(action: Action): Promise<string> {
@@ -174,6 +168,7 @@ export class LiveSource implements Source {
     switch (report.type) {
       case "connected":
         this.#expectsGapsThrough.set(node, this.#expectsGapsThrough.has(node) ? 0 : report.answer.seq);
+        this.#needsTables.next(node);
         return this.#announce(node);
       case "disconnected": {
         if (report.error !== null && this.#view.positions.has(node)) this.#hasLostNode = true;
@@ -186,6 +181,7 @@ export class LiveSource implements Source {
         for (const item of report.items) this.#trackRemoval(node, item);
         const through = this.#expectsGapsThrough.get(node) ?? 0;
         const items = report.items.filter((item) => item.type !== "EventsMissed" || item.from > through);
+        if (items.some(breaksTables)) this.#needsTables.next(node);
         return this.#updates.next({ type: "items", node, items });
       }
     }
@@ -336,6 +332,12 @@ export class LiveSource implements Source {
       if (problems.get(key) !== this.#problems.get(key))
         this.#updates.next({ type: "problem", key, text: problems.get(key) ?? null });
     this.#problems = problems;
+  }
+
+  /** Null unless the node's events arrive. */
+  #clientOf(node: NodeId): NodeClient | null {
+    const link = this.#view.links.get(node);
+    return link?.isConnected === true ? this.#client(link.url) : null;
   }
 
   #client(url: string, token = this.#token): NodeClient {

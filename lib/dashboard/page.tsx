@@ -2,7 +2,6 @@ import { type ComponentChildren, type ComponentType, render, type VNode } from "
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { filter, fromEvent, interval, merge } from "rxjs";
 import { Dialog, type Perform, SignIn } from "./actions.js";
-import { ApplicationSection } from "./application-section.js";
 import { Sentence, ToneSign } from "./badges.js";
 import { Board, type StageProps } from "./board.js";
 import { History } from "./history.js";
@@ -63,6 +62,8 @@ function receive(live: Live, update: Update, nowMs: number): void {
       return history.add(update.node, { type: "Connected", clockOffsetMs: update.clockOffsetMs }, nowMs);
     case "disconnected":
       return history.add(update.node, { type: "Disconnected", reason: update.reason }, nowMs);
+    case "tables":
+      return history.ledgerOf(update.node)?.anchor(update.tables);
     case "access":
       live.role = update.role;
       return;
@@ -158,9 +159,7 @@ function Page({ source, live, title = "rxraft", Stage }: PageOptions & { source:
             Stage={file ? undefined : Stage}
             perform={file === null && live.role === "admin" ? perform : undefined}
             saver={saver}
-          >
-            {file === null && <ApplicationSection source={source} />}
-          </Board>
+          />
         </Guard>
       )}
       <div class="notices" role="status">

@@ -1,11 +1,12 @@
 /**
- * A recording is a file of JSON lines: a header, then one line for each fact (an event or another item of the history).
- * A line also includes the node's metrics if they can't be computed from the earlier lines.
+ * A recording is a file of JSON lines: a header, the lines of each node's `Ledger`, then one line for each fact (an event
+ * or another item of the history). A fact's line also includes the node's metrics if they can't be computed from the earlier lines.
  */
 import { encodingOf } from "../base/text.js";
 import { EVENT_SCHEMA_VERSION, type NodeId } from "../index.js";
+import { MAX_MESSAGE_CHARACTERS } from "../watch/sse-parser.js";
 import { countThrough, endOf, type Fact, isEvent, isLink, type Item, type Moment, stateItem } from "./facts.js";
-import { History, MAX_ITEM_CHARACTERS } from "./history.js";
+import { History } from "./history.js";
 import { isMetrics, isName, isObject, isTime } from "./shapes.js";
 import { count, duration } from "./words.js";
 
@@ -22,7 +23,9 @@ export interface Recording {
 }
 
 const FORMAT = "rxraft-recording";
-const VERSION = 1;
+const VERSION = 2;
+/** Version 1 has no ledgers. */
+const READABLE_VERSIONS: readonly unknown[] = [1, VERSION];
 const MAX_FILE_BYTES = 256 * 1024 * 1024;
 /** Files are read and written in slices, so that the browser can redraw in between. */
 const SLICE_BYTES = 128 * 1024;
@@ -40,16 +43,24 @@ export async function saveRecording(history: History, { fromMs, toMs }: Span, cu
     ...[...history.metricsAt(start)].map(([node, metrics]) => ({ node, item: stateItem(metrics) })),
     ...new Map(links.map((fact) => [fact.node, fact])).values(),
   ].map(({ node, item }) => ({ timeMs: fromMs, node, item }));
+  // A reader numbers the facts anew.
+  const inFile = (moment: Moment): Moment => ({
+    timeMs: Math.max(fromMs, moment.timeMs),
+    order: moment.timeMs < fromMs ? -1 : beginning.length + countThrough(facts, moment) - 1,
+  });
+  const ledgers = history.nodes.flatMap((node) =>
+    (history.ledgerOf(node)?.save(start, endOf(toMs), inFile) ?? []).map((ledger) => ({ node, ledger })),
+  );
   const header = {
     format: FORMAT,
     version: VERSION,
     eventSchema: EVENT_SCHEMA_VERSION,
-    lines: beginning.length + facts.length,
+    lines: ledgers.length + beginning.length + facts.length,
     endMs: toMs,
     thinnedUntilMs: history.thinnedUntilMs,
     cursor: cursor && { timeMs: cursor.timeMs, order: beginning.length + countThrough(facts, cursor) - 1 },
   };
-  const parts = [linesOf([header, ...beginning])];
+  const parts = [linesOf([header, ...ledgers, ...beginning])];
   const seqs = new Map<NodeId, number>();
   for (let i = 0; i < facts.length; i += SLICE_LINES) {
     const lines = [];
@@ -97,7 +108,7 @@ export async function openRecording(file: Blob, onProgress?: (share: number) => 
       if (
         number === 1 &&
         "format" in header &&
-        (header["version"] !== VERSION || header["eventSchema"] !== EVENT_SCHEMA_VERSION)
+        (!READABLE_VERSIONS.includes(header["version"]) || header["eventSchema"] !== EVENT_SCHEMA_VERSION)
       )
         throw new Error("another version of rxraft has made it; open it in the dashboard of that version");
       if (history.skipped > MAX_BROKEN_LINES)
@@ -152,7 +163,7 @@ async function* slicesOf(file: Blob, onProgress?: (share: number) => void): Asyn
     onProgress?.(offset / file.size);
     const lines = (rest + decoder.decode(bytes, { stream: true })).split("\n");
     rest = lines.pop() ?? "";
-    if (rest.length > 2 * MAX_ITEM_CHARACTERS)
+    if (rest.length > 2 * MAX_MESSAGE_CHARACTERS)
       throw new Error(`it has a line that is too long for an event; ${ADVICE}`);
     yield lines;
   }
@@ -172,10 +183,11 @@ function parse(line: string): Readonly<Record<string, unknown>> {
 
 /** Adds a line to the history. The item in the line is validated by `History.add`. */
 function addLine(history: History, line: Readonly<Record<string, unknown>>): void {
-  const { nodeId, node, item, timeMs, metrics } = line;
+  const { nodeId, node, item, timeMs, metrics, ledger } = line;
   // Skip the `EventsMissed` lines of `rxraft events --json`. The `seq` of the node's next event reveals the same gap.
   if (line["type"] === "EventsMissed") return;
   if (isName(nodeId)) history.add(nodeId, line as unknown as Item, null);
+  else if (isName(node) && isObject(ledger)) history.ledgerOf(node)?.load(ledger);
   else if (isName(node) && isTime(timeMs) && (metrics === undefined || isMetrics(metrics)))
     history.add(node, item as Item, null, { timeMs, metrics });
   else throw new Error("it is not an event of rxraft");

@@ -1,6 +1,8 @@
 /**
  * Validates the data that the page gets from files and nodes. Files are untrusted, because anybody may have made them.
  */
+import type { Rows } from "../coordination/mirror.js";
+import { NO_APPLICATION_METRICS } from "../events/application-metrics.js";
 import { initialMetrics, type RaftMetrics } from "../index.js";
 
 export const MAX_NODES = 32;
@@ -38,6 +40,11 @@ export function isMetrics(value: unknown, checked?: RaftMetrics): value is RaftM
   return metrics(value, checked);
 }
 
+/** True for some or all lists of a member's tables. */
+export function isRows(value: unknown): value is Partial<Rows> {
+  return rows(value);
+}
+
 function fields(checks: Readonly<Record<string, Check>>): Check {
   const list = Object.entries(checks);
   return (value, checked) =>
@@ -62,9 +69,13 @@ function orNull(check: Check): Check {
   return (value) => value === null || check(value);
 }
 
-/** For a field that the nodes and recordings of older releases lack. */
-function unlessOlder(check: Check): Check {
+/** For a field that may be absent, such as one that the nodes and recordings of older releases lack. */
+function optional(check: Check): Check {
   return (value) => value === undefined || check(value);
+}
+
+function listOf(check: Check): Check {
+  return (value) => Array.isArray(value) && value.every((each) => check(each));
 }
 
 function byNode(check: Check): Check {
@@ -97,9 +108,9 @@ const ROLES: readonly unknown[] = ["follower", "preCandidate", "candidate", "lea
 const metrics = like(initialMetrics(), {
   role: (value) => ROLES.includes(value),
   fatalError: orNull(text),
-  unfitReason: unlessOlder(orNull(text)),
-  comparison: unlessOlder(orNull(comparison)),
-  versions: unlessOlder(like(initialMetrics().versions, { heldBackBy: names })),
+  unfitReason: optional(orNull(text)),
+  comparison: optional(orNull(comparison)),
+  versions: optional(like(initialMetrics().versions, { heldBackBy: names })),
   votedFor: orNull(isName),
   leaderId: orNull(isName),
   leadership: orNull(like({ established: true, leaseValid: true })),
@@ -111,14 +122,31 @@ const metrics = like(initialMetrics(), {
   }),
   replication: byNode(fields({ state: text, matched: number, next: number, rttMs: orNull(number) })),
   unreachable: byNode(text),
-  storage: unlessOlder(orNull(fields({ logBytes: number, snapshotBytes: number, stateBytes: number }))),
-  exposedAddress: unlessOlder(orNull(text)),
+  storage: optional(orNull(fields({ logBytes: number, snapshotBytes: number, stateBytes: number }))),
+  exposedAddress: optional(orNull(text)),
   lastQuorumAckAt: orNull(number),
+  application: optional(like(NO_APPLICATION_METRICS)),
+});
+
+const claimant = { owner: text, user: orNull(text) };
+const claim = { ...claimant, name: text, token: orNull(number), ttlMs: number };
+const stream = { ...claimant, client: text };
+const progress = { lastSlot: orNull(number), attempt: number, nextSlot: orNull(number) };
+const rows = fields({
+  claims: optional(listOf(fields(claim))),
+  schedules: optional(listOf(fields({ name: text, ...progress }))),
+  streams: optional(listOf(fields(stream))),
+});
+const slotChange = fields({
+  index: number,
+  name: text,
+  before: orNull(fields(progress)),
+  after: orNull(fields(progress)),
 });
 
 const envelope = fields({ seq: number, runId: isName, nodeId: isName, at: number, wallTime: isTime, term: number });
 
-/** Validators for the event fields that the page uses to explain incidents. */
+/** Validators for the event fields that the page uses to explain incidents, and to follow the tables. */
 const EVIDENCE: ReadonlyMap<string, Check> = new Map([
   ["EventLoopStalled", fields({ stalledMs: number })],
   ["ElectionTimeoutElapsed", fields({ timeoutMs: number })],
@@ -128,6 +156,10 @@ const EVIDENCE: ReadonlyMap<string, Check> = new Map([
   ["StatesDiffer", difference],
   ["StateMigrated", fields({ version: number, index: number })],
   ["VoteGranted", fields({ to: isName, forTerm: number })],
+  ["LocksChanged", fields({ changes: listOf(fields({ ...claim, index: number, change: text, place: number })) })],
+  ["LockExpired", fields({ ...claimant, index: number, name: text, token: number })],
+  ["SlotsChanged", fields({ changes: listOf(slotChange), plans: listOf(fields({ name: text, slot: number })) })],
+  ["StreamsChanged", fields({ changes: listOf(fields({ ...stream, change: text })) })],
 ]);
 
 const OTHER_ITEMS: ReadonlyMap<string, Check> = new Map([

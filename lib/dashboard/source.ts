@@ -1,6 +1,6 @@
 import type { Observable } from "rxjs";
 import type { NodeId, StreamItem } from "../index.js";
-import type { Application } from "./application.js";
+import type { Tables } from "./ledger.js";
 
 /** A cluster that the page shows: real nodes over HTTP, or the nodes of the playground. */
 export interface Source {
@@ -12,11 +12,6 @@ export interface Source {
    * a follower could seem to have committed more than its leader. Default 0.
    */
   readonly delayMs?: number;
-  /**
-   * Asks the members once for the locks, schedules and clients in which `match` occurs. Emits null if no member that has
-   * locks answers. Never fails.
-   */
-  application?(match: string): Observable<Application | null>;
   /** Resolves with a status message for the visitor. If the action is refused, rejects with an error that says why. */
   perform(action: Action): Promise<string>;
 }
@@ -30,6 +25,8 @@ export type Update =
   /** `clockOffsetMs` is the node's wall clock minus the page's time. */
   | { readonly type: "connected"; readonly node: NodeId; readonly clockOffsetMs: number }
   | { readonly type: "disconnected"; readonly node: NodeId; readonly reason: string }
+  /** The node's locks, schedules and streams. They come after each gap in its items. */
+  | { readonly type: "tables"; readonly node: NodeId; readonly tables: Tables }
   /** The rights of the visitor. With `none`, the visitor must give a token. */
   | { readonly type: "access"; readonly role: "none" | "read" | "admin" }
   /** A problem to show. It replaces an earlier problem with the same key. A `text` of null removes it. */

@@ -1,11 +1,11 @@
 import { RaftError, TimeoutError } from "../base/errors.js";
 import { deskOf } from "../coordination/desk.js";
-import { applicationOf } from "../coordination/overview.js";
+import { applicationOf, rowsOf } from "../coordination/overview.js";
 import { isJoint, isMember } from "../core/configuration.js";
 import { NO_QUERY } from "../engine/calls/reads.js";
 import type { RaftMetrics } from "../events/metrics.js";
 import { describeUnfit } from "../events/text.js";
-import { paramsOf } from "./exchange.js";
+import { badParameter, choiceParam, HttpProblem, paramsOf } from "./exchange.js";
 import type { ServedNode, Routes } from "./handler.js";
 
 /**
@@ -18,12 +18,15 @@ export const STATUS_ROUTES: Routes = {
     GET: (exchange, { node }) => exchange.json(node.metrics.value),
   },
   "/application.json": {
-    help: "GET: the first locks, schedules and clients that this node knows; ?match= selects them by name, owner or user",
+    help: "GET: the first locks, schedules and clients that this node knows; ?match= selects them by name, owner or user; ?all=true gives the whole tables",
     GET: (exchange, { node }) => {
-      const match = paramsOf(exchange.query, ["match"]).get("match") ?? "";
-      const desk = deskOf(node.metrics);
-      const application = desk === undefined ? null : applicationOf(desk, match);
+      const params = paramsOf(exchange.query, ["match", "all"]);
+      const isWhole = choiceParam(params, "all", ["true", "false"], "false") === "true";
+      if (isWhole && params.has("match")) throw badParameter("all=true gives all rows; remove the parameter match");
       exchange.set("Cache-Control", "no-store");
+      if (isWhole) return exchange.json(wholeTables(node));
+      const desk = deskOf(node.metrics);
+      const application = desk === undefined ? null : applicationOf(desk, params.get("match") ?? "");
       exchange.json({ node: node.id, index: desk?.index ?? node.metrics.value.applied.index, application });
     },
   },
@@ -54,6 +57,18 @@ export const STATUS_ROUTES: Routes = {
     },
   },
 };
+
+/** The tables after the event `seq`, from where the node's events lead forwards and backwards. */
+function wholeTables({ id, metrics }: ServedNode): object {
+  const desk = deskOf(metrics);
+  const tables = desk && rowsOf(desk);
+  if (tables === null)
+    throw new HttpProblem(503, "unavailable", "the node has not loaded its tables; retry later", {
+      "Retry-After": "1",
+    });
+  const { runId, seq } = metrics.value;
+  return { node: id, runId, seq, tables: tables ?? null };
+}
 
 /**
  * Decides whether a node is ready: it is fit, has caught up with the leader, and votes if it is meant to.

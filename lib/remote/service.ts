@@ -3,7 +3,7 @@ import { judge } from "../base/judgement.js";
 import type { CallSignal } from "../base/ports.js";
 import { type ClaimId, MAX_CLAIMS } from "../coordination/claim.js";
 import type { Attempt, Coordinator, WaitRequest } from "../coordination/coordinator.js";
-import type { ConnectedClient, Desk } from "../coordination/desk.js";
+import type { Desk } from "../coordination/desk.js";
 import { lockOfSchedule } from "../coordination/schedule-table.js";
 import { Tally } from "../coordination/tally.js";
 import { reportDenial } from "../events/denials.js";
@@ -18,7 +18,6 @@ import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
 import { Picture } from "./picture.js";
 import type { Answer, Call, Caller, Calls, Following } from "./protocol.js";
-import { RecentCallers } from "./recent-callers.js";
 import { requireSight, type Rights } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { Turns } from "./turns.js";
@@ -88,8 +87,6 @@ export class StoreService {
   /** Like a new stream, a read is answered with a whole view. So it has the same limits. */
   private readonly reads: Tally;
   private readonly state: StateParts | null;
-  private readonly callers: RecentCallers;
-  private readonly listClients = (): Iterable<ConnectedClient> => this.callers.list(this.state?.streams.all ?? []);
   /** The first and the latest time at which the member was seen without a leader, without a break. */
   private leaderless = { from: 0, to: -Infinity };
   private isClosed = false;
@@ -99,8 +96,6 @@ export class StoreService {
     this.desk = desk;
     this.reads = new Tally({ all: limits.maxStreams, ofUser: limits.maxStreamsPerUser });
     this.state = store && this.partsOf(store);
-    this.callers = new RecentCallers(desk.clock);
-    desk.clientLists.add(this.listClients);
     desk.lifetime.add(() => this.close());
   }
 
@@ -114,7 +109,6 @@ export class StoreService {
     try {
       if (!isCall(call)) throw new EncodingError("the member does not understand the call; upgrade its rxraft");
       if (this.isClosed) throw new StoppedError("stopping");
-      this.callers.note(caller, user);
       return { value: await this.execute(call, caller, rights, gone) };
     } catch (error) {
       if (error instanceof AccessError) reportDenial(this.desk.node.metrics, error.reason);
@@ -143,7 +137,6 @@ export class StoreService {
   /** Ends the streams and refuses new calls, so that the clients move to another member. */
   close(): void {
     this.isClosed = true;
-    this.desk.clientLists.delete(this.listClients);
     this.state?.streams.endAll("the member is stopping");
   }
 

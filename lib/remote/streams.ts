@@ -102,10 +102,6 @@ export class Streams {
     this.backlog = new Backlog(parts.limits.maxUnreadBytes);
   }
 
-  get all(): Iterable<Stream> {
-    return this.open.values();
-  }
-
   get isEmpty(): boolean {
     return this.open.size === 0;
   }
@@ -312,6 +308,6 @@ export function tooManyStreams(exceeded: keyof Capacity, limits: StreamLimits): 
 }
 
 /** The id has no space, so the key is unique. */
-export function keyOf({ id }: Caller, user: string): string {
+function keyOf({ id }: Caller, user: string): string {
   return `${id} ${user}`;
 }

@@ -1,10 +1,13 @@
 import type { Subscription } from "rxjs";
+import { isRemoteStore, nodeOf, type NodeOrStore } from "../base/check.js";
 import type { StorageUsage } from "../base/ports.js";
 import { membersOf, type Versions } from "../core/configuration.js";
 import type { Comparison, EventOf, EventType, RaftEvent, Role } from "../core/events.js";
 import { NO_VERSIONS } from "../core/versions.js";
-import type { PeerMetrics, RaftCounters, RaftMetrics } from "../events/metrics.js";
+import type { ApplicationMetrics } from "../events/application-metrics.js";
+import type { ObservableValue, PeerMetrics, RaftCounters, RaftMetrics } from "../events/metrics.js";
 import type { ObservedNode } from "../events/operators.js";
+import { NO_OWN_METRICS, type OwnMetrics } from "../events/own-metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 
 /** The parts of a node that the metrics need. You can pass any `RaftNode`. */
@@ -13,12 +16,17 @@ export type MeasuredNode = Pick<RaftNode<unknown, unknown, unknown, unknown>, "i
 /** What the instruments read. A test's double may have a plain `ObservableValue` as its `metrics`. */
 export type ReadNode = Pick<MeasuredNode, "id"> & ObservedNode;
 
+/** A node, the store of a member, or a remote store. */
+export type Measured =
+  | NodeOrStore<ReadNode>
+  | (Pick<ObservedNode, "events"> & { readonly metrics: ObservableValue<{ readonly application: OwnMetrics }> });
+
 export type Instrument = Reading | Histogram;
 
 interface Named {
   /** The OpenTelemetry name, without the prefix `rxraft.`. `prometheusName` converts it. */
   readonly name: string;
-  /** The unit in UCUM notation: `s` for seconds, `By` for bytes, or a count such as `{entry}`. Empty for flags, terms and indexes. */
+  /** The unit in UCUM notation: `s` for seconds, `By` for bytes, `1` for a share, or a count such as `{entry}`. Empty for flags, terms and indexes. */
   readonly unit: string;
   readonly help: string;
 }
@@ -34,6 +42,8 @@ export interface Reading extends Named {
    */
   readonly label?: string;
   readonly read: (metrics: RaftMetrics) => readonly Sample[];
+  /** True if a remote store has it too. `read` then uses only what its metrics have. */
+  readonly isOwn?: boolean;
 }
 
 type Sample = readonly [value: number, labelValue?: string];
@@ -146,6 +156,37 @@ export const READINGS: readonly Reading[] = [
     entriesTruncated: ["log.truncated_entries", "{entry}", "Uncommitted entries that a leader has replaced."],
     storageStalls: ["storage.stalls", "{stall}", "Disk writes that stalled."],
   }),
+  ofApplication("gauge", "table.locks", "{lock}", "Locks that somebody holds.", "locks"),
+  ofApplication("gauge", "table.claims", "{claim}", "Holders of locks, and callers that wait for one.", "claims"),
+  ofApplication("gauge", "table.schedules", "{schedule}", "Schedules that the cluster knows.", "schedules"),
+  ofApplication("gauge", "table.sessions", "{session}", "Open sessions of members and clients.", "sessions"),
+  ofApplication("gauge", "table.keys", "{key}", "Remembered keys of dispatch.", "keys"),
+  ofApplication("gauge", "table.fullness", "1", "How near the fullest table is to its limit, from 0 to 1.", "fullness"),
+  ofApplication("counter", "locks.granted", "{lock}", "Locks that the cluster has granted.", "locksGranted"),
+  ofApplication("counter", "locks.expired", "{lock}", "Locks whose holder has stopped renewing them.", "locksExpired"),
+  ofApplication(
+    "gauge",
+    "slots.overdue",
+    "{slot}",
+    "Slots that have not started a minute after their time.",
+    "overdueSlots",
+  ),
+  ofApplication("gauge", "streams", "{stream}", "Remote stores that follow the state of this member.", "streams"),
+  {
+    type: "counter",
+    name: "requests.denied",
+    unit: "{request}",
+    help: "Requests and calls that the handlers of this member have denied.",
+    label: "reason",
+    read: ({ application }) =>
+      Object.entries(application?.requestsDenied ?? {}).map(([reason, count]) => [count, reason]),
+  },
+  ofApplication("gauge", "store.live", "", "1 while the store of this process is live.", "connection"),
+  ofApplication("gauge", "locks.held", "{lock}", "Locks that this store holds.", "locksHeld"),
+  ofApplication("counter", "locks.lost", "{lock}", "Locks that this store has lost.", "locksLost"),
+  ofApplication("counter", "jobs.started", "{run}", "Runs of jobs that have started in this process.", "jobsStarted"),
+  ofApplication("counter", "jobs.finished", "{run}", "Runs that have finished.", "jobsFinished"),
+  ofApplication("counter", "jobs.failed", "{run}", "Runs that have thrown.", "jobsFailed"),
 ];
 
 export const HISTOGRAMS: readonly Histogram[] = [
@@ -178,6 +219,22 @@ export const BUCKET_SECONDS: readonly number[] = [
   0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60,
 ];
 
+/** A remote store passes for a node whose id is its name. `samplesOf` and `recordDurations` leave out what it lacks. */
+export function measuredNode(source: Measured): ReadNode {
+  if (!isRemoteStore(source)) return nodeOf(source as NodeOrStore<ReadNode>, "events");
+  const { events, metrics } = source as ObservedNode;
+  return { id: metrics.value.nodeId, events, metrics };
+}
+
+/** The current values of a gauge or counter. */
+export function samplesOf({ read, isOwn = false }: Reading, metrics: RaftMetrics): readonly Sample[] {
+  return isOwn || isOfNode(metrics) ? read(metrics) : [];
+}
+
+function isOfNode(metrics: object): boolean {
+  return "runningState" in metrics;
+}
+
 /**
  * Feeds the histograms from the node's events, until the node ends or the caller unsubscribes.
  * @param recorderOf called once for each histogram. Returns the function that records one duration.
@@ -186,7 +243,8 @@ export function recordDurations(
   node: ReadNode,
   recorderOf: (histogram: Histogram) => (seconds: number) => void,
 ): Subscription {
-  const byKind = new Map(HISTOGRAMS.map((each) => [each.kind, { measure: each.measure, record: recorderOf(each) }]));
+  const histograms = isOfNode(node.metrics.value) ? HISTOGRAMS : [];
+  const byKind = new Map(histograms.map((each) => [each.kind, { measure: each.measure, record: recorderOf(each) }]));
   return node.events.subscribe({
     next(event) {
       const target = byKind.get(event.type);
@@ -205,8 +263,9 @@ export function prometheusName({ name, unit, type }: Instrument): string {
 }
 
 /** Returns the Prometheus labels and the current value for each series of a gauge or counter. */
-export function prometheusSeries({ label, read }: Reading, node: ReadNode): [Record<string, string>, number][] {
-  return read(node.metrics.value).map(([value, labelValue = ""]) => [
+export function prometheusSeries(reading: Reading, node: ReadNode): [Record<string, string>, number][] {
+  const { label } = reading;
+  return samplesOf(reading, node.metrics.value).map(([value, labelValue = ""]) => [
     label === undefined ? { node_id: node.id } : { node_id: node.id, [label]: labelValue },
     value,
   ]);
@@ -232,6 +291,21 @@ function compared(
   return { type: "gauge", name: `comparison.${name}`, unit, help, read };
 }
 
+/** Has no value for a test's double, whose metrics may lack `application`. */
+function ofApplication(
+  type: Reading["type"],
+  name: string,
+  unit: string,
+  help: string,
+  field: Exclude<keyof ApplicationMetrics, "requestsDenied">,
+): Reading {
+  const read: Reading["read"] = ({ application }) => {
+    const value = application?.[field];
+    return value === undefined ? [] : [[typeof value === "number" ? value : Number(value === "live")]];
+  };
+  return { type, name, unit, help, read, isOwn: field in NO_OWN_METRICS };
+}
+
 function gaugeBy(label: string, name: string, unit: string, help: string, read: Reading["read"]): Reading {
   return { type: "gauge", name, unit, help, label, read };
 }
@@ -254,7 +328,14 @@ function byPeer({ replication }: RaftMetrics, read: (peer: PeerMetrics) => numbe
 function counters(rows: Record<keyof RaftCounters, [name: string, unit: string, help: string]>): Reading[] {
   return (Object.keys(rows) as (keyof RaftCounters)[]).map((field) => {
     const [name, unit, help] = rows[field];
-    return { type: "counter", name, unit, help, read: (metrics) => [[metrics.counters[field]]] };
+    return {
+      type: "counter",
+      name,
+      unit,
+      help,
+      read: (metrics) => [[metrics.counters[field]]],
+      isOwn: field === "subscriberErrors",
+    };
   });
 }
 

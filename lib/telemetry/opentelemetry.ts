@@ -28,11 +28,13 @@ import type { RaftMetrics } from "../events/metrics.js";
 import type { RaftNode } from "../node/raft-node.js";
 import {
   BUCKET_SECONDS,
+  type Measured,
   type MeasuredNode,
+  measuredNode,
   type Reading,
   READINGS,
-  type ReadNode,
   recordDurations,
+  samplesOf,
 } from "./instruments.js";
 
 export type { MeasuredNode };
@@ -46,13 +48,14 @@ export interface RecordMetricsOptions {
 
 /**
  * Reports a node's metrics, with the attribute `rxraft.node.id`. Gauges and counters are read at each collection.
- * Histograms start recording with this call. A stopped or failed node reports `rxraft.running` as 0.
+ * Histograms start recording with this call. A stopped or failed node reports `rxraft.running` as 0. A remote store
+ * reports its connection, its own locks and its jobs, with its name as `rxraft.node.id`.
  *
  * @returns a subscription that ends the reports when you unsubscribe.
  * @throws {ConfigError} if an option is unknown.
  */
-export function recordMetrics(source: NodeOrStore<ReadNode>, options: RecordMetricsOptions = {}): Subscription {
-  const node = nodeOf(source, "events");
+export function recordMetrics(source: Measured, options: RecordMetricsOptions = {}): Subscription {
+  const node = measuredNode(source);
   refuseUnknownOptions(options, ["meterProvider", "attributes"]);
   const provider = options.meterProvider ?? metrics;
   refuseWithout("getMeter", "meterProvider", provider, "a MeterProvider of OpenTelemetry");
@@ -61,7 +64,11 @@ export function recordMetrics(source: NodeOrStore<ReadNode>, options: RecordMetr
   const readings = new Map(
     READINGS.map((reading) => {
       const { type, name, unit, help } = reading;
-      const settings = { description: help, unit, valueType: unit === "s" ? ValueType.DOUBLE : ValueType.INT };
+      const settings = {
+        description: help,
+        unit,
+        valueType: unit === "s" || unit === "1" ? ValueType.DOUBLE : ValueType.INT,
+      };
       const create = type === "gauge" ? "createObservableGauge" : "createObservableCounter";
       return [meter[create](`rxraft.${name}`, settings), observerOf(reading, attributes)];
     }),
@@ -87,10 +94,11 @@ export function recordMetrics(source: NodeOrStore<ReadNode>, options: RecordMetr
  * one last time, as 0. Without this 0, an SDK with cumulative temporality would repeat the last value for ever. For
  * example, a peer that was removed while it was down would still show as unreachable.
  */
-function observerOf({ read, label }: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
+function observerOf(reading: Reading, attributes: Attributes): (now: RaftMetrics) => [number, Attributes][] {
+  const { label } = reading;
   let known: (string | undefined)[] = [];
   return (now) => {
-    const samples = read(now);
+    const samples = samplesOf(reading, now);
     const current = samples.map(([, key]) => key);
     const vanished = known.filter((key) => !current.includes(key)).map((key) => [0, key] as const);
     known = current;

@@ -5,12 +5,14 @@
  */
 import { Counter, Gauge, Histogram, register, type Registry, type RegistryContentType } from "prom-client";
 import { Subscription } from "rxjs";
-import { nodeOf, type NodeOrStore, refuseUnknownOptions, refuseWithout } from "../base/check.js";
+import { refuseUnknownOptions, refuseWithout } from "../base/check.js";
 import { ConfigError } from "../base/errors.js";
 import {
   BUCKET_SECONDS,
   HISTOGRAMS,
+  type Measured,
   type MeasuredNode,
+  measuredNode,
   type ReadNode,
   prometheusName,
   prometheusSeries,
@@ -34,15 +36,16 @@ export interface PrometheusOptions {
 /**
  * Adds a node's metrics to a registry, with the label `node_id`. Several nodes can share a registry. Gauges and
  * counters are read at each scrape. Histograms start recording with this call. A stopped or failed node shows
- * `rxraft_running 0` until you unsubscribe, or register a new node with the same id and labels.
+ * `rxraft_running 0` until you unsubscribe, or register a new node with the same id and labels. A remote store has
+ * the series of its connection, its own locks and its jobs, with its name as `node_id`.
  *
  * @returns a subscription that removes the node's series when you unsubscribe.
  * @throws {ConfigError} if an option is wrong, or if the registry already has a live node with the same id and labels.
  * @example
  * registerMetrics(store, { registry });
  */
-export function registerMetrics(source: NodeOrStore<ReadNode>, options: PrometheusOptions = {}): Subscription {
-  const node = nodeOf(source, "events");
+export function registerMetrics(source: Measured, options: PrometheusOptions = {}): Subscription {
+  const node = measuredNode(source);
   if ("registerMetric" in Object(options)) refuse("options", "a registry", "an object such as { registry }");
   refuseUnknownOptions(options, ["registry", "labels"]);
   const { registry = register, labels = {} } = options;
@@ -69,6 +72,8 @@ const OWNER = Symbol.for("rxraft.sharedMetrics");
 interface Member {
   readonly node: ReadNode;
   readonly labels: Record<string, string>;
+  /** Closes when the events end. */
+  readonly recording: Subscription;
 }
 
 /** The metric objects of one registry. All nodes share them, because a metric name can be registered only once. */
@@ -97,19 +102,19 @@ class SharedMetrics {
 
   add(node: ReadNode, labels: Record<string, string>): Subscription {
     const key = JSON.stringify(this.labelNames.map((name) => labels[name]));
-    const state = this.members.get(key)?.node.metrics.value.runningState;
-    if (state === "initial" || state === "running")
+    const other = this.members.get(key);
+    const state: string | undefined = other?.node.metrics.value.runningState; // a remote store has none
+    if (state === undefined ? other?.recording.closed === false : state === "initial" || state === "running")
       refuse("node", node.id, "a node that the registry doesn't have yet; unsubscribe first, or give other `labels`");
-    const member = { node, labels };
+    const recording = recordDurations(node, (instrument) => {
+      const histogram = this.metrics.get(prometheusName(instrument)) as Histogram;
+      histogram.zero(labels); // otherwise `rate()` would miss the first duration
+      return (seconds) => histogram.observe(labels, seconds);
+    });
+    const member = { node, labels, recording };
     this.members.set(key, member);
     const subscription = new Subscription(() => this.remove(key, member));
-    subscription.add(
-      recordDurations(node, (instrument) => {
-        const histogram = this.metrics.get(prometheusName(instrument)) as Histogram;
-        histogram.zero(labels); // otherwise `rate()` would miss the first duration
-        return (seconds) => histogram.observe(labels, seconds);
-      }),
-    );
+    subscription.add(recording);
     return subscription;
   }
 
@@ -127,7 +132,7 @@ class SharedMetrics {
     const metric: Gauge | Counter = new (reading.type === "gauge" ? Gauge : Counter)({
       name: prometheusName(reading),
       help: reading.help,
-      labelNames: this.labelNames.concat(reading.label ?? []),
+      labelNames: [...new Set(this.labelNames.concat(reading.label ?? []))],
       registers: [],
       collect: () => {
         metric.reset(); // drops the series of removed nodes and peers

@@ -152,7 +152,9 @@ export class NodeClient {
   /** @throws {Error} if the body is not JSON, or is too long. */
   async #jsonOf(response: Response): Promise<unknown> {
     let body = "";
-    for await (const text of this.#textOf(response)) if ((body += text).length > MAX_MESSAGE_CHARACTERS) break;
+    for await (const text of this.#textOf(response))
+      if ((body += text).length > MAX_MESSAGE_CHARACTERS)
+        throw new Refusal(`the answer of ${this.url} has more than ${MAX_MESSAGE_CHARACTERS >> 20} MiB`, 413);
     try {
       return JSON.parse(body);
     } catch (cause) {

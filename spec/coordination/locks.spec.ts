@@ -1,6 +1,6 @@
 import { requireDesk } from "../../lib/coordination/desk.js";
 import { LockTable } from "../../lib/coordination/lock-table.js";
-import { schedulesOf } from "../../lib/coordination/overview.js";
+import { applicationOf } from "../../lib/coordination/overview.js";
 import { cronCoordinator, onSchedule, whileHolding } from "../../lib/index.js";
 import { defined } from "../support/defined.js";
 import { outcomeOf } from "../support/memory-cluster.js";
@@ -252,7 +252,7 @@ describe("a schedule with anywhere", () => {
       "2 runs 35, attempt 1",
     ]);
     await cluster.clock.advance(200);
-    const [shown] = schedulesOf(cluster.member("c").service.desk);
+    const [shown] = applicationOf(cluster.member("c").service.desk, "").schedules.items;
     expect(shown).toEqual({
       name: "report",
       lastSlot: 1_700_000_015_000,
@@ -289,7 +289,7 @@ describe("a schedule with anywhere", () => {
     const errors: unknown[] = [];
     onSchedule(store, "0 3 * * *", () => undefined, { name: "s", anywhere: true, onError: (e) => errors.push(e) });
     await cluster.clock.advance(100);
-    expect(schedulesOf(service.desk)).toMatchObject([{ name: "s", nextSlot: null }]);
+    expect(applicationOf(service.desk, "").schedules.items).toMatchObject([{ name: "s", nextSlot: null }]);
     expect(errors).toMatchObject([{ reason: "clock" }]);
   });
 

@@ -203,17 +203,17 @@ describe("a recording", () => {
 
   it.each([
     ["has no events", new Blob([])],
-    ["another version", new Blob(['{"format":"rxraft-recording","version":2}'])],
+    ["another version", new Blob(['{"format":"rxraft-recording","version":3,"eventSchema":1}'])],
     ["lines are broken", new Blob(["1\n".repeat(5000)])],
-    ["too long", new Blob(["[".repeat(1e6)])],
+    ["too long", new Blob(["[".repeat(1e7)])],
     ["the limit is 256 MiB", { size: 2 ** 30 } as Blob],
   ])("is refused with the words %j", async (words, file) => {
     await expect(openRecording(file)).rejects.toThrow(words);
   });
 });
 
-it("shows the state of a node whose version knows no fitness", () => {
-  const { unfitReason: _, ...old } = { ...initialMetrics("a", "run-1"), seq: 7, term: 5 };
+it("shows the state of a node whose version knows no fitness and no application", () => {
+  const { unfitReason: _, application: __, ...old } = { ...initialMetrics("a", "run-1"), seq: 7, term: 5 };
   const history = new History();
   history.add("a", stateItem(old), START_MS);
   expect(history.metricsAt(defined(history.facts.at(-1))).get("a")).toMatchObject({ term: 5 });

@@ -8,6 +8,8 @@ let members: Discovery["members"];
 let hosts: Record<string, Partial<Discovery> | "dead" | "frozen">;
 let streams: Map<string, { readonly lastEventId: string | null; write(text: string): void }>;
 let posts: string[];
+/** The hosts that were asked for their tables, and the status with which each host answers. */
+let tables: { asked: string[]; status: Record<string, number> };
 let updates: Update[];
 let subscription: Subscription;
 
@@ -18,6 +20,7 @@ beforeEach(() => {
   hosts = {};
   streams = new Map();
   posts = [];
+  tables = { asked: [], status: {} };
   updates = [];
 });
 afterEach(() => {
@@ -36,6 +39,10 @@ async function answer({ host, pathname }: URL, { method, headers, body }: Reques
     return host + pathname === "a/members"
       ? Response.json({ error: { leader: { id: "b" } } }, { status: 421 })
       : Response.json({});
+  }
+  if (pathname === "/application.json") {
+    tables.asked.push(host);
+    return Response.json({ node: host, runId: "run", seq: 1, tables: {} }, { status: tables.status[host] ?? 200 });
   }
   const usual = { node: host, access: "admin", wallTime: Date.now(), seq: 1, term: 1, leader: "a", membershipIndex: 1 };
   if (pathname !== "/events") return Response.json({ ...usual, history: 1, members, ...state });
@@ -66,6 +73,35 @@ async function updatesWithin(ms: number): Promise<Update[]> {
   await jest.advanceTimersByTimeAsync(ms);
   return updates;
 }
+
+test("asks for the tables at first, and after gaps at most once a second, but never without a reason", async () => {
+  await open();
+  expect(updates).toContainEqual({
+    type: "tables",
+    node: "b",
+    tables: { type: "rows", runId: "run", seq: 1, rows: {} },
+  });
+  await updatesWithin(3000);
+  expect(tables.asked.splice(0)).toEqual(["a", "b"]);
+  for (const item of [
+    { type: "TablesCounted", isLoaded: true },
+    { type: "EventsMissed", from: 2 },
+    { type: "EventsMissed", from: 3 },
+  ]) {
+    streams.get("b")?.write(`id: run:1\ndata: ${JSON.stringify({ nodeId: "b", ...item })}\n\n`);
+    await updatesWithin(100);
+  }
+  await updatesWithin(20_000);
+  expect(tables.asked).toEqual(["b", "b"]);
+});
+
+test("asks a node that is loading its tables again, but not one of an older release", async () => {
+  tables.status = { a: 503, b: 400 };
+  await open();
+  expect(updates.filter(({ type }) => type === "tables")).toMatchObject([{ node: "b", tables: { type: "failed" } }]);
+  tables.status = {};
+  expect(await updatesWithin(20_000)).toMatchObject([{ node: "a", tables: { type: "rows" } }]);
+});
 
 test("an idle cluster causes no updates", async () => {
   await open();

@@ -1,4 +1,3 @@
-import { clientsOf } from "../../lib/coordination/overview.js";
 import { rightsOf } from "../../lib/remote/rights.js";
 import { StoreCluster } from "../support/store-cluster.js";
 
@@ -96,7 +95,7 @@ describe("one user's share", () => {
     expect(ended).toEqual(["eve", "eve", "eve", "eve"]);
   });
 
-  test("of the waits and of the list of clients is 200 each", async () => {
+  test("of the waits is 200", async () => {
     const cluster = await StoreCluster.started();
     const { service } = await cluster.leader();
     const waits = [...new Array<string>(201).fill("eve"), "ann"].map((user, i) => {
@@ -105,6 +104,5 @@ describe("one user's share", () => {
       return service.answer(call, { id, owner: "x" }, rightsOf({ user, locks: true }));
     });
     expect((await cluster.run(Promise.all(waits))).flatMap((answer, i) => ("error" in answer ? i : []))).toEqual([200]);
-    expect(clientsOf(service.desk)).toHaveLength(201);
   });
 });

@@ -1,7 +1,7 @@
 import { BehaviorSubject } from "rxjs";
 import { NoStoreError } from "../../lib/client/links.js";
 import { msgpackCodec } from "../../lib/codec/index.js";
-import { clientsOf } from "../../lib/coordination/overview.js";
+import { applicationOf } from "../../lib/coordination/overview.js";
 import * as rx from "../../lib/index.js";
 import { rightsOf } from "../../lib/remote/rights.js";
 import { KeyTable } from "../../lib/store/sessions/key-table.js";
@@ -196,9 +196,9 @@ describe("a remote state", () => {
     expect(views).toEqual([[], ["ann 1"]]);
     expect([await cluster.run(bob.store.read()), ann.store.connection.value]).toEqual([["bob 1"], "live"]);
     expect(cluster.errors.map(String)).toContainEqual(expect.stringContaining("TypeError"));
-    expect(clientsOf(cluster.member("a").service.desk)).toEqual(
-      expect.arrayContaining([{ user: "ann", owner: "1", hasStream: true }]),
-    );
+    expect(applicationOf(cluster.member("a").service.desk, "ann").clients.items).toMatchObject([
+      { user: "ann", owner: "1", hasStream: true },
+    ]);
   });
 
   test("changes at most every 50 ms", async () => {

@@ -104,8 +104,17 @@ describe("the locks of the key-value service", () => {
     expect([locks.total, locks.items.length, locks.items[0]?.queue.length]).toEqual([121, 100, 5]);
     expect(locks.items[0]).toMatchObject({ name: "a/b", holder: { owner: "ann0" }, queueLength: 7 });
     expect(JSON.stringify(locks)).not.toContain("ann0---"); // the id of a claim
-    expect(clients).toEqual({ items: [{ owner: "bob", user: null, hasStream: false, count: 1 }], total: 1 });
+    expect(clients.total).toBe(9);
+    expect(clients.items.at(-1)).toMatchObject({ owner: "bob", user: null, hasStream: false, count: 1, holds: 120 });
     expect(await overview("?match=99")).toMatchObject({ locks: { items: [{ name: "99" }] }, clients: { total: 0 } });
+
+    const whole = await (await fetch(`${cluster.url()}/application.json?all=true`)).text();
+    expect(JSON.parse(whole)).toMatchObject({
+      node: "a",
+      tables: { claims: { length: 128 }, schedules: [], streams: [] },
+    });
+    expect(whole).not.toContain("ann0---");
+    expect((await fetch(`${cluster.url()}/application.json?all=true&match=9`)).status).toBe(400);
   });
 
   it("tell a client what to type if it leaves out the path or `state: false`", async () => {
@@ -121,6 +130,7 @@ it("a node whose state machine has no locks says so", async () => {
   try {
     expect(refusal(await http.send("GET", "/store/locks"))).toMatchObject({ status: 409, code: "no_locks" });
     expect(await http.json("/application.json")).toMatchObject({ application: null });
+    expect(await http.json("/application.json?all=true")).toMatchObject({ tables: null });
     await expect(connect(http.url("/store"), { state: false })).rejects.toThrow("this node has no locks, because");
   } finally {
     await http.close();

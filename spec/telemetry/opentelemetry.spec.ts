@@ -13,6 +13,7 @@ import { IsolatedNodes } from "../isolate/fixture.js";
 import { defined } from "../support/defined.js";
 import { ManualClock } from "../support/manual-clock.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
+import { StoreCluster } from "../support/store-cluster.js";
 
 const exporter = new InMemorySpanExporter();
 beforeAll(() => new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register());
@@ -40,6 +41,21 @@ class Reader extends MetricReader {
   protected onShutdown = () => Promise.resolve();
   protected onForceFlush = () => Promise.resolve();
 }
+
+it("reports the application of a member, with a fraction for the fullness, and the own locks of a remote store", async () => {
+  const stores = await StoreCluster.started();
+  const { store } = await stores.connect();
+  const reader = new Reader();
+  const meterProvider = new MeterProvider({ readers: [reader] });
+  for (const each of [stores.member("a").store, store]) recordMetrics(each, { meterProvider });
+  await stores.run(store.lock("x"));
+  await stores.clock.advance(200);
+  const { metrics } = defined((await reader.collect()).resourceMetrics.scopeMetrics[0]);
+  const valuesOf = (name: string) =>
+    defined(metrics.find(({ descriptor }) => descriptor.name === name)).dataPoints.map(({ value }) => value);
+  expect([valuesOf("rxraft.table.fullness"), valuesOf("rxraft.locks.held")]).toEqual([[0.0001], [0, 1]]);
+  expect(valuesOf("rxraft.requests.denied")).toEqual([0, 0, 0, 0]);
+});
 
 describe("OpenTelemetry in a memory cluster", () => {
   let cluster: MemoryCluster;

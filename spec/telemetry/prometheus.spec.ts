@@ -1,6 +1,7 @@
-import { readFileSync } from "node:fs";
+import { spawnSync } from "node:child_process";
+import { existsSync, readFileSync } from "node:fs";
 import { Registry } from "prom-client";
-import { ConfigError, NotLeaderError, severityOf } from "../../lib/index.js";
+import { ConfigError, NotLeaderError, severityOf, whileHolding } from "../../lib/index.js";
 import { HttpService } from "../../lib/server/http.js";
 import { Quota } from "../../lib/server/quota.js";
 import { metricsText } from "../../lib/telemetry/metrics-text.js";
@@ -10,6 +11,7 @@ import { defined } from "../support/defined.js";
 import { FakeKvNode } from "../support/fake-kv-node.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 import { RolloutCluster } from "../support/rollout-cluster.js";
+import { StoreCluster } from "../support/store-cluster.js";
 
 let cluster: MemoryCluster;
 let leader: NodeRun;
@@ -155,6 +157,60 @@ describe("registerMetrics", () => {
   });
 });
 
+describe("the numbers of the application", () => {
+  const values = async (id: string): Promise<Record<string, number>> => {
+    const lines = (await registry.metrics()).matchAll(new RegExp(`^rxraft_(\\w+)\\{node_id="${id}"(.*)\\} (.+)`, "gm"));
+    return Object.fromEntries([...lines].map(([, name, labels, value]) => [`${name}${labels}`, Number(value)]));
+  };
+
+  it("show a member's tables, streams, dead holders and denied calls", async () => {
+    const stores = await StoreCluster.started();
+    registerMetrics(stores.member("a").store, { registry });
+    const [dead, reader] = [await stores.connect({ hasState: false }), await stores.connect({ grant: "read" })];
+    await stores.run(Promise.all([dead.store.lock("x"), stores.member("a").store.lock("y")]));
+    await expect(stores.run(reader.store.lock("x"))).rejects.toThrow("may not take");
+    dead.clock.kill();
+    await stores.clock.advance(11_000);
+    expect(await values("a")).toMatchObject({
+      table_locks: 1,
+      table_claims: 1,
+      table_fullness: 0.0001,
+      locks_granted_total: 2,
+      locks_expired_total: 1,
+      locks_held: 1,
+      streams: 1,
+      store_live: 1,
+      'requests_denied_total,reason="forbidden"': 1,
+      'requests_denied_total,reason="unauthorized"': 0,
+    });
+  });
+
+  it("show the jobs of a remote store, and nothing of a node", async () => {
+    const stores = await StoreCluster.started();
+    const { store } = await stores.connect();
+    registerMetrics(store, { registry });
+    whileHolding(store, "outbox", () => Promise.reject(new Error("no")), { onError: () => undefined });
+    await stores.clock.advance(4_000);
+    expect(await values(store.metrics.value.nodeId)).toEqual({
+      subscriber_errors_total: 0,
+      store_live: 1,
+      locks_held: 1,
+      locks_lost_total: 0,
+      jobs_started_total: 3,
+      jobs_finished_total: 0,
+      jobs_failed_total: 3,
+    });
+    expect(() => registerMetrics(store, { registry })).toThrow("give other `labels`");
+    await stores.run(store.stop());
+    registerMetrics(store, { registry });
+  });
+
+  it("leave an application its own label `reason`", async () => {
+    registerMetrics(leader.node, { registry, labels: { reason: "test" } });
+    expect(await values(leader.id)).toMatchObject({ 'running,reason="test"': 1 });
+  });
+});
+
 describe("the files for operators", () => {
   /** `/metrics` of `rxraft serve`, which has every metric. */
   async function served(): Promise<string> {
@@ -169,6 +225,15 @@ describe("the files for operators", () => {
     const store = (await RolloutCluster.started(NOTES)).store("a");
     const text = metricsText(leader.node)() + metricsText(store.node)() + (await served());
     expect(text.match(/^\w+/gm)).toEqual(expect.arrayContaining([...queried]));
+  });
+
+  const promtool = process.env["PROMTOOL"] ?? "/usr/bin/promtool";
+  const isAbsent = process.env["PROMTOOL"] === undefined && !existsSync(promtool);
+  if (isAbsent) process.stderr.write(`skipped the alerts: ${promtool} is absent; install it, or set PROMTOOL\n`);
+
+  (isAbsent ? it.skip : it)("the alerts fire when their cases say so, and not before", () => {
+    const { status, stdout, stderr } = spawnSync(promtool, ["test", "rules", "examples/monitoring/alerts.test.yml"]);
+    expect([status, `${String(stdout)}${String(stderr)}`]).toEqual([0, expect.stringContaining("SUCCESS")]);
   });
 
   it("docs/monitoring.md lists every metric", async () => {

@@ -1,0 +1,82 @@
+# promtool test rules examples/monitoring/alerts.test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: three failures of a job alert, two don't, and the alert ends
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_jobs_failed_total{job="shop",node_id="r1"}', values: 0x20 3x30 }
+      - { series: 'rxraft_jobs_failed_total{job="shop",node_id="r2"}', values: 7x20 9x30 }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: RxraftJobKeepsFailing }
+      - eval_time: 22m
+        alertname: RxraftJobKeepsFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, node_id: r1 }
+            exp_annotations:
+              summary: Jobs have failed 3 times on r1 within 15 minutes
+              description: The event JobEnded has the name of the job and its error.
+      - { eval_time: 40m, alertname: RxraftJobKeepsFailing }
+
+  - name: an overdue slot alerts once for the cluster, unless it starts soon
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_slots_overdue{job="shop",node_id="a"}', values: 0 1 1 0 0 1x10 }
+      - { series: 'rxraft_slots_overdue{job="shop",node_id="b"}', values: 0 1 1 0 0 1x10 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: RxraftSlotOverdue }
+      - eval_time: 7m
+        alertname: RxraftSlotOverdue
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop }
+            exp_annotations:
+              summary: A schedule of shop has not started its slot
+              description: No process runs the schedule, or its last run hangs. The event SlotsOverdue names it.
+
+  - name: a table alerts above 80 % of its limit
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_table_fullness{job="shop",node_id="a"}', values: 0.8x9 0.85x10 }
+      - { series: 'rxraft_table_fullness{job="shop",node_id="b"}', values: 0.8x9 0.84x10 }
+    alert_rule_test:
+      - { eval_time: 14m, alertname: RxraftTableNearLimit }
+      - eval_time: 15m
+        alertname: RxraftTableNearLimit
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop }
+            exp_annotations:
+              summary: A table of shop is at 85% of its limit
+              description: At the limit, new claims, schedules, sessions or keys are refused. The event TablesCounted has their numbers.
+
+  - name: a node that stays unfit alerts, but neither a short replay nor a stopped node
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_unfit{job="shop",node_id="a"}', values: 1x10 }
+      - { series: 'rxraft_unfit{job="shop",node_id="b"}', values: 1x3 0x6 }
+      - { series: 'rxraft_unfit{job="shop",node_id="c"}', values: 1x10 }
+      - { series: 'rxraft_running{job="shop",node_id="a"}', values: 1x10 }
+      - { series: 'rxraft_running{job="shop",node_id="b"}', values: 1x10 }
+      - { series: 'rxraft_running{job="shop",node_id="c"}', values: 0x10 }
+    alert_rule_test:
+      - { eval_time: 3m, alertname: RxraftNodeUnfit }
+      - eval_time: 5m
+        alertname: RxraftNodeUnfit
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, node_id: a }
+            exp_annotations:
+              summary: a is unfit to lead and to serve
+              description: "`rxraft status` and the node's /readyz say why."
+
+  - name: many denied requests alert, with their reason
+    interval: 1m
+    input_series:
+      - { series: 'rxraft_requests_denied_total{job="shop",node_id="a",reason="unauthorized"}', values: 0+10x10 }
+      - { series: 'rxraft_requests_denied_total{job="shop",node_id="a",reason="forbidden"}', values: 0+1x10 }
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: RxraftAccessDenied
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, node_id: a, reason: unauthorized }
+            exp_annotations:
+              summary: a denies many requests (unauthorized)
+              description: A client has an old token, or somebody guesses. The log has the addresses.
