@@ -33,6 +33,7 @@ import {
   measuredNode,
   type Reading,
   READINGS,
+  type ReadNode,
   recordDurations,
   samplesOf,
 } from "./instruments.js";

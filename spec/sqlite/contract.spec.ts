@@ -3,8 +3,8 @@ import { connect } from "../../lib/client/index.js";
 import { storeHandler } from "../../lib/ops/index.js";
 import type { Sql } from "../../lib/sqlite/index.js";
 import { describeStore } from "../contract/contract.js";
-import { PROGRAM, type StoreSettings } from "../contract/stage.js";
-import { type List, listen, type ListStore } from "../support/served-store.js";
+import { PROGRAM, type Stage, type StoreSettings } from "../contract/stage.js";
+import { type List, listen } from "../support/served-store.js";
 import { clusters, type Context, type Members } from "./members.js";
 import { describeWithSqlite } from "./support.js";
 
@@ -44,7 +44,7 @@ async function asList(opening: ReturnType<typeof open>) {
     state: { get: () => Object.defineProperties(lists(), value) },
     dispatch: { value: (word: string, options: never) => db.dispatch(["add", word], options) },
     read: { value: (options: never) => db.read(list, options) },
-  }) as ListStore;
+  }) as Stage["store"];
   return { db, store };
 }
 
@@ -78,7 +78,7 @@ describeWithSqlite("SQLite", () => {
     const { url } = await listen(storeHandler(db, { authorize: () => grant, onError: () => undefined }), (cleanUp) =>
       cleanUps.push(cleanUp),
     );
-    const connected = async (options: Partial<StoreSettings>): Promise<ListStore> => {
+    const connected = async (options: Partial<StoreSettings>): Promise<Stage["store"]> => {
       const client = await connect<List, unknown, number>(url, options);
       const dispatch = client.dispatch.bind(client);
       cleanUps.unshift(() => client.stop());

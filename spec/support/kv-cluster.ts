@@ -57,8 +57,8 @@ export class KvCluster {
     const dataDir = this.pathOf("a");
     if (backup === undefined) await recoverLostMajority(dataDir);
     else await restoreBackup(backup, { id: "a", clusterId: "c", peers: this.peers, dataDir });
-    const joining: typeof openKvServer = ({ peers, ...options }, httpOptions) =>
-      openKvServer({ ...options, listen: defined(peers?.[options.id]).address }, httpOptions);
+    const joining: typeof openKvServer = ({ peers: _peers, ...options }, httpOptions) =>
+      openKvServer({ ...options, listen: defined(this.peers[options.id]).address }, httpOptions);
     await Promise.all(ids.map((id) => this.start(id, joining)));
     const hasVoters = ({ membership: { committed } }: RaftMetrics): boolean =>
       committed.voters.length === ids.length && !isJoint(committed);
