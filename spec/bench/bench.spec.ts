@@ -56,15 +56,15 @@ describe("the report", () => {
     expect(rows()).toEqual(["| 64 callers | ours | 2,000 | 12.3 |  |", "|  | theirs | 1,000 | 12.3 | 2.5 |"]);
   });
 
-  it("counts a budget as met within 15 %, and gives no verdict without a peer", () => {
-    report.budget("rate", [1.72, 1.68], { atLeast: [2, 2] });
-    report.budget("memory", [114, 50], { atMost: [100, 100] });
-    report.budget("tail", [1.4], { atMost: [1.2] });
+  it("calls even a narrow miss a miss, and gives no verdict without a peer", () => {
+    report.budget("rate", [2, 1.98], { atLeast: [2, 2] });
+    report.budget("memory", [100, 50], { atMost: [100, 100] });
+    report.budget("tail", [1.21], { atMost: [1.2] });
     report.budget("no peer", [], { atLeast: [1] });
     expect(rows()).toEqual([
-      "| rate | 1.72 / 1.68 | 2 / 2 | met / **missed** |",
-      "| memory | 114 / 50 | at most 100 / 100 | met |",
-      "| tail | 1.4 | at most 1.2 | **missed** |",
+      "| rate | 2 / 1.98 | 2 / 2 | met / **missed** |",
+      "| memory | 100 / 50 | at most 100 / 100 | met |",
+      "| tail | 1.21 | at most 1.2 | **missed** |",
       "| no peer | – | 1 | not measured |",
     ]);
   });
@@ -82,7 +82,6 @@ describe("npm run bench", () => {
     const { code, lines } = await Child.node(built.file(MAIN), "subscriber", "dispatch", ...flags).ended;
     expect(code).toBe(0);
     expect(lines.filter((line) => /^\| .*\d callers/.test(line))).toEqual([
-      expect.stringMatching(/^\| `dispatch` over hashicorp.* not measured \|$/),
       expect.stringMatching(/^\| a subscriber .* \| [\d.,]+ \| 0\.9 \|/),
       expect.stringMatching(/\| `dispatch` \| [\d.,]+ \/ [\d.,]+ \/ [\d.,]+ \|/),
       expect.stringMatching(/over its warm rate, 64 callers \| [\d.,]+ \|$/),
@@ -90,7 +89,7 @@ describe("npm run bench", () => {
   });
 
   it.each([
-    [["latency"], 'there is no part "latency"; the parts are dispatch, propose, '],
+    [["latency"], 'there is no part "latency"; the parts are spread, light, '],
     [
       ["--against", "nowhere"],
       "--against: nowhere has no index.js; run `npm run build` in that clone and name its dist directory",

@@ -1,4 +1,3 @@
-import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { poll } from "../../lib/cli/cluster.js";
@@ -104,10 +103,4 @@ export function peersAt(ports: readonly number[]): Record<string, string> {
 
 export function addressOf(port = 0): string {
   return `127.0.0.1:${port}`;
-}
-
-export function residentMiB(programs: readonly Pick<Program, "pid">[]): number {
-  const pids = programs.map(({ pid }) => pid).join(",");
-  const kibibytes = execFileSync("ps", ["-o", "rss=", "-p", pids], { encoding: "utf8" }).trim().split("\n").map(Number);
-  return kibibytes.reduce((sum, each) => sum + each, 0) / 1024;
 }

@@ -1,4 +1,4 @@
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTask, setTimeout as sleep } from "node:timers/promises";
 import { messageOf } from "../../lib/cli/terminal.js";
 
 /** The size of a value, and the number of keys, unless a load says otherwise. The peers use the same numbers. */
@@ -12,6 +12,12 @@ export interface Workload {
   readonly valueBytes?: number;
   readonly isRead?: boolean;
   readonly isOnFollower?: boolean;
+  /** Makes each call in a task of its own, as a server does whose calls come from requests. */
+  readonly isApart?: boolean;
+  /** The callers together begin at most so many calls a second, at even distances. */
+  readonly pace?: number;
+  /** What a write does, for applications that have a choice. */
+  readonly operation?: string;
   /** Whether each node has a subscriber of its events. */
   readonly isObserved?: boolean;
 }
@@ -29,6 +35,8 @@ export interface Load {
   readonly p99Ms: number;
   /** The peers don't report it. */
   readonly slowestMs?: number;
+  /** The share of one core that the servers have used meanwhile, in %. Only `withCpuTime` reports it. */
+  readonly cpuPercent?: number;
   readonly failures: number;
   /** The message of the last failure. */
   readonly failure: string | null;
@@ -47,7 +55,7 @@ interface LoopOptions {
  * because answers come in batches, and a fixed window would cut one.
  */
 export async function closedLoop(
-  { callers, warmSeconds, seconds }: LoadOrder,
+  { callers, warmSeconds, seconds, isApart = false, pace }: LoadOrder,
   call: (caller: number) => Promise<unknown>,
   { sampleEvery = 1, signal, now = () => performance.now() }: LoopOptions = {},
 ): Promise<Load> {
@@ -55,12 +63,17 @@ export async function closedLoop(
   let answers = 0;
   let failures = 0;
   let failure: string | null = null;
-  const warmAt = now() + 1000 * warmSeconds;
+  const startedAt = now();
+  const warmAt = startedAt + 1000 * warmSeconds;
   let began = warmSeconds === 0 ? { at: warmAt, answers } : null;
   let perSecond = null as number | null;
 
+  const dueAt = (caller: number, round: number, calls: number): number =>
+    startedAt + (1000 * (caller + callers * round)) / calls;
   const run = async (caller: number): Promise<void> => {
     for (let count = caller; perSecond === null; count += 1) {
+      if (pace !== undefined) await sleep(Math.max(0, dueAt(caller, count - caller, pace) - now()));
+      else if (isApart) await nextTask();
       const sentAt = count % sampleEvery === 0 ? now() : null;
       try {
         await call(caller);
@@ -92,6 +105,18 @@ export function loadOf(perSecond: number, latencies: readonly number[]): Load {
   const sorted = Float64Array.from(latencies).sort();
   const at = (share: number): number => sorted[Math.min(Math.floor(sorted.length * share), sorted.length - 1)] ?? NaN;
   return { perSecond, p50Ms: at(0.5), p99Ms: at(0.99), slowestMs: at(1), failures: 0, failure: null };
+}
+
+/** The result of loads that ran at the same time. Its p99 is that of the slowest. */
+export function together(loads: readonly Load[]): Load {
+  const sum = (name: "perSecond" | "failures"): number => loads.reduce((total, load) => total + load[name], 0);
+  return {
+    perSecond: sum("perSecond"),
+    p50Ms: median(loads.map(({ p50Ms }) => p50Ms)),
+    p99Ms: Math.max(...loads.map(({ p99Ms }) => p99Ms)),
+    failures: sum("failures"),
+    failure: loads.find(({ failure }) => failure !== null)?.failure ?? null,
+  };
 }
 
 export function keyNames(count: number): readonly string[] {

@@ -14,6 +14,8 @@ import { delays, stalls } from "./parts/delays.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
 import { largeState, restart } from "./parts/recovery.js";
+import { release } from "./parts/release.js";
+import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
 import { sqlite } from "./parts/sqlite.js";
 import { presence, stamps, timers } from "./parts/time.js";
@@ -22,6 +24,9 @@ import { type Setting, Stage } from "./stage.js";
 
 /** The parts, in the order in which they run. Parts with the same function run together. */
 const PARTS = [
+  { name: "spread", measure: requests, title: "separate calls on all members, beside hashicorp/raft and etcd" },
+  { name: "light", measure: requests, title: "latency and CPU time at 10 to 1,000 writes a second, beside the same" },
+  { name: "release", measure: release, title: "calls, arrays, catch-up and replay, beside rxraft 0.1.0" },
   { name: "dispatch", measure: library, title: "a store in three processes, beside hashicorp/raft" },
   { name: "propose", measure: library, title: "a state machine in three processes, beside hashicorp/raft" },
   { name: "secret", measure: library, title: "dispatch with the option secret" },
@@ -36,7 +41,7 @@ const PARTS = [
   { name: "timers", measure: timers, title: "50,000 timers in one second" },
   { name: "presence", measure: presence, title: "the cost of 1,000 idle pages with presence" },
   { name: "bundle", measure: bundle, title: "the size of connect in a bundle" },
-  { name: "large", measure: largeCommands, title: "commands of 64 KiB, beside an earlier release" },
+  { name: "large", measure: largeCommands, title: "commands of 64 KiB" },
   { name: "keys", measure: manyKeys, title: "a million keys" },
   { name: "subscriber", measure: subscriber, title: "the cost of events" },
   { name: "events", measure: lockEvents, title: "the cost of the events of locks, also in the bundle" },
@@ -53,7 +58,7 @@ const NAMES = PARTS.map(({ name }) => name);
 
 const USAGE = `npm run bench -- [part …] [options]
 
-Measures this library beside its peers, and prints the tables of docs/benchmarks.md. The first run builds the peers in
+Measures this library beside its peers, and prints its figures and budgets. The first run builds the peers in
 .build/peers, with Go, Rust, npm and apt. It names a peer that it can't build, and leaves it out.
 
 Parts (default: all but sqlite):
@@ -67,8 +72,8 @@ ${PARTS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join("\n")}
   --no-peers            measure only rxraft
   --build <directory>   the build to measure (default: dist)
   --against <build>     another build, such as ../other-clone/dist, which takes turns with this one in the parts
-                        dispatch, propose, memory, service, handover, live, remote, held and large. May be given more
-                        than once. "--against dist" shows how much the ratios vary by chance.
+                        spread, light, dispatch, propose, memory, service, handover, live, remote, held and large.
+                        May be given more than once. "--against dist" shows how much the ratios vary by chance.
   --help                this text
 `;
 

@@ -1,11 +1,12 @@
 import type { Contestant, Results } from "./turns.js";
 
-/** Two runs differ by about this much, so a budget counts as met within it. */
-const TOLERANCE = 0.15;
-
 const TABLES = {
   budgets: { title: "Budgets", header: ["workload", "measured", "budget", "verdict"] },
   rates: { title: "Rates", header: ["workload", "system", "calls per second", "p99, ms", "first row / this row"] },
+  light: {
+    title: "Light loads",
+    header: ["workload", "system", "median, ms", "p99, ms", "CPU time of all servers, % of a core"],
+  },
   delays: {
     title: "Slow disks and links",
     header: [
@@ -26,9 +27,9 @@ const TABLES = {
 type Table = keyof typeof TABLES;
 type Budget = { readonly atLeast: readonly number[] } | { readonly atMost: readonly number[] };
 
-/** Collects the rows of a run, and writes them as the Markdown of docs/benchmarks.md. */
+/** Collects the rows of a run, and writes them as Markdown. */
 export class Report {
-  readonly #rows: Record<Table, string[][]> = { budgets: [], rates: [], delays: [], clients: [], alone: [] };
+  readonly #rows: Record<Table, string[][]> = { budgets: [], rates: [], light: [], delays: [], clients: [], alone: [] };
   readonly #notes: string[] = [];
 
   /** @param show gets each row and note at once, in full. */
@@ -39,8 +40,8 @@ export class Report {
     const isUpper = "atMost" in budget;
     const limits = isUpper ? budget.atMost : budget.atLeast;
     const verdicts = measured.map((value, at) => {
-      const share = value / (limits[at] ?? NaN);
-      return (isUpper ? share <= 1 + TOLERANCE : share >= 1 - TOLERANCE) ? "met" : "**missed**";
+      const limit = limits[at] ?? NaN;
+      return (isUpper ? value <= limit : value >= limit) ? "met" : "**missed**";
     });
     const verdict = (new Set(verdicts).size > 1 ? verdicts.join(" / ") : verdicts[0]) ?? "not measured";
     this.row("budgets", workload, numbers(measured), `${isUpper ? "at most " : ""}${numbers(limits)}`, verdict);

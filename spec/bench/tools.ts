@@ -3,8 +3,8 @@ import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 
-/** The release that the budget for large commands refers to. */
-export const BASELINE = "14a46ae";
+/** Release 0.1.0, which the budgets of the part `release` refer to. */
+export const BASELINE = "9f8f2c74";
 
 interface Recipe {
   /** Folders of spec/bench. A change in them causes a new build. */

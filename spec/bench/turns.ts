@@ -1,5 +1,6 @@
 import { type Load, type LoadOrder, median, type Workload } from "./load.js";
 import type { Stage } from "./stage.js";
+import { cpuMs, type Process } from "./usage.js";
 
 export interface Contestant {
   readonly name: string;
@@ -41,6 +42,18 @@ export async function run(
   return load;
 }
 
+/** Adds the CPU time of `servers` to each load. */
+export function withCpuTime(name: string, servers: readonly Process[], load: Contestant["load"]): Contestant {
+  return {
+    name,
+    async load(order) {
+      const [usedMs, startedAt] = [cpuMs(servers), performance.now()];
+      const result = await load(order);
+      return { ...result, cpuPercent: (100 * (cpuMs(servers) - usedMs)) / (performance.now() - startedAt) };
+    },
+  };
+}
+
 export function noteFailures(report: Stage["report"], name: string, { failures, failure }: Load): void {
   if (failures > 0) report.note(`${failures} calls of ${name} failed: ${failure ?? ""}`);
 }
@@ -63,7 +76,7 @@ export async function inTurns(
   return new Results(loads);
 }
 
-type Measure = "perSecond" | "p50Ms" | "p99Ms";
+type Measure = "perSecond" | "p50Ms" | "p99Ms" | "cpuPercent";
 
 /** The loads of each contestant, by workload and then by round. Each method returns one number for each workload. */
 export class Results {
@@ -87,6 +100,6 @@ export class Results {
   }
 
   #values(contestant: Contestant, measure: Measure): number[][] {
-    return (this.loads.get(contestant) ?? []).map((rounds) => rounds.map((load) => load[measure]));
+    return (this.loads.get(contestant) ?? []).map((rounds) => rounds.map((load) => load[measure] ?? NaN));
   }
 }

@@ -26,7 +26,6 @@ async function rates(stage: Stage): Promise<void> {
   if ((await equalIndexOf(checked)) === equalBefore)
     throw new Error("no check has found the members equal during the turns");
   report.rates("a store of 10,000 records, 1 / 64 / 1,024 callers", results);
-  // The tolerance of a budget would hide any miss in a ratio of 0.95.
   const costs = results.ratios(checked, unchecked).map((ratio) => 100 * (1 - ratio));
   report.budget("rate of `dispatch` that checks cost, %, 1 / 64 / 1,024 callers", costs, { atMost: [5, 5, 5] });
 }

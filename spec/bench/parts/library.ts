@@ -1,10 +1,10 @@
 import { randomBytes } from "node:crypto";
-import { type Cluster, residentMiB, startHashicorp, startRxraft } from "../cluster.js";
+import { type Cluster, startHashicorp, startRxraft } from "../cluster.js";
 import { KEYS, timeOf } from "../load.js";
 import type { NodeOptions } from "../programs/applications.js";
 import type { Stage } from "../stage.js";
-import { BASELINE } from "../tools.js";
 import { COMPILED, inTurns, run, warmUp } from "../turns.js";
+import { residentMiB } from "../usage.js";
 
 const CALLERS = [{ callers: 1 }, { callers: 64 }, { callers: 1024 }];
 const MILLION = 1_000_000;
@@ -41,18 +41,10 @@ export async function library(stage: Stage): Promise<void> {
   const results = await inTurns(stage, clusters, CALLERS);
   report.rates("three processes, 1 / 64 / 1,024 callers", results);
   if (dispatch && cold) {
-    const ratios = results.ratios(dispatch, peer);
-    if (wants("dispatch"))
-      report.budget("`dispatch` over hashicorp/raft, 1 / 64 / 1,024 callers", ratios, { atLeast: [0.9, 1.8, 1.3] });
     const share = cold.perSecond / (results.medians(dispatch)[1] ?? NaN);
     report.figure(`\`dispatch\` in a cluster's first ${2 * setting.seconds} s over its warm rate, 64 callers`, [share]);
   }
-  if (propose) {
-    const [rates, tails] = [results.ratios(propose, peer), results.ratios(propose, peer, "p99Ms")];
-    report.budget("`propose` over hashicorp/raft, 1 / 64 / 1,024 callers", rates, { atLeast: [1, 2, 1.5] });
-    report.budget("p99 of `propose` over hashicorp/raft's, 1,024 callers", tails.slice(2), { atMost: [1.2] });
-    report.budget("memory of three nodes after that load, MiB", [residentMiB(propose.members)], { atMost: [450] });
-  }
+  if (propose) report.figure("memory of three nodes after that load", [residentMiB(propose.members)], "MiB");
   if (secret)
     report.figure(
       "rate with `secret` over without, 1 / 64 / 1,024 callers",
@@ -70,11 +62,8 @@ export async function largeCommands(stage: Stage): Promise<void> {
     return cluster;
   };
   const own = await start("`propose`", stage.setting.build);
-  const baseline = await stage.peer("the release of cluster format 0", (name) => start(name, stage.tool(BASELINE)));
-  const results = await inTurns(stage, [own, ...baseline, ...(await stage.otherBuilds(start))], [workload]);
+  const results = await inTurns(stage, [own, ...(await stage.otherBuilds(start))], [workload]);
   stage.report.rates("64 KiB commands, 16 callers", results);
-  const ratios = results.ratios(own, baseline[0]);
-  stage.report.budget("64 KiB commands over the release of cluster format 0, 16 callers", ratios, { atLeast: [3] });
 }
 
 /** Snapshots of a large state are rare and long, so turns would miss them. This part writes each key once instead. */

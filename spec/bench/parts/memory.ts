@@ -28,8 +28,6 @@ export async function memory(stage: Stage): Promise<void> {
   const workloads = [{ callers: 1 }, { callers: 64 }, { callers: 1024 }];
   const results = await inTurns(stage, [own, ...openraft, ...others], workloads, { rounds, seconds: seconds / 2 });
   stage.report.rates("in memory, 1 / 64 / 1,024 callers", results);
-  const ratios = results.ratios(own, openraft[0]);
-  stage.report.budget("in memory over openraft, 1 / 64 / 1,024 callers", ratios, { atLeast: [2.5, 1.5, 1.1] });
 }
 
 /** The difference is a few percent, and in a long turn the machine's speed would change by more. */

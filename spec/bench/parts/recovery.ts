@@ -1,9 +1,10 @@
-import { residentMiB, startRxraft } from "../cluster.js";
+import { startRxraft } from "../cluster.js";
 import { timeOf } from "../load.js";
 import { TABLE_BYTES } from "../programs/applications.js";
 import { numbers } from "../report.js";
 import type { Stage } from "../stage.js";
 import { noteFailures } from "../turns.js";
+import { residentMiB } from "../usage.js";
 
 export async function restart(stage: Stage): Promise<void> {
   const cluster = await startRxraft(stage, "a lone node", "propose", {

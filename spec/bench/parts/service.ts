@@ -2,13 +2,14 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { leaderOf, type NodePlan, planCluster, poll, untilReady } from "../../../lib/cli/cluster.js";
 import { HttpClient } from "../../../lib/cli/http-client.js";
-import { addressOf, residentMiB, START_TIMEOUT_MS } from "../cluster.js";
+import { addressOf, START_TIMEOUT_MS } from "../cluster.js";
 import { startEtcd } from "../etcd.js";
 import { medianOf, PAYLOAD_BYTES, timeOf } from "../load.js";
 import type { Program } from "../orders.js";
 import type { ClientOrders } from "../programs/service-client.js";
 import type { Stage } from "../stage.js";
 import { COMPILED, type Contestant, inTurns, warmUp } from "../turns.js";
+import { residentMiB } from "../usage.js";
 
 const MOST_CLIENTS = 256;
 const KILLS = 3;
@@ -33,9 +34,6 @@ export async function service(stage: Stage): Promise<void> {
 
     const writes = await inTurns(stage, all, [{ callers: 1 }, { callers: 64 }, { callers: MOST_CLIENTS }]);
     report.rates("puts of 1 / 64 / 256 clients", writes);
-    report.budget("`rxraft serve` over etcd, 1 / 64 / 256 clients", writes.ratios(own, etcd[0]), {
-      atLeast: [1.3, 2, 2],
-    });
     report.rates("linearizable gets of 64 clients", await inTurns(stage, all, [{ callers: 64, isRead: true }]));
     const memory = all.map(({ servers }) => residentMiB(servers));
     report.figure(`memory of three loaded servers: ${all.map(({ name }) => name).join(" / ")}`, memory, "MiB");

@@ -3,16 +3,10 @@ import { TTL_MS } from "../../../../lib/coordination/claim.js";
 import { RENEWAL_SHARE } from "../../../../lib/coordination/lock.js";
 import { keyNames, loadOf, timeOf } from "../../load.js";
 import type { Stage } from "../../stage.js";
+import { BASELINE } from "../../tools.js";
 import { type Contestant, inTurns } from "../../turns.js";
-import {
-  addressFor,
-  type Client,
-  cpuMs,
-  startEtcdWithGo,
-  startOtherBuilds,
-  startStore,
-  type System,
-} from "./systems.js";
+import { cpuMs } from "../../usage.js";
+import { addressFor, type Client, startEtcdWithGo, startOtherBuilds, startStore, type System } from "./systems.js";
 
 const PROCESSES = 8;
 /** Long enough for the previous holder to queue again, so that a hand-over has the machine to itself. */
@@ -87,15 +81,17 @@ async function startRivals(stage: Stage, system: System): Promise<Rivals> {
 export async function heldLocks(stage: Stage): Promise<void> {
   const own = await holdMany(stage, await startStore(stage));
   const etcd = await Promise.all((await startEtcdWithGo(stage)).map((system) => holdMany(stage, system)));
-  const others = await stage.otherBuilds(async (name, build) => holdMany(stage, await startStore(stage, name, build)));
+  const holdIn = async (name: string, build: string) => holdMany(stage, await startStore(stage, name, build));
+  const release = await stage.peer("rxraft 0.1.0", (name) => holdIn(name, stage.tool(BASELINE)));
+  const others = await stage.otherBuilds(holdIn);
   stage.report.compare(
     "1,000 held locks: entries / ms of the servers' CPU, per second",
-    [own, ...etcd, ...others],
+    [own, ...etcd, ...release, ...others],
     (each) => [each.entries, each.busyMs],
   );
   stage.report.budget("entries per second for 1,000 held locks", [own.entries], { atMost: [8] });
-  const ratios = others.slice(0, 1).map(({ busyMs }) => own.busyMs / busyMs);
-  stage.report.budget("CPU time for 1,000 held locks over that of 0.1.0, which `--against` names", ratios, {
+  const ratios = release.map(({ busyMs }) => own.busyMs / busyMs);
+  stage.report.budget("CPU time for 1,000 held locks over that of 0.1.0", ratios, {
     atMost: [0.3],
   });
 }

@@ -1,10 +1,9 @@
-import { residentMiB } from "../../cluster.js";
 import { loadOf, median } from "../../load.js";
 import type { Stage } from "../../stage.js";
 import { type Contestant, inTurns } from "../../turns.js";
+import { cpuMs, residentMiB } from "../../usage.js";
 import {
   addressFor,
-  cpuMs,
   startEtcdWithGo,
   startEtcdWithNode,
   startOtherBuilds,

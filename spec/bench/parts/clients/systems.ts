@@ -1,5 +1,4 @@
 import { randomUUID } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { poll } from "../../../../lib/cli/cluster.js";
 import { addressOf, IDS, peersAt, START_TIMEOUT_MS } from "../../cluster.js";
@@ -21,9 +20,6 @@ export interface System extends Servers {
   /** Starts a process for clients. Those of rxraft follow the state only with `hasState`. */
   startClient(hasState: boolean): Promise<Client>;
 }
-
-/** `/proc` counts CPU time in this unit. */
-const TICK_MS = 10;
 
 /** Three members with default options, each with `storeHandler` on a server of `node:http`. */
 export async function startStore(
@@ -78,12 +74,6 @@ export function startOtherBuilds(stage: Stage): Promise<System[]> {
 /** Spreads clients evenly over the servers. */
 export function addressFor({ addresses }: Servers, client: number): string {
   return addresses[client % addresses.length] ?? "";
-}
-
-/** The CPU time that all threads of these programs have used. Needs Linux. */
-export function cpuMs(programs: Servers["programs"]): number {
-  const ticks = programs.flatMap(({ pid }) => readFileSync(`/proc/${pid}/stat`, "utf8").split(" ").slice(13, 15));
-  return TICK_MS * ticks.reduce((sum, each) => sum + Number(each), 0);
 }
 
 function startNodeClient(stage: Stage, task: DriverTask): Promise<Client> {

@@ -19,6 +19,8 @@ type Order struct {
 	Callers     int
 	Seconds     float64
 	WarmSeconds float64
+	// If above 0, the callers together begin at most so many calls a second.
+	Pace float64
 	// For clients of a service: the leader's host:port, and whether to read instead of write.
 	To     string
 	IsRead bool
@@ -56,10 +58,15 @@ func ClosedLoop(order Order, sampleEvery int, call func(caller int) error) Load 
 	var failures atomic.Uint64
 	var failure atomic.Value
 	var running sync.WaitGroup
+	startedAt := time.Now()
 	for i := range callers {
 		running.Go(func() {
 			own := &callers[i]
 			for n := i; !isOver.Load(); n++ {
+				if order.Pace > 0 {
+					place := float64(i + order.Callers*(n-i))
+					time.Sleep(time.Until(startedAt.Add(time.Duration(place / order.Pace * 1e9))))
+				}
 				var sentAt time.Time
 				if n%sampleEvery == 0 && isCounting.Load() {
 					sentAt = time.Now()

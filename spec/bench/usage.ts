@@ -1,0 +1,20 @@
+import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import type { Program } from "./orders.js";
+
+export type Process = Pick<Program, "pid">;
+
+/** `/proc` counts CPU time in this unit. */
+const TICK_MS = 10;
+
+/** The CPU time that all threads of these programs have used. Needs Linux. */
+export function cpuMs(programs: readonly Process[]): number {
+  const ticks = programs.flatMap(({ pid }) => readFileSync(`/proc/${pid}/stat`, "utf8").split(" ").slice(13, 15));
+  return TICK_MS * ticks.reduce((sum, each) => sum + Number(each), 0);
+}
+
+export function residentMiB(programs: readonly Process[]): number {
+  const pids = programs.map(({ pid }) => pid).join(",");
+  const kibibytes = execFileSync("ps", ["-o", "rss=", "-p", pids], { encoding: "utf8" }).trim().split("\n").map(Number);
+  return kibibytes.reduce((sum, each) => sum + each, 0) / 1024;
+}
