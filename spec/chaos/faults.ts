@@ -80,6 +80,27 @@ const block: Fault = async (context) => {
   return done(`a subscriber blocked the event loop of ${nameOf(victim)} for ${ms} ms`);
 };
 
+const BURST_CALLS = 10_000;
+
+/** On a machine that is too slow for them, calls may also reach their time limit. */
+const BURST_ERRORS = ["OverloadedError", "TimeoutError", "ProposalIndeterminateError"];
+
+const burst: Fault = async (context) => {
+  const { cluster } = context;
+  const order = { type: "burst", calls: BURST_CALLS } as const;
+  const answers = await Promise.all(cluster.members.map((member) => cluster.askStore(member, order)));
+  let acknowledged = 0;
+  for (const answer of answers) {
+    if (answer.type !== "burst") context.problem(`a node did not survive a burst: ${JSON.stringify(answer)}`);
+    else {
+      acknowledged += answer.done;
+      for (const name of answer.failures.filter((each) => !BURST_ERRORS.includes(each)))
+        context.problem(`a call of a burst failed with a ${name}`);
+    }
+  }
+  return done(`each node dispatched ${BURST_CALLS} actions at once; ${acknowledged} were acknowledged`);
+};
+
 const DURATION_MS = [1500, 6000] as const;
 /** Damaged bytes may be lost because their connection breaks first. Then the fault damages other bytes. */
 const MAX_DAMAGE_TRIES = 30;
@@ -232,4 +253,5 @@ export const FAULTS: Readonly<Record<FaultKind, Fault>> = Object.freeze({
   "corrupt-snapshot": corruptSnapshot,
   "disk-full": diskFull,
   replace,
+  burst,
 });

@@ -34,6 +34,8 @@ const FAMILY_OF = Object.freeze({
   "disk-full": "disk",
   /** A node loses its disk, and a new node takes its place. */
   replace: "disk",
+  /** Every node dispatches thousands of actions at once. */
+  burst: "load",
 } as const);
 
 export type FaultKind = keyof typeof FAMILY_OF;
@@ -94,9 +96,9 @@ export function* schedule({ seed, kinds, overlap = DEFAULT_OVERLAP, calmMs }: Sc
   }
 }
 
-/** Finds another fault of the round that may happen at the same time. Disk faults happen alone. */
+/** Finds another fault of the round that may happen at the same time. Disk faults and bursts happen alone. */
 function companion(kind: FaultKind, round: readonly FaultKind[]): FaultKind | null {
-  const wanted = { process: "network", network: "process", disk: null } as const;
+  const wanted = { process: "network", network: "process", disk: null, load: null } as const;
   const family = wanted[familyOf(kind)];
   return round.find((other) => familyOf(other) === family) ?? null;
 }

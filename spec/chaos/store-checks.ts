@@ -10,8 +10,8 @@ export interface Tickets {
   readonly misfires: readonly string[];
 }
 
-/** The name of a drawer, or the ticket whose timer fires. */
-export type TicketAction = string | number;
+/** The name of a drawer, the ticket whose timer fires, or null, which changes nothing. */
+export type TicketAction = string | number | null;
 
 export const NO_TICKETS: Tickets = { count: 0, draws: {}, waiting: {}, misfires: [] };
 /** Many timers outlast a fault, and many fire during one. */
@@ -22,6 +22,7 @@ export function ticketsAfter(
   action: TicketAction,
   { now, random, at }: ReducerContext<TicketAction>,
 ): Tickets {
+  if (action === null) return state;
   if (typeof action === "number") {
     const { [action]: dueAt, ...waiting } = state.waiting;
     if (dueAt !== undefined && dueAt <= now) return { ...state, waiting };

@@ -38,12 +38,16 @@ export interface StoreOptions {
 export type StoreOrder =
   /** Draws the next ticket. */
   | { readonly type: "draw"; readonly drawer: string }
+  /** Dispatches so many actions at once. */
+  | { readonly type: "burst"; readonly calls: number }
   /** Makes these nodes the voters unless they are, then reads the state. */
   | { readonly type: "settle"; readonly members: Readonly<Record<string, string>> };
 
 export type StoreAnswer =
   | ({ readonly type: "drawn" } & Drawn)
   | { readonly type: "settled"; readonly state: Tickets }
+  /** `failures` has the name of each kind of error. */
+  | { readonly type: "burst"; readonly done: number; readonly failures: readonly string[] }
   /** `unknown`: the action may have taken effect. */
   | { readonly type: "refused" | "unknown"; readonly why: string };
 
@@ -69,7 +73,7 @@ export class StoreHost {
       initial: NO_TICKETS,
       reducer: ticketsAfter,
       context: true,
-      result: ({ count, draws }, drawer) => ({ ticket: count, own: draws[drawer] ?? 0 }),
+      result: ({ count, draws }, drawer) => ({ ticket: count, own: draws[drawer ?? ""] ?? 0 }),
     });
     const handler = storeHandler(store, { authorize: () => "write", onError: (error) => listener.onFailed(error) });
     await once(createServer(handler).listen(httpPort, "127.0.0.1"), "listening");
@@ -117,6 +121,7 @@ export class StoreHost {
   async handle(order: StoreOrder): Promise<StoreAnswer> {
     try {
       if (order.type === "draw") return { type: "drawn", ...(await this.#store.dispatch(order.drawer)).value };
+      if (order.type === "burst") return await this.#burst(order.calls);
       await this.#adopt(order.members);
       return { type: "settled", state: await this.#store.read() };
     } catch (error) {
@@ -127,6 +132,12 @@ export class StoreHost {
   async stop(): Promise<void> {
     await Promise.all(this.#jobs.map((job) => job.stop()));
     await this.#store.stop();
+  }
+
+  async #burst(calls: number): Promise<StoreAnswer> {
+    const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => this.#store.dispatch(null)));
+    const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
+    return { type: "burst", done: calls - failures.length, failures: [...new Set(failures)] };
   }
 
   async #adopt(members: Readonly<Record<string, string>>): Promise<void> {

@@ -114,6 +114,26 @@ describe.each([true, false])("commands that travel together, with `isolate: %p`"
   });
 });
 
+it.each([
+  ["joined", {}],
+  ["single", { traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01` }],
+])("bursts of %s commands on both followers cost a slow leader no election", async (_, options) => {
+  const cluster = new ThreadedCluster();
+  const [leader, ...followers] = await cluster.start();
+  const { term } = leader.node.metrics.value;
+  // Handled in one go, the commands would hold the leader's thread for two seconds.
+  cluster.network.intercept((_from, _to, message) => {
+    if (message.type === "forwardRequest" && hasCommands(message))
+      leader.worker.block(0.1 + 0.1 * Math.round(message.payload.length / 10));
+    return "deliver";
+  });
+  const propose = ({ node }: Member) =>
+    wordsOf(10_000).map(() => node.propose("words", { ...options, timeoutMs: 60_000 }));
+  const results = await cluster.result(Promise.all(followers.flatMap(propose)));
+  expect(new Set(results.map(({ value }) => value)).size).toBe(20_000);
+  expect(cluster.members.map(({ node }) => node.metrics.value.term)).toEqual([term, term, term]);
+});
+
 it("commands from separate tasks share a batch on a node with a thread of its own", async () => {
   const cluster = new ThreadedCluster({ ids: ["a"] });
   const [{ node, application }] = await cluster.start();
