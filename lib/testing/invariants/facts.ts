@@ -29,11 +29,19 @@ export class FactInvariants {
     const { cluster } = this;
     const run = new RunFacts(id, node);
     this.#runs.set(id, run);
+    let [seq, isDue] = [0, false];
+    // The facts of a batch follow its `EntriesApplied` before the thread does anything else, unless listeners lag.
+    const checkIfHeard = (): void => {
+      if (!isDue || seq !== node.metrics.value.seq) return;
+      isDue = false;
+      cluster.guard(() => this.#check(run));
+    };
     node.events.subscribe({
       next: (event) => {
         cluster.guard(() => run.take(event));
-        // The facts of a batch follow its `EntriesApplied` before the thread does anything else.
-        if (event.type === "EntriesApplied") void Promise.resolve().then(() => cluster.guard(() => this.#check(run)));
+        seq = event.seq;
+        isDue ||= event.type === "EntriesApplied";
+        if (isDue) void Promise.resolve().then(checkIfHeard);
       },
       error: () => undefined, // the server judges the failure of its node
     });
