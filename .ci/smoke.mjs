@@ -130,7 +130,7 @@ test("a bundle with only connect is small, and has no Node.js module, no Raft no
   const packages = new Set(paths.flatMap((path) => /^node_modules\/([^/]+)/.exec(path)?.[1] ?? []));
   assert.deepEqual([...packages].sort(), ["eventsource-parser", "rxraft"]);
   const { text } = bundle("connect.mjs", { ...options, minify: false }).outputFiles[0];
-  assert.match(text, /\bRemoteStore = class\b/);
+  assert.match(text, /\bStoreOnLinks = class\b/);
   assert.doesNotMatch(text, /\bRaft(Core|State) = class\b/);
 });
 
