@@ -53,6 +53,31 @@ describe.each([true, false])("commands that travel together, with `isolate: %p`"
     expect(await applied()).toEqual(["w0", "w2", "w3"]);
   });
 
+  it("stop counting towards the limits once all their callers have aborted", async () => {
+    await start(() => ({ maxPendingProposals: 2 }));
+    cluster.network.setFaults({ delayMs: [40, 40] });
+    const controllers = [new AbortController(), new AbortController()];
+    const outcomes = controllers.map(({ signal }, at) => outcomeOf(follower.node.propose(`w${at}`, { signal })));
+    await cluster.clock.advance(1);
+    controllers.forEach((controller, at) => controller.abort(at));
+    await cluster.clock.advance(5);
+    expect(outcomes.map(({ error }) => error)).toMatchObject([0, 1].map((cause) => ({ reason: "aborted", cause })));
+    expect((await cluster.result(follower.node.propose("next"))).value).toBe(3);
+  });
+
+  it("never leave the queue for the leader once all their callers have aborted", async () => {
+    await start();
+    cluster.network.setFaults({ delayMs: [40, 40] });
+    const window = wordsOf(3_000).map((word) => follower.node.propose(word));
+    await cluster.clock.advance(1);
+    const controllers = [new AbortController(), new AbortController()];
+    for (const { signal } of controllers) outcomeOf(follower.node.propose("aborted", { signal }));
+    await cluster.clock.advance(1);
+    for (const controller of controllers) controller.abort();
+    await cluster.result(Promise.all(window));
+    expect(await applied()).not.toContain("aborted");
+  });
+
   it("take effect as far as the leader has room, and the others are refused", async () => {
     await start(() => ({ maxUncommittedBytes: 200 }));
     const words = wordsOf(200);
@@ -111,6 +136,25 @@ describe.each([true, false])("commands that travel together, with `isolate: %p`"
     await cluster.clock.advance(90);
     expect(leader.node.metrics.value.lastLog.index - before).toBeLessThanOrEqual(3 * 1_024);
     expect((await cluster.result(Promise.all(calls))).at(-1)?.value).toBe(20_000);
+  });
+
+  it("keep their part of the window when their callers give up, because the leader still has them to handle", async () => {
+    await start();
+    cluster.network.setFaults({ delayMs: [50, 50] });
+    for (let wave = 0; wave < 10; wave += 1) {
+      for (const word of wordsOf(1_024)) outcomeOf(follower.node.propose(word, { timeoutMs: 2 }));
+      await cluster.clock.advance(4);
+    }
+    expect(requests.length).toBe(2);
+  });
+
+  it("give the window back if their requests are lost", async () => {
+    await start();
+    cluster.network.intercept((_from, _to, { type }) => (type === "forwardRequest" ? "drop" : "deliver"));
+    for (const word of wordsOf(2_048)) outcomeOf(follower.node.propose(word, { timeoutMs: 2 }));
+    await cluster.clock.advance(10);
+    cluster.network.intercept(() => "deliver");
+    expect((await cluster.result(follower.node.propose("next"))).value).toBe(1);
   });
 });
 

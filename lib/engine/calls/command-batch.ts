@@ -1,4 +1,4 @@
-import { type Applied, listen, PendingCall } from "../../base/call.js";
+import { type Applied, Interruption, listen, PendingCall } from "../../base/call.js";
 import { ProposalIndeterminateError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
 import type { DecodedBatch } from "../command-runs.js";
@@ -26,7 +26,7 @@ const ANSWERED = Symbol("answered");
 export class CommandBatch extends PendingCall<never> implements Callers, DecodedBatch {
   /** Each command as the trial decoding gave it, until the backend has answered it. */
   commands: unknown[] = [];
-  /** The signal of all callers, which the backend watches; undefined if they have none, or different ones. */
+  /** Aborts when all callers have aborted. The backend watches it. Undefined if a caller has no signal. */
   signal: CallSignal | undefined = undefined;
   /** The total length of the encoded commands. */
   bytes = 0;
@@ -64,14 +64,10 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
     const isKept = signals.map((signal) => signal?.aborted !== true);
     if (isKept.includes(false)) this.drop(isKept, signals);
     const kept = signals.filter((_, at) => isKept[at]);
-    // Creating an error takes long, so callers with the same reason share one.
-    const errors = new Map<unknown, Error>();
-    const errorFor = (cause: unknown): Error => {
-      if (!errors.has(cause)) errors.set(cause, new ProposalIndeterminateError("aborted", { cause }));
-      return errors.get(cause) as Error;
-    };
-    if (kept.every((signal) => signal === kept[0])) this.signal = kept[0];
-    else this.callers = this.callers.map((caller, at) => caller && abortable(caller, kept[at], errorFor));
+    if (kept.every((signal) => signal === kept[0])) return void (this.signal = kept[0]);
+    const aborts = new SingleAborts(kept.length);
+    this.callers = this.callers.map((caller, at) => caller && aborts.watch(caller, kept[at]));
+    if (!kept.includes(undefined)) this.signal = aborts.ofAll;
   }
 
   /** Returns the encoded commands, and lets go of them. */
@@ -127,16 +123,33 @@ export class CommandBatch extends PendingCall<never> implements Callers, Decoded
  * Lets a caller stop waiting while the rest of its batch goes on. Its command stays in the batch, and counts towards the
  * limits until the backend has answered.
  */
-function abortable(caller: Caller, signal: CallSignal | undefined, errorFor: (reason: unknown) => Error): Caller {
-  if (signal === undefined) return caller;
-  let waiting: Caller | null = caller;
-  const take = (): Caller | null => {
-    const taken = waiting;
-    waiting = null;
-    stopListening();
-    return taken;
-  };
-  const abort = (): void => take()?.reject(errorFor(signal.reason));
-  const stopListening = listen(signal, abort);
-  return { resolve: (applied) => take()?.resolve(applied), reject: (error) => take()?.reject(error) };
+class SingleAborts {
+  /** Aborts with the last caller who waits, so that the backend ends the batch. */
+  readonly ofAll = new Interruption();
+  /** Creating an error takes long, so callers with the same reason share one. */
+  private readonly errors = new Map<unknown, Error>();
+
+  constructor(private waiting: number) {}
+
+  watch(caller: Caller, signal: CallSignal | undefined): Caller {
+    if (signal === undefined) return caller;
+    let isWaiting = true;
+    const take = (): Caller | null => {
+      if (!isWaiting) return null;
+      isWaiting = false;
+      this.waiting -= 1;
+      stopListening();
+      return caller;
+    };
+    const stopListening = listen(signal, () => {
+      take()?.reject(this.errorFor(signal.reason));
+      if (this.waiting === 0) this.ofAll.abort(signal.reason);
+    });
+    return { resolve: (applied) => take()?.resolve(applied), reject: (error) => take()?.reject(error) };
+  }
+
+  private errorFor(cause: unknown): Error {
+    if (!this.errors.has(cause)) this.errors.set(cause, new ProposalIndeterminateError("aborted", { cause }));
+    return this.errors.get(cause) as Error;
+  }
 }

@@ -62,6 +62,11 @@ const WINDOW_BYTES = 8 << 20;
  * before its timers run, so the windows of its followers must hold far less work than an election timeout.
  */
 const COST = { request: 32 << 10, command: 4 << 10 } as const;
+/**
+ * A request keeps its part of the window when its callers give up. Otherwise short time limits would let a follower send
+ * window after window to a busy leader. But the request may be lost, so it counts only until it is this old.
+ */
+const ORPHAN_MS = 1_000;
 
 /** A membership change or a leadership transfer on its way to the leader. Resolves with the encoded outcome. */
 export class ForwardedAdminCall extends ClientCall<Uint8Array> {
@@ -91,6 +96,8 @@ export class Forwarder {
   private readonly pending = new SlotMap<SentRequest>();
   /** The calls that are not sent yet, oldest first. Some may have ended. */
   private readonly unsent = new Queue<ForwardedCall>();
+  /** The slots in `pending` of the requests that nobody waits for. Some may have got their reply. */
+  private readonly orphans = new Queue<number>();
   /** The number of forwarded calls that have no reply yet. */
   count = 0;
   private sentBytes = 0;
@@ -173,6 +180,7 @@ export class Forwarder {
 
   /** Sends waiting requests, as far as `WINDOW_BYTES` allows. */
   sendWindow(): void {
+    if (this.orphans.length > 0) this.forgetOrphans(this.node.clock.now() - ORPHAN_MS);
     if (this.node.core.founding !== null) return; // the leader may turn out to be a stranger (`core/strangers.ts`)
     while (this.sentBytes < WINDOW_BYTES && this.unsent.length > 0) this.send(this.takeCalls());
   }
@@ -237,7 +245,9 @@ export class Forwarder {
       each.whenDone(() => {
         this.count -= 1;
         this.report(request, "unanswered", count);
-        if ((waiting -= 1) === 0) this.forget(slot, request);
+        if ((waiting -= 1) > 0) return;
+        if (cost === 0) this.forget(slot, request);
+        else this.orphans.push(slot);
       });
     this.node.transport.send(leaderId, {
       type: "forwardRequest",
@@ -315,6 +325,15 @@ export class Forwarder {
     this.sentBytes -= cost;
   }
 
+  private forgetOrphans(sentBefore: number): void {
+    for (let slot = this.orphans.first; slot !== undefined; slot = this.orphans.first) {
+      const request = this.pending.get(slot);
+      if (request !== undefined && request.sentAt > sentBefore) return;
+      if (request !== undefined) this.forget(slot, request);
+      this.orphans.shift();
+    }
+  }
+
   /** Reports one event for each command. */
   private report({ leaderId: to, sentAt }: SentRequest, outcome: ForwardedOutcome, count: number): void {
     if (count === 0) return;
@@ -329,6 +348,7 @@ export class Forwarder {
     const sent = new Set(this.pending.values().flatMap(({ calls }) => calls));
     for (const each of this.unanswered().filter(isGone))
       each.call.reject(sent.has(each) && each.call.operation !== "read" ? indeterminate : withoutEffect);
+    this.forgetOrphans(Infinity);
   }
 
   /** Turns the leader's refusal back into an error for the local caller. The counterpart of `refusalOf`. */
