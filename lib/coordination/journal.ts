@@ -69,8 +69,10 @@ export class Journal {
       }
       if (counters.snapshotsReceived > (this.restored?.snapshotsReceived ?? Infinity))
         this.settleRestored(snapshot.index);
-      while ((this.unpublished[0]?.index ?? Infinity) <= applied.index)
-        stream.tell((this.unpublished.shift() as Batch).events);
+      // All in one turn, because `tell` calls this function again. A wrapper may cut a batch into thousands.
+      let due = 0;
+      while ((this.unpublished[due]?.index ?? Infinity) <= applied.index) due += 1;
+      if (due > 0) stream.tell(this.unpublished.splice(0, due).flatMap(({ events }) => events));
     });
     subscription.add(() => {
       this.audience = this.restored = this.tables().witness = null;

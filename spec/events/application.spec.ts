@@ -188,6 +188,15 @@ describe("schedules", () => {
     expect(told((await cluster.follower()).id, "SlotsChanged").at(-1)?.plans).toEqual([]);
   });
 
+  test("a slot at the end of time has no next one, and stops no member", async () => {
+    const { id, store, clock } = await cluster.follower();
+    onSchedule(store, "* * * * * *", () => undefined, { name: "report", clock });
+    await cluster.run(store.node.propose({ type: "openSchedule", name: "report", slot: 8.64e15 - 1 } as never));
+    await cluster.clock.advance(11_000); // past a look for overdue slots
+    expect(told(id, "SlotsChanged")).toMatchObject([{ plans: [] }]);
+    expect(store.metrics.value.runningState).toBe("running");
+  });
+
   test("a slot that nobody starts is overdue after a minute, until a process runs the schedule again", async () => {
     const options = { name: "report", anywhere: true, ...quiet } as const;
     const first = await cluster.connect({ reporter });

@@ -4,6 +4,9 @@ import { ConfigError } from "../../base/errors.js";
 /** Other abbreviations mislead: `BST` is Bangladesh, `AST` is Alaska, and `EST` has no daylight saving time. */
 const CLEAR_ABBREVIATIONS = ["UTC", "UCT", "GMT", "WET", "CET", "MET", "EET", "HST", "JST", "PRC", "ROC", "ROK"];
 
+/** `Cron` finds no slot after the year 9999, and throws near the end of the range of a `Date`. */
+const END_OF_TIME = Date.UTC(10_001, 0);
+
 /** The times ("slots") that match a cron expression. All times are in ms since 1970. */
 export class Slots {
   private readonly cron: Cron;
@@ -45,9 +48,8 @@ export class Slots {
 
   /** Returns the first slot after `time`, or Infinity if there is none. */
   after(time: number): number {
-    const date = new Date(time);
-    if (Number.isNaN(date.getTime())) return Infinity; // a client chooses the slots that it records
-    return this.cron.nextRun(date)?.getTime() ?? Infinity;
+    if (!(time < END_OF_TIME)) return Infinity; // a client chooses the slots that it records
+    return this.cron.nextRun(new Date(time))?.getTime() ?? Infinity;
   }
 
   /**
