@@ -604,7 +604,7 @@ export interface EventEnvelope {
   readonly nodeId: NodeId;
   /**
    * The time of the turn on the node's monotonic clock, in ms. If the node has a thread of its own, an event about locks,
-   * jobs or clients has the time of that thread's latest turn.
+   * jobs or clients is no later than the turns that still wait for the application.
    */
   readonly at: number;
   /** The machine's calendar time, in ms since 1970. */

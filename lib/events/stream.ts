@@ -29,8 +29,11 @@ export interface Fold<M = unknown> {
 
 export interface EventStreamOptions extends EventSource {
   readonly clock: Pick<Clock, "now" | "wallTime" | "schedule">;
-  /** True if turns come from another thread. Own events then take the `at` of the latest, so that it never goes back. */
-  readonly areTurnsLate?: boolean | undefined;
+  /**
+   * If turns come from another thread: returns a time that those under way are not older than, or Infinity if there are
+   * none. Own events take no later time, so that `at` never goes back.
+   */
+  readonly lateTurnsSince?: (() => number) | undefined;
   readonly reporter?: Reporter | undefined;
   readonly onUnhandledError?: ((error: unknown) => void) | undefined;
   /** Default: listeners get each turn at once, however long they take. */
@@ -70,7 +73,7 @@ export class EventStream<F extends Fold = MetricsFold> {
 
   private readonly turns = new Broadcast<Turn>();
   private lastAt = 0;
-  private areTurnsLate: boolean;
+  private isClosing = false;
   private hasEnded = false;
 
   constructor(
@@ -84,7 +87,6 @@ export class EventStream<F extends Fold = MetricsFold> {
     this.turns.pipe(scan(foldTurn, fold)).subscribe(folds);
     this.turns.pipe(stamp(options, fold, events), pace.each()).subscribe(events);
 
-    this.areTurnsLate = options.areTurnsLate === true;
     this.fold = fold;
     this.folds = folds;
     this.shown = defer(() => (this.hasEnded ? concat(of(fold), folds) : folds.pipe(pace.latest())));
@@ -106,6 +108,8 @@ export class EventStream<F extends Fold = MetricsFold> {
   publish(turn: Turn): void {
     const { events } = turn;
     if (events.length === 0) return;
+    // The other thread may have been in the midst of this turn when an own event took its time.
+    if (turn.at < this.lastAt && this.options.lateTurnsSince !== undefined) turn = this.turnAt(this.lastAt, events);
     this.lastAt = turn.at;
     if (events[events.length - 1]?.type === "NodeStopped") this.close();
     this.next(turn);
@@ -117,8 +121,7 @@ export class EventStream<F extends Fold = MetricsFold> {
   tell(reports: readonly Report[]): void {
     if (!this.isOpen) return;
     const { term } = this.fold.current;
-    const at = this.areTurnsLate ? this.lastAt : this.options.clock.now();
-    this.publish({ events: reports.map((report) => ({ term, ...report })), at });
+    this.publish(this.ownTurn(reports.map((report) => ({ term, ...report }))));
   }
 
   /** Ends all streams after the last turn. `fault` is null if the node has stopped, and its error if it has failed. */
@@ -143,8 +146,21 @@ export class EventStream<F extends Fold = MetricsFold> {
     });
   }
 
+  private ownTurn(events: Turn["events"]): Turn {
+    const { clock, lateTurnsSince } = this.options;
+    // When the node closes, its last turn has its time already.
+    const at = this.isClosing ? this.lastAt : Math.min(clock.now(), lateTurnsSince?.() ?? Infinity);
+    return this.turnAt((this.lastAt = Math.max(this.lastAt, at)), events);
+  }
+
+  /** Both times name the same moment. A dashboard would take any other pair for a jump of the clock. */
+  private turnAt(at: number, events: Turn["events"]): Turn {
+    const { clock } = this.options;
+    return { events, at, wallTime: clock.wallTime() - Math.round(clock.now() - at) };
+  }
+
   private close(): void {
-    this.areTurnsLate = true; // the last turn has its time already
+    this.isClosing = true;
     this.outbox.flush();
     this.closing.next();
   }
@@ -156,7 +172,7 @@ export class EventStream<F extends Fold = MetricsFold> {
   }
 
   private reportFailures(): void {
-    if (this.isOpen) this.next({ events: [this.failures.take(this.fold.current.term)], at: this.lastAt });
+    if (this.isOpen) this.next(this.ownTurn([this.failures.take(this.fold.current.term)]));
   }
 }
 

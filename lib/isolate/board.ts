@@ -2,8 +2,10 @@ import type { Term } from "../core/entry.js";
 
 const LEASE_TERM = 0;
 const LEASE_DEADLINE = 1;
+const BACKLOG_SINCE = 2;
 const HANDLED_EVENTS = 0;
 const IS_HEARD = 1;
+const POSTED_EVENTS = 2;
 
 /** Stands for Infinity, in µs. */
 const FOREVER = 2 ** 62;
@@ -13,47 +15,65 @@ const FOREVER = 2 ** 62;
  * tells how it was. Each cell has one writer.
  */
 export class Board {
-  readonly #lease: BigInt64Array;
-  readonly #listeners: Int32Array;
+  readonly #longs: BigInt64Array;
+  readonly #ints: Int32Array;
   #term: Term = 0;
   #deadline = -Infinity;
 
-  constructor(readonly memory = new SharedArrayBuffer(24)) {
-    this.#lease = new BigInt64Array(memory, 0, 2);
-    this.#listeners = new Int32Array(memory, 16, 2);
+  constructor(readonly memory = new SharedArrayBuffer(36)) {
+    this.#longs = new BigInt64Array(memory, 0, 3);
+    this.#ints = new Int32Array(memory, 24, 3);
   }
 
   /** Called by the node's thread before it posts the events of a turn. */
   setLease(term: Term, deadline: number): void {
-    if (term !== this.#term) Atomics.store(this.#lease, LEASE_TERM, BigInt(term));
+    if (term !== this.#term) Atomics.store(this.#longs, LEASE_TERM, BigInt(term));
     if (deadline !== this.#deadline)
-      Atomics.store(this.#lease, LEASE_DEADLINE, BigInt(Math.floor(Math.min(Math.max(0, deadline * 1000), FOREVER))));
+      Atomics.store(this.#longs, LEASE_DEADLINE, BigInt(Math.floor(Math.min(Math.max(0, deadline * 1000), FOREVER))));
     this.#term = term;
     this.#deadline = deadline;
   }
 
   /** The term is written first and read last, so a later term's deadline never passes for that of `term`. */
   leaseDeadline(term: Term): number {
-    const micros = Number(Atomics.load(this.#lease, LEASE_DEADLINE));
-    if (micros === 0 || Number(Atomics.load(this.#lease, LEASE_TERM)) !== term) return -Infinity;
+    const micros = Number(Atomics.load(this.#longs, LEASE_DEADLINE));
+    if (micros === 0 || Number(Atomics.load(this.#longs, LEASE_TERM)) !== term) return -Infinity;
     return micros === FOREVER ? Infinity : micros / 1000;
+  }
+
+  /** How many events the node's thread has posted, modulo 2³². */
+  get postedEvents(): number {
+    return Atomics.load(this.#ints, POSTED_EVENTS);
+  }
+
+  set postedEvents(count: number) {
+    Atomics.store(this.#ints, POSTED_EVENTS, count);
+  }
+
+  /** The time of the latest turn that was posted when all earlier events were handled. */
+  get backlogSince(): number {
+    return Number(Atomics.load(this.#longs, BACKLOG_SINCE)) / 1000;
+  }
+
+  set backlogSince(at: number) {
+    Atomics.store(this.#longs, BACKLOG_SINCE, BigInt(Math.floor(at * 1000)));
   }
 
   /** How many events the application's thread is done with, modulo 2³². */
   get handledEvents(): number {
-    return Atomics.load(this.#listeners, HANDLED_EVENTS);
+    return Atomics.load(this.#ints, HANDLED_EVENTS);
   }
 
   set handledEvents(count: number) {
-    Atomics.store(this.#listeners, HANDLED_EVENTS, count);
+    Atomics.store(this.#ints, HANDLED_EVENTS, count);
   }
 
   /** True while the application has a reporter or a subscriber of `events`. */
   get isHeard(): boolean {
-    return Atomics.load(this.#listeners, IS_HEARD) === 1;
+    return Atomics.load(this.#ints, IS_HEARD) === 1;
   }
 
   set isHeard(isHeard: boolean) {
-    Atomics.store(this.#listeners, IS_HEARD, Number(isHeard));
+    Atomics.store(this.#ints, IS_HEARD, Number(isHeard));
   }
 }

@@ -47,7 +47,8 @@ export class EventSender {
 
   #post(turn: Turn): void {
     if (turn.events.length === 0) return;
-    this.#posted = (this.#posted + turn.events.length) | 0;
+    if (this.backlogBytes === 0) this.board.backlogSince = turn.at;
+    this.board.postedEvents = this.#posted = (this.#posted + turn.events.length) | 0;
     this.post(turn);
   }
 }

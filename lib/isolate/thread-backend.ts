@@ -50,7 +50,7 @@ export function createThreadedNode<C, R, Q, A>(
   const turns = new IncomingTurns(clock);
   const backendFor = (stream: EventStream, inspector: Inspector | null): Backend =>
     new ThreadBackend({ ...options, ...parts, inspector }, stream, turns);
-  return new Node(options, { resolved, clock, pace: turns.pace, areTurnsLate: true, backendFor });
+  return new Node(options, { resolved, clock, pace: turns.pace, lateTurnsSince: turns.since, backendFor });
 }
 
 /** Counts the events that have come from the node's thread, and tells that thread how many of them are handled. */
@@ -62,6 +62,9 @@ class IncomingTurns {
   constructor(clock: Clock) {
     this.pace = new FairPace(clock, () => this.count(0));
   }
+
+  /** No turn that is still under way is older than this. */
+  readonly since = (): number => (this.board.postedEvents === this.received ? Infinity : this.board.backlogSince);
 
   count(events: number): void {
     this.received = (this.received + events) | 0;

@@ -76,8 +76,8 @@ export interface Placement {
   readonly resolved: ResolvedOptions;
   readonly clock: Clock;
   readonly pace: Pace;
-  /** True if the engine runs in another thread. */
-  readonly areTurnsLate?: boolean;
+  /** Only if the engine runs in another thread. See `EventStreamOptions`. */
+  readonly lateTurnsSince?: () => number;
   backendFor(stream: EventStream, inspector: Inspector | null): Backend;
 }
 
@@ -130,7 +130,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
     private readonly options: FrontOptions<C, R, Q, A>,
     placement: Placement,
   ) {
-    const { resolved, clock, pace, areTurnsLate } = placement;
+    const { resolved, clock, pace, lateTurnsSince } = placement;
     const { reporter, onUnhandledError, wrapRead } = options;
     this.id = resolved.core.id;
     this.resolved = resolved;
@@ -140,7 +140,7 @@ export class Node<C, R, Q, A> implements RaftNode<C, R, Q, A> {
       beforeSending: (flush) => this.backend.beforeSending?.(flush) ?? false,
     });
 
-    const source = { nodeId: this.id, runId: resolved.runId, clock, pace, areTurnsLate };
+    const source = { nodeId: this.id, runId: resolved.runId, clock, pace, lateTurnsSince };
     const fold = new MetricsFold(initialMetrics(this.id, resolved.runId));
     const stream = new EventStream(fold, { ...source, reporter, onUnhandledError });
     const comparable = comparableOf(options.stateMachine);
