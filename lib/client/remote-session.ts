@@ -18,7 +18,7 @@ import type { Calls } from "../remote/protocol.js";
 import { SequenceWindow } from "../store/sessions/sequence-window.js";
 import { type Conditions, errorOfTerms } from "../store/sessions/terms.js";
 import { WaitingLine } from "../store/sessions/waiting-line.js";
-import { renewWills, type WillSession, type WillsParts } from "./remote-wills.js";
+import { keepsWills, renewWills, type WillSession, type WillsParts } from "./remote-wills.js";
 
 interface SessionParts extends WillsParts {
   readonly version: number;
@@ -40,7 +40,8 @@ const CLOSE_MS = 500;
 
 /**
  * Makes the actions of a remote store take effect exactly once. The session opens at the first action. It sends no
- * keep-alives unless it has wills, because most clients are idle. Instead, it is replaced once half its timeout has passed without use.
+ * keep-alives unless it has wills, because most clients are idle. Instead, it is replaced once half its timeout has
+ * passed without use, unless the cluster confirms that it still has wills.
  */
 export class RemoteSession {
   private readonly codec = defaultCommandCodec<unknown>();
@@ -144,7 +145,8 @@ export class RemoteSession {
 
   private session(limits: Limits): Session | Promise<Session> {
     const { current } = this;
-    if (current !== null && msSince(current.usedAt, this.parts.clock) < current.timeoutMs / 2) return current;
+    const isFresh = current !== null && msSince(current.usedAt, this.parts.clock) < current.timeoutMs / 2;
+    if (isFresh && !this.isOpening) return current;
     const admitted = this.waiting.wait(limits);
     if (!this.isOpening) void this.openForWaiting(limits);
     return admitted;
@@ -153,7 +155,7 @@ export class RemoteSession {
   /** Opens a session for the waiting calls, or passes them the reason why it can't. Never rejects. */
   private async openForWaiting({ timeoutMs }: Limits): Promise<void> {
     this.isOpening = true;
-    this.current = null;
+    if (!this.hasWills) this.current = null;
     // The first attempt ends in time for the caller to learn a member's reason, such as a member that is not upgraded.
     const patience = { attemptMs: Math.min(PATIENCE.attemptMs, Math.max(MIN_ATTEMPT_MS, timeoutMs)) };
     while (this.waiting.length > 0) {
@@ -172,6 +174,9 @@ export class RemoteSession {
     const { links, clock, random, requestTimeoutMs, stopped } = this.parts;
     const secret = newSecret(random);
     const limits = limitsOf("openSession", { signal: stopped }, requestTimeoutMs, clock);
+    const { current } = this;
+    if (current !== null && (await keepsWills(current, limits, this.parts))) return current;
+    this.current = null;
     let usedAt = momentOf(clock);
     const attemptOnce = (attempt: Attempt): Promise<Calls["open"][1]> => {
       usedAt = momentOf(clock);

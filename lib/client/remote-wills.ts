@@ -1,9 +1,9 @@
 import { filter, firstValueFrom, type Observable, of } from "rxjs";
 import { EncodingError, OverloadedError } from "../base/errors.js";
 import { judge } from "../base/judgement.js";
-import { limitsOf } from "../base/limits.js";
+import { type Limits, limitsOf } from "../base/limits.js";
 import type { CallSignal } from "../base/ports.js";
-import { WILL_MS } from "../coordination/coordinator.js";
+import { type Attempt, WILL_MS, type WillStanding } from "../coordination/coordinator.js";
 import { attemptMsOf, type Moment, momentOf } from "../coordination/lock.js";
 import type { Locker } from "../coordination/locker.js";
 import { persist } from "../coordination/retrying.js";
@@ -33,8 +33,7 @@ export interface WillsParts extends Surroundings {
 
 /** Renews the wills of a session until it has none, at the beat of the store's locks. */
 export async function renewWills(own: WillSession, parts: WillsParts): Promise<void> {
-  const { clock, links, locker, stopped } = parts;
-  const { session, secret } = own;
+  const { clock, locker, stopped } = parts;
   own.mayHaveWills = true;
   if (own.isRenewed) return;
   own.isRenewed = true;
@@ -44,16 +43,7 @@ export async function renewWills(own: WillSession, parts: WillsParts): Promise<v
     if (!locker.hasClaims) await whenShown(parts);
     own.mayHaveWills = false;
     try {
-      const sent = momentOf(clock);
-      const limits = limitsOf("keepAlive", { signal: stopped }, Infinity, clock);
-      const patience = { attemptMs: attemptMsOf(WILL_MS.silence) };
-      const [hasWills, lapsedAt] = await persist(
-        (attempt) => links.call("stay", { session, secret }, attempt),
-        limits,
-        parts,
-        patience,
-      );
-      if (hasWills) [own.mayHaveWills, own.usedAt] = [true, sent];
+      const [, lapsedAt] = await renewOnce(own, limitsOf("keepAlive", { signal: stopped }, Infinity, clock), parts);
       await parts.onRenewed(lapsedAt);
     } catch (error) {
       if (judge(error) !== "giveUp" || error instanceof OverloadedError) own.mayHaveWills = true;
@@ -62,6 +52,28 @@ export async function renewWills(own: WillSession, parts: WillsParts): Promise<v
     }
   }
   own.isRenewed = false;
+}
+
+/** True if the session still has wills. Asks the cluster, unless it is known to have none. */
+export async function keepsWills(own: WillSession, limits: Limits, parts: WillsParts): Promise<boolean> {
+  try {
+    return own.isRenewed === true && (await renewOnce(own, limits, parts))[0];
+  } catch (error) {
+    if (error instanceof EncodingError) return false; // a member of an earlier release
+    throw error;
+  }
+}
+
+async function renewOnce(own: WillSession, limits: Limits, parts: WillsParts): Promise<WillStanding> {
+  const { session, secret } = own;
+  let sent = own.usedAt;
+  const attemptOnce = (attempt: Attempt): Promise<WillStanding> => {
+    sent = momentOf(parts.clock);
+    return parts.links.call("stay", { session, secret }, attempt);
+  };
+  const standing = await persist(attemptOnce, limits, parts, { attemptMs: attemptMsOf(WILL_MS.silence) });
+  if (standing[0]) [own.mayHaveWills, own.usedAt] = [true, sent];
+  return standing;
 }
 
 export function whenShown({ isShown = of(true) }: Pick<WillsParts, "isShown">): Promise<unknown> {

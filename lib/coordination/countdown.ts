@@ -54,9 +54,14 @@ export class Countdown<T extends Lapsing> {
     if (this.cancelTick === null && !this.isStopped) this.tickIn(0, false);
   }
 
-  /** For how long this member has counted since the renewal at `index`. */
+  /** For how long this member has counted since the renewal at `index`; Infinity while its stopwatch stands still. */
   ageOf(index: LogIndex): number {
-    return this.reading - (this.seenAt.get(index) ?? this.reading);
+    return takesRenewals(this.metrics()) ? this.reading - (this.seenAt.get(index) ?? this.reading) : Infinity;
+  }
+
+  /** Gives each item its whole TTL again. */
+  countAfresh(): void {
+    this.seenAt.clear();
   }
 
   stop(): void {
@@ -67,10 +72,10 @@ export class Countdown<T extends Lapsing> {
   private tickIn(delayMs: number, wasRunning: boolean): void {
     const from = this.clock.now();
     this.cancelTick = this.clock.schedule(delayMs, () => {
-      const { runningState, leaderId, isStorageFull, role } = this.metrics();
-      const isRunning = runningState === "running" && leaderId !== null && !isStorageFull;
+      const metrics = this.metrics();
+      const isRunning = takesRenewals(metrics);
       if (wasRunning && isRunning) this.reading += Math.min(this.clock.now() - from, delayMs + MAX_LATE_MS);
-      const isLeader = role === "leader";
+      const isLeader = metrics.role === "leader";
       const { due, shortestMs } = this.look(isLeader ? 0 : this.rule.isOfLeader === true ? Infinity : TAKE_OVER_MS);
       this.cancelTick = null;
       if (shortestMs < Infinity) this.tickIn(Math.max(10, Math.min(this.rule.maxTickMs, shortestMs / 10)), isRunning);
@@ -103,4 +108,8 @@ export class Countdown<T extends Lapsing> {
       this.isExpiring = false;
     }
   }
+}
+
+function takesRenewals({ runningState, leaderId, isStorageFull }: RaftMetrics): boolean {
+  return runningState === "running" && leaderId !== null && !isStorageFull;
 }

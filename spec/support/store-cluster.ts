@@ -1,4 +1,4 @@
-import { Observable } from "rxjs";
+import { BehaviorSubject, Observable } from "rxjs";
 import { TransportError } from "../../lib/base/errors.js";
 import { openRemoteStore, type RemoteSettings } from "../../lib/client/remote-store.js";
 import { requireDesk } from "../../lib/coordination/desk.js";
@@ -25,6 +25,8 @@ export interface Member {
   readonly store: ReplicatedStore<Words, string, number, UnknownQueries>;
   readonly service: StoreService;
   readonly clock: ProcessClock;
+  /** See `Storage.full`. */
+  readonly full: BehaviorSubject<string | null>;
 }
 
 /** A remote store, and the faults of its process and its network. */
@@ -86,7 +88,9 @@ export class StoreCluster {
   async start(id: string, changes: StoreOptions = {}): Promise<Member> {
     const { node: settings, limits, ...options } = { ...this.options, ...changes };
     const clock = new ProcessClock(this.clock);
-    const wiring = { storage: new MemoryStorage(this.disks.get(id)), transport: this.network.transport(), clock };
+    const full = new BehaviorSubject<string | null>(null);
+    const storage = Object.assign(new MemoryStorage(this.disks.get(id)), { full });
+    const wiring = { storage, transport: this.network.transport(), clock };
     const node = { id, peers: { a: "a", b: "b", c: "c" }, seed: 1 + this.ids.indexOf(id), ...wiring, ...settings };
     const reducer = (words: Words, word: string): Words => {
       if (word === "refused") throw new Error("not this word");
@@ -101,7 +105,7 @@ export class StoreCluster {
       limits: { ...DEFAULT_SERVICE_LIMITS, ...limits },
       onError: (error) => this.errors.push(error),
     });
-    this.members.set(id, { id, store: store as never, service, clock });
+    this.members.set(id, { id, store: store as never, service, clock, full });
     return this.member(id);
   }
 

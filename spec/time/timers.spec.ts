@@ -133,6 +133,27 @@ describe("a timer", () => {
     });
   });
 
+  test("that repeats lets a migration pass, and goes on under the new reducer", async () => {
+    const { cluster, dispatch } = await started();
+    await dispatch(cluster.member("a"), { note: "tick", repeat: "tick" });
+    const upgrade = {
+      version: 1,
+      initial: 0,
+      reducer: (count: number, action: Script, { now, at }: ReducerContext<Script>) => (
+        at("tick", now, action),
+        count + 1
+      ),
+      migrations: { 1: { before: scripted, up: () => 1_000 } },
+    };
+    for (const id of cluster.ids) {
+      cluster.crash(id);
+      await cluster.start(id, upgrade as never);
+      await cluster.clock.advance(1_000);
+    }
+    await cluster.clock.advance(5_000);
+    for (const id of cluster.ids) expect(cluster.member(id).store.state.value).toBeGreaterThan(1_010);
+  });
+
   test("is no action of `actions()`, and no command of `committed()`", async () => {
     const { cluster, dispatch, textsOf } = await started();
     const { store } = cluster.member("a");

@@ -60,6 +60,75 @@ describe("a will", () => {
     expect(textsOf(leader.id)).toEqual(["here"]);
   });
 
+  test("stays if the disk of the client's member is full", async () => {
+    const { cluster, connect, textsOf } = await started();
+    const [leader, member] = [await cluster.leader(), await cluster.follower()];
+    await connect({ members: [member.id, leader.id], presence: HERE });
+    await cluster.clock.advance(500);
+    member.full.next("ENOSPC");
+    await cluster.clock.advance(20_000);
+    expect(textsOf(leader.id)).toEqual(["here"]);
+  });
+
+  test.each([8_700, 14_000])(
+    "stays although a majority's disks are full for %d ms, and still fires later",
+    async (ms) => {
+      const { cluster, connect, textsOf } = await started();
+      const members = [await cluster.follower(), await cluster.leader()];
+      const client = await connect({ presence: HERE });
+      await cluster.clock.advance(500);
+      for (const { full } of members) full.next("ENOSPC");
+      await cluster.clock.advance(ms);
+      for (const { full } of members) full.next(null);
+      await cluster.clock.advance(15_000);
+      expect(textsOf("a")).toEqual(["here"]);
+      cluster.kill(client);
+      expect(await cluster.until(() => textsOf("a").includes("gone"))).toBeLessThan(11_000);
+    },
+  );
+
+  test("keeps its `client` through a long outage in which that dispatches, and fires at `stop()`", async () => {
+    const { cluster, connect, notesOf, textsOf } = await started({ sessions: { sessionTimeoutMs: 40_000 } });
+    const { store } = await connect({ presence: HERE });
+    await cluster.clock.advance(500);
+    for (const id of cluster.ids) cluster.crash(id);
+    await cluster.clock.advance(30_000);
+    const dispatching = store.dispatch({ note: "later" } as never);
+    for (const id of cluster.ids) await cluster.start(id);
+    await cluster.run(dispatching);
+    await cluster.run(store.stop());
+    await cluster.clock.advance(500);
+    expect(textsOf("a")).toEqual(["here", "later", "gone"]);
+    expect(notesOf("a")[1]!.client).toBe(notesOf("a")[0]!.client);
+  });
+
+  test("of a member stays although one renewal is lost, while its clients renew too", async () => {
+    const { cluster, connect, dispatch, textsOf } = await started();
+    const [leader, member] = [await cluster.leader(), await cluster.follower()];
+    for (let i = 0; i < 15; i += 1) {
+      await connect({ members: [member.id, leader.id], presence: { whenGone: [`${i}`, {}] } });
+      await cluster.clock.advance(190);
+    }
+    await dispatch(member, HERE);
+    const { node } = member.store;
+    const propose = node.propose.bind(node);
+    let own = 0;
+    jest.spyOn(node, "propose").mockImplementation((command, options) => {
+      const { sessions = [] } = command as { sessions?: unknown[][] };
+      if (sessions.some(([, secret]) => secret === null) && (own += 1) === 3) isLost = true;
+      return propose(command, options);
+    });
+    let isLost = false;
+    cluster.network.intercept((from, _to, message) => {
+      if (!isLost || from !== member.id || message.type !== "forwardRequest" || message.operation === "admin")
+        return "deliver";
+      isLost = false;
+      return "drop";
+    });
+    await cluster.clock.advance(25_000);
+    expect([own > 3, textsOf(leader.id)]).toEqual([true, ["here"]]);
+  });
+
   test("stays through an outage of all members, and still fires later", async () => {
     const { cluster, connect, textsOf } = await started();
     const client = await connect({ presence: HERE });
@@ -128,6 +197,19 @@ describe("a will", () => {
     await connect({ presence: HERE });
     await cluster.clock.advance(30_000);
     expect(textsOf("a")).toEqual(["here"]);
+  });
+
+  test("lets no action overtake one that waits for news of the session", async () => {
+    const { cluster, connect, textsOf } = await started({ sessions: { sessionTimeoutMs: 500 } });
+    const { store, network } = await connect({ presence: HERE });
+    await cluster.clock.advance(2_800);
+    network.fateOf = () => "answerLate";
+    const first = store.dispatch({ note: "first" } as never);
+    await cluster.clock.advance(10);
+    network.fateOf = () => "deliver";
+    await cluster.clock.advance(300); // the routine renewal is answered
+    await cluster.run(Promise.all([first, store.dispatch({ note: "second" } as never)]));
+    expect(textsOf("a")).toEqual(["here", "first", "second"]);
   });
 
   test("of a client of an earlier release fires when its session ends", async () => {

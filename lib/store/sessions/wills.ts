@@ -1,5 +1,5 @@
 import { filter, merge, type Observable } from "rxjs";
-import { RaftError } from "../../base/errors.js";
+import { RaftError, StorageFullError } from "../../base/errors.js";
 import type { Limits } from "../../base/limits.js";
 import { within } from "../../base/waits.js";
 import { type ClientWills, WILL_MS, type WillStanding } from "../../coordination/coordinator.js";
@@ -14,7 +14,8 @@ import type { FiringCommand, SessionId, StayCommand } from "./session-command.js
 import type { SessionTable } from "./session-table.js";
 
 const TICK_MS = 100;
-const ENTRY_MS = 5_000;
+/** Leaves time to repeat a renewal that was lost on its way to the leader. */
+const ENTRY_MS = 2_000;
 /** A member writes at most one entry of routine renewals in this time. */
 const GATHER_MS = 1_000;
 /** Wills of this age have missed a renewal. */
@@ -84,7 +85,7 @@ export class Wills implements ClientWills {
     const { clock, node } = this.desk;
     const session = this.parts.table().find(id, secret);
     const isRoutine = session !== undefined && this.has(id) && this.countdown.ageOf(session.activeIndex) < OVERDUE_MS;
-    if (isRoutine && node.metrics.value.leaderId !== null) void this.gather(id, secret);
+    if (isRoutine) void this.gather(id, secret);
     else
       await within(this.renewals.add([[id, secret]], MERGE_MS), limits, clock, () =>
         diagnoseMetrics(node.metrics.value),
@@ -135,6 +136,12 @@ export class Wills implements ClientWills {
     const { desk, parts } = this;
     const limits = desk.limitsOf("keepAlive", { timeoutMs: ENTRY_MS, signal: undefined });
     if (!parts.stamps.isReady) await parts.stamps.whenReady(limits);
-    await desk.propose(commandOf(), limits);
+    try {
+      await desk.propose(commandOf(), limits);
+    } catch (error) {
+      // Only such a refusal tells a member with free space that the others have none, so that nobody can renew.
+      if (error instanceof StorageFullError) this.countdown.countAfresh();
+      throw error;
+    }
   }
 }
