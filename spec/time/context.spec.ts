@@ -1,6 +1,7 @@
 import { firstValueFrom, take, toArray } from "rxjs";
 import { ActionRefusedError, ConfigError, type ReducerContext, TimeoutError } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
+import { defined } from "../support/defined.js";
 import { StoreCluster } from "../support/store-cluster.js";
 import { HOUR_MS, started } from "./support.js";
 
@@ -53,7 +54,7 @@ describe("the context of a reducer", () => {
       version: 1,
       migrations: { 1: { before, up: (old: number[]) => ({ times: old }) } },
     });
-    expect([await upgraded.read(), times[0]! > 1e12]).toEqual([{ times }, true]);
+    expect([await upgraded.read(), defined(times[0]) > 1e12]).toEqual([{ times }, true]);
   });
 
   test("gives an action from before the option the time 0, and the user of its session", async () => {
@@ -112,7 +113,7 @@ describe("`now`", () => {
         await cluster.clock.advance(1_500);
         const sentAt = cluster.clock.wallTime();
         await dispatch(cluster.member(id), { note: id });
-        errors.push(Math.abs(notesOf(id).at(-1)!.now - sentAt));
+        errors.push(Math.abs(defined(notesOf(id).at(-1)).now - sentAt));
       }
     };
     wrong.clock.wallOffsetMs = hours * HOUR_MS;
@@ -137,7 +138,7 @@ describe("`now`", () => {
     await cluster.clock.advance(30_000);
     const sentAt = cluster.clock.wallTime();
     await dispatch(wrong, { note: "" });
-    expect(Math.abs(notesOf(wrong.id)[0]!.now - sentAt)).toBeLessThan(20);
+    expect(Math.abs(defined(notesOf(wrong.id)[0]).now - sentAt)).toBeLessThan(20);
   });
 
   test("never falls, and runs at half speed until the clocks have caught up", async () => {
@@ -149,7 +150,7 @@ describe("`now`", () => {
     const aheadMs = async (): Promise<number> => {
       const sentAt = cluster.clock.wallTime();
       await dispatch(cluster.member("a"), { note: "" });
-      return notesOf("a").at(-1)!.now - sentAt;
+      return defined(notesOf("a").at(-1)).now - sentAt;
     };
     await setClocks(20_000);
     expect(await aheadMs()).toBeCloseTo(20_000, -2);
@@ -168,7 +169,7 @@ describe("`now`", () => {
     const { node } = (await cluster.start(id)).store;
     const command = { type: "plain", command: { note: "early" } };
     const { index } = await cluster.run(node.propose(command as never));
-    expect(cluster.clock.wallTime() - notesOf(id)[0]!.now).toBeLessThan(20);
+    expect(cluster.clock.wallTime() - defined(notesOf(id)[0]).now).toBeLessThan(20);
     const entries = await cluster.run(firstValueFrom(node.committed({ from: index }).pipe(take(1), toArray())));
     expect(entries.map((entry) => entry.command)).toEqual([command]);
   });

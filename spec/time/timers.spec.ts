@@ -1,5 +1,6 @@
 import { ActionRefusedError, type ReducerContext } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
+import { defined } from "../support/defined.js";
 import { HOUR_MS, type Script, scripted, started, timer } from "./support.js";
 
 describe("a timer", () => {
@@ -11,8 +12,8 @@ describe("a timer", () => {
     await cluster.clock.advance(5_000);
     const [set, ...fired] = notesOf("a");
     expect(fired).toEqual([{ text: "ring", now: expect.any(Number), user: "", client: 0 }]);
-    expect(fired[0]!.now - set!.now - 5_000).toBeGreaterThanOrEqual(0);
-    expect(fired[0]!.now - set!.now - 5_000).toBeLessThan(5);
+    expect(defined(fired[0]).now - defined(set).now - 5_000).toBeGreaterThanOrEqual(0);
+    expect(defined(fired[0]).now - defined(set).now - 5_000).toBeLessThan(5);
     expect([notesOf("b"), notesOf("c")]).toEqual([notesOf("a"), notesOf("a")]);
   });
 
@@ -158,8 +159,8 @@ describe("a timer", () => {
     const { cluster, dispatch, textsOf } = await started();
     const { store } = cluster.member("a");
     const [actions, types]: unknown[][] = [[], []];
-    store.actions().subscribe(({ action }) => actions!.push(action));
-    store.node.committed().subscribe(({ command }) => types!.push(command.type));
+    store.actions().subscribe(({ action }) => defined(actions).push(action));
+    store.node.committed().subscribe(({ command }) => defined(types).push(command.type));
     await dispatch({ store }, timer("ring", 100));
     await cluster.clock.advance(1_000);
     expect([textsOf("a"), actions, types]).toEqual([["ring"], [timer("ring", 100)], ["openSession", "command"]]);
@@ -204,18 +205,17 @@ describe("the timers", () => {
     const twice = { at: [["x", HOUR_MS, { cancel: "x".repeat(500_000) }]], repeat: "itself" };
     await dispatch(ann, { at: [["parent", 0, twice]] });
     await cluster.until(() =>
-      events.some((event) => event.type === "TimersFired" && /one user/.test(`${event.error}`)),
+      events.some((event) => event.type === "TimersFired" && `${event.error}`.includes("one user")),
     );
   });
 
   test("count in the comparison of the members", async () => {
-    let starts = 0;
     const reducerOf =
       (ms: number) =>
       (n: number, _: null, { at, now }: ReducerContext) => (at("x", now + ms, null), n);
     await using cluster = await openTestStores({ reducer: reducerOf(HOUR_MS), initial: 0, context: true });
     const warnings = jest.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-    await cluster.restart("c", { context: true, reducer: reducerOf(HOUR_MS + ++starts) });
+    await cluster.restart("c", { context: true, reducer: reducerOf(HOUR_MS + 1) });
     await cluster.member("a").dispatch(null);
     await cluster.advance(5_000);
     expect(cluster.member("a").metrics.value.comparison?.difference).toMatchObject({

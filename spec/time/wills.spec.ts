@@ -1,5 +1,6 @@
 import { BehaviorSubject } from "rxjs";
 import { AccessError, ActionRefusedError } from "../../lib/index.js";
+import { defined } from "../support/defined.js";
 import type { Script } from "./support.js";
 import { started } from "./support.js";
 
@@ -15,7 +16,7 @@ describe("a will", () => {
     expect(await cluster.until(() => textsOf("a").length > 1)).toBeLessThan(250);
     await cluster.clock.advance(20_000);
     expect(textsOf("b")).toEqual(["here", "gone"]);
-    const gone = { clients: [notesOf("a")[0]!.client] };
+    const gone = { clients: [defined(notesOf("a")[0]).client] };
     expect(events.filter(({ type }) => type === "ClientsGone")).toMatchObject([gone, gone, gone]);
   });
 
@@ -32,7 +33,7 @@ describe("a will", () => {
     network.isUp = true;
     await cluster.clock.advance(30_000);
     expect(textsOf("a")).toEqual(["here", "gone", "here"]);
-    expect(notesOf("a")[2]!.client).toBe(notesOf("a")[0]!.client);
+    expect(defined(notesOf("a")[2]).client).toBe(defined(notesOf("a")[0]).client);
   });
 
   test("fires within 15 s if the client dies with its member, and a client that moves stays", async () => {
@@ -99,7 +100,7 @@ describe("a will", () => {
     await cluster.run(store.stop());
     await cluster.clock.advance(500);
     expect(textsOf("a")).toEqual(["here", "later", "gone"]);
-    expect(notesOf("a")[1]!.client).toBe(notesOf("a")[0]!.client);
+    expect(defined(notesOf("a")[1]).client).toBe(defined(notesOf("a")[0]).client);
   });
 
   test("of a member stays although one renewal is lost, while its clients renew too", async () => {
@@ -173,7 +174,7 @@ describe("a will", () => {
   test("that is cancelled or taken over needs no renewal, and brings no new `presence`", async () => {
     const { cluster, connect, dispatch, textsOf, lastIndex } = await started();
     const clients = [await connect({ presence: HERE }), await connect({ presence: HERE })];
-    await dispatch(clients[1]!, { cancel: "tab" });
+    await dispatch(defined(clients[1]), { cancel: "tab" });
     await cluster.clock.advance(4_000);
     const before = [await lastIndex(), ...clients.map(({ network }) => network.calls.length)];
     await cluster.clock.advance(30_000);
