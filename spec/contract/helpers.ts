@@ -2,7 +2,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Registry } from "prom-client";
-import { lastValueFrom, of, toArray } from "rxjs";
+import { filter, firstValueFrom, lastValueFrom, of, toArray } from "rxjs";
 import * as rx from "../../lib/index.js";
 import { opsHandler, storeHandler } from "../../lib/ops/index.js";
 import { saveBackup } from "../../lib/recovery/index.js";
@@ -24,8 +24,6 @@ const OF_MEMBERS: Record<string, (store: never) => unknown> = {
     const directory = await mkdtemp(join(tmpdir(), "backup-"));
     await saveBackup(store, join(directory, "backup")).finally(() => rm(directory, { recursive: true }));
   },
-  registerMetrics: (store) => registerMetrics(store, { registry: new Registry() }),
-  recordMetrics: (store) => recordMetrics(store),
   traceProposals: (store) => traceProposals(store),
 };
 
@@ -42,6 +40,15 @@ export function helpers(test: Clause): void {
       { ok: false, command: "refused", error: { name: "ActionRefusedError" } },
       { ok: true, command: "three", applied: { value: 3 } },
     ]);
+  });
+
+  test("the exporters take every store", async ({ store }) => {
+    const registry = new Registry();
+    const exporting = [registerMetrics(store as never, { registry }), recordMetrics(store as never)];
+    await using _lock = await store.lock("one");
+    await firstValueFrom(store.metrics.pipe(filter(({ application }) => application?.locksHeld === 1)));
+    expect(await registry.metrics()).toMatch(/^rxraft_\w*held\w*\{.*\} 1$/m);
+    for (const each of exporting) each.unsubscribe();
   });
 
   test("a function that needs a node works with a member, and tells any other store so", async ({ store }) => {

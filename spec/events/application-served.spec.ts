@@ -66,7 +66,8 @@ describe("storeHandler and connect", () => {
     await expect(connect(url, { token: "wrong", reporter: { complete } })).rejects.toMatchObject({
       name: "AccessError",
     });
-    await waitFor(served.member, ({ application }) => application?.requestsDenied.unauthorized === 1);
+    // A client that every member has refused asks once more.
+    await waitFor(served.member, ({ application }) => application?.requestsDenied.unauthorized === 2);
     expect(complete).toHaveBeenCalledTimes(1);
   });
 
