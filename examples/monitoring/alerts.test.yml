@@ -46,7 +46,7 @@ tests:
           - exp_labels: { severity: warning, job: shop }
             exp_annotations:
               summary: A table of shop is at 85% of its limit
-              description: At the limit, new claims, schedules, sessions or keys are refused. The event TablesCounted has their numbers.
+              description: At the limit, new claims, schedules, sessions, keys or timers are refused. The event TablesCounted has their numbers.
 
   - name: a node that stays unfit alerts, but neither a short replay nor a stopped node
     interval: 1m

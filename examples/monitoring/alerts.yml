@@ -126,4 +126,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A table of {{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit"
-          description: At the limit, new claims, schedules, sessions or keys are refused. The event TablesCounted has their numbers.
+          description: At the limit, new claims, schedules, sessions, keys or timers are refused. The event TablesCounted has their numbers.

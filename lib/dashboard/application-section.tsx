@@ -78,8 +78,9 @@ function noteOn({ sources, isStale, sizes, unknown, failures }: Application, isE
   else if (isStale) notes.push("No member reports. This is the last known state.");
   else {
     if (isEmpty) notes.push("No locks, schedules or clients.");
-    if (sizes && sizes.sessions + sizes.keys > 0)
-      notes.push(`${count(sizes.sessions, "session")} and ${count(sizes.keys, "key")}.`);
+    const others = Object.entries({ session: sizes?.sessions, key: sizes?.keys, timer: sizes?.timers });
+    const counts = others.flatMap(([noun, size = 0]) => (size > 0 ? count(size, noun) : []));
+    if (counts.length > 0) notes.push(`${list(counts)}.`);
     if (unknown.length > 0) notes.push(`The streams of ${list(unknown.map(named))} are unknown.`);
   }
   for (const [failure, nodes] of failures)

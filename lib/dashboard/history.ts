@@ -68,6 +68,7 @@ const FLOODS: ReadonlySet<string> = new Set([
   "LockExpired",
   "LockLost",
   "JobEnded",
+  "TimersFired",
 ]);
 
 /**

@@ -374,6 +374,7 @@ function warnings(frames: readonly Frame[], told: Told, findings: Findings): Inc
 /** What a warning is about, if that is not the node that reports it. */
 function subjectOf(item: Item): string | undefined {
   if (item.type === "MemberLostData") return item.member;
+  if (item.type === "TimersFired") return "the cluster";
   if (item.type === "SlotsOverdue") return JSON.stringify(item.slots[0]);
   return item.type === "JobEnded" ? item.name : undefined;
 }
@@ -384,7 +385,7 @@ function warning(first: Frame, lastMs: number): Incident {
     item.type === "PeerUnreachable"
       ? `${named(node)} can't reach ${named(item.peer)} (${plainError(item.error)})`
       : sentenceOf(first.fact)
-          .replace(/^(the|migration) /, capitalized)
+          .replace(/^(the|migration|entry) /, capitalized)
           .replace(/\.$/, "");
   const again = lastMs - first.timeMs >= 1000 ? ` This recurred for ${duration(lastMs - first.timeMs)}.` : "";
   return incident(first, severity === "debug" ? "info" : severity, `${sentence}.${again}`);

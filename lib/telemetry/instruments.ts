@@ -161,9 +161,18 @@ export const READINGS: readonly Reading[] = [
   ofApplication("gauge", "table.schedules", "{schedule}", "Schedules that the cluster knows.", "schedules"),
   ofApplication("gauge", "table.sessions", "{session}", "Open sessions of members and clients.", "sessions"),
   ofApplication("gauge", "table.keys", "{key}", "Remembered keys of dispatch.", "keys"),
+  ofApplication("gauge", "table.timers", "{timer}", "Timers and wills that have not fired yet.", "timers"),
   ofApplication("gauge", "table.fullness", "1", "How near the fullest table is to its limit, from 0 to 1.", "fullness"),
   ofApplication("counter", "locks.granted", "{lock}", "Locks that the cluster has granted.", "locksGranted"),
   ofApplication("counter", "locks.expired", "{lock}", "Locks whose holder has stopped renewing them.", "locksExpired"),
+  ofApplication("counter", "timers.fired", "{timer}", "Timers and wills that have fired.", "timersFired"),
+  ofApplication(
+    "counter",
+    "timers.failed",
+    "{timer}",
+    "Fired timers and wills that the reducer has refused.",
+    "timersFailed",
+  ),
   ofApplication(
     "gauge",
     "slots.overdue",

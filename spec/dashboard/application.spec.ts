@@ -189,7 +189,8 @@ describe("the application on the page", () => {
   });
 
   it("is unknown after a gap until the tables come, which may overtake their events", () => {
-    const before = change("abc", ["granted", "x", "r1"]);
+    change("abc", ["granted", "x", "r1"]);
+    const before = defined(history.facts.at(-1)); // a missed event may follow in the same millisecond
     for (const node of "abc") cluster.emit(node, "PeerContacted");
     cluster.events.length = 0;
     const after = change("abc", ["granted", "y", "r1"]);
@@ -239,10 +240,11 @@ describe("the application on the page", () => {
   });
 
   it("shows nothing after a broken line of a recording's tables", async () => {
-    const moments = ["x", "y", "z"].map((name) => change("a", ["granted", name, "r1"]));
+    for (const name of ["x", "y", "z"]) change("a", ["granted", name, "r1"]);
     const text = await (await saveRecording(history, { fromMs: START_MS, toMs: cluster.timeMs }, null)).text();
     const opened = (await openRecording(new Blob([text.replace('"name":"y"', '"name":7')]))).history;
     expect(opened.skipped).toBe(1);
+    const moments = opened.facts.filter(({ item }) => item.type === "LocksChanged");
     expect(moments.map((moment) => opened.ledgerOf("a")?.at(moment)?.mirror.locks.size)).toEqual([
       1,
       undefined,
@@ -286,5 +288,18 @@ describe("the application on the page", () => {
       'The job "y" (attempt 1) has failed on a after 20 ms: no.',
       'The schedule "z" has not started its slot 1970-01-01T00:00:00.000Z.',
     ]);
+  });
+
+  it("tells failing timers once for all members, and neither other timers nor wills", () => {
+    for (const error of [null, "no", "no"]) {
+      [cluster.timeMs, index] = [cluster.timeMs + 1000, index + 1];
+      for (const node of "abc") {
+        cluster.emit(node, "ClientsGone", { index, clients: [7] });
+        cluster.emit(node, "TimersFired", { index, count: 2, failed: error === null ? 0 : 1, error });
+      }
+    }
+    deliver();
+    expect(storiesOf(history)).toEqual(["Entry 102 has fired 2 timers; 1 failed: no. This recurred for 1 s."]);
+    expect([...history.problems]).toEqual([]);
   });
 });

@@ -125,6 +125,7 @@ test.each([
   expect(updates).toEqual([
     { type: "disconnected", node: "b", reason: expect.stringContaining(reason) },
     { type: "connected", node: "b", clockOffsetMs: 0 },
+    expect.objectContaining({ type: "tables", node: "b" }), // the outage may have cost an earlier request
   ]);
   expect(streams.get("b")?.lastEventId).toBe("run:1");
 });

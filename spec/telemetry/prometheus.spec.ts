@@ -12,6 +12,7 @@ import { FakeKvNode } from "../support/fake-kv-node.js";
 import { MemoryCluster, type NodeRun, outcomeOf } from "../support/memory-cluster.js";
 import { RolloutCluster } from "../support/rollout-cluster.js";
 import { StoreCluster } from "../support/store-cluster.js";
+import { started as startedWithTimers } from "../time/support.js";
 
 let cluster: MemoryCluster;
 let leader: NodeRun;
@@ -168,7 +169,7 @@ describe("the numbers of the application", () => {
     registerMetrics(stores.member("a").store, { registry });
     const [dead, reader] = [await stores.connect({ hasState: false }), await stores.connect({ grant: "read" })];
     await stores.run(Promise.all([dead.store.lock("x"), stores.member("a").store.lock("y")]));
-    await expect(stores.run(reader.store.lock("x"))).rejects.toThrow("may not take");
+    await expect(stores.run(reader.store.dispatch(1))).rejects.toMatchObject({ reason: "forbidden" });
     dead.clock.kill();
     await stores.clock.advance(11_000);
     expect(await values("a")).toMatchObject({
@@ -183,6 +184,19 @@ describe("the numbers of the application", () => {
       'requests_denied_total,reason="forbidden"': 1,
       'requests_denied_total,reason="unauthorized"': 0,
     });
+  });
+
+  it("show the timers that wait, have fired and have failed", async () => {
+    const { cluster: stores, dispatch } = await startedWithTimers();
+    registerMetrics(stores.member("a").store, { registry });
+    const at = [
+      ["good", 100, {}],
+      ["bad", 100, { refuse: "on purpose" }],
+      ["late", 60_000, {}],
+    ];
+    await dispatch(stores.member("a"), { at });
+    await stores.clock.advance(2_000);
+    expect(await values("a")).toMatchObject({ table_timers: 1, timers_fired_total: 2, timers_failed_total: 1 });
   });
 
   it("show the jobs of a remote store, and nothing of a node", async () => {
