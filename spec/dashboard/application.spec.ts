@@ -57,8 +57,8 @@ describe("the tables of a real member", () => {
       look();
     };
     const [one, two, three] = [await cluster.connect(), await cluster.connect(), await cluster.connect()];
-    for (const id of cluster.ids)
-      onSchedule(cluster.member(id).store, "*/2 * * * * *", () => undefined, { name: "own" });
+    for (const { store, clock } of cluster.members.values())
+      onSchedule(store, "*/2 * * * * *", () => undefined, { name: "own", clock });
     await pass(2_100);
     onSchedule(three.store, "*/3 * * * * *", () => new Promise((done) => three.clock.schedule(700, () => done(0))), {
       name: "any",
@@ -87,8 +87,8 @@ describe("the tables of a real member", () => {
     "are known at every moment from fetch %i alone, forwards, backwards and in a recording",
     async (fetched) => {
       const cluster = await StoreCluster.started();
-      for (const id of cluster.ids)
-        onSchedule(cluster.member(id).store, "0 3 * * *", () => undefined, { name: "night" });
+      for (const { store, clock } of cluster.members.values())
+        onSchedule(store, "0 3 * * *", () => undefined, { name: "night", clock });
       const history = watch(cluster);
       const seen: { moment: Moment; rows: Rows }[] = [];
       await work(cluster, () => {

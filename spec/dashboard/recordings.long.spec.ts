@@ -6,20 +6,14 @@ import { KvCluster } from "../support/kv-cluster.js";
 import { transpile } from "../support/transpile.js";
 import { shownLeader } from "./real-cluster.js";
 
-jest.mock("../../lib/dashboard/html.js", () => {
-  let html: string | undefined;
-  return {
-    get dashboardHtml() {
-      return (html ??= bundlePage("rxraft", ["lib/dashboard/main.ts"]));
-    },
-  };
-});
+jest.mock("../../lib/dashboard/html.js", () => ({ dashboardHtml: bundlePage("rxraft", ["lib/dashboard/main.ts"]) }));
 
 const HOLDER = "spec/dashboard/holder.ts";
 const INCIDENT = /r3 stopped renewing outbox; r1 has held it since \d\d:\d\d:\d\d\./;
 
 describeInBrowser("recordings on the dashboard", (openTab) => {
   it("replay the hand-over of a lock, forwards and backwards, without the cluster", async () => {
+    const holder = transpile([HOLDER]).file(HOLDER);
     const cluster = await KvCluster.open("abc");
     const page = await openTab();
     let r3: Child | undefined;
@@ -27,7 +21,7 @@ describeInBrowser("recordings on the dashboard", (openTab) => {
     try {
       await page.goto(cluster.url());
       await page.getByText("No locks, schedules or clients.").waitFor();
-      r3 = Child.node(transpile([HOLDER]).file(HOLDER), `${cluster.url("c")}/store`);
+      r3 = Child.node(holder, `${cluster.url("c")}/store`);
       await page.locator("[data-claim=holds]", { hasText: "r3" }).waitFor();
       const inherited = (await cluster.connect({ name: "r1" }, "b")).lock("outbox");
       await page.locator("[data-claim=waits]", { hasText: "r1" }).waitFor();
