@@ -30,11 +30,9 @@ describeInBrowser("the application on the dashboard", (openTab) => {
         "ann",
         shown,
       ]);
-      expect(await section.getByLabel("Clients", { exact: true }).locator(".name, .id").allTextContents()).toEqual([
-        "ann",
-        "b",
-        shown,
-        "c",
+      expect(await section.getByLabel("Clients", { exact: true }).locator(".name, .aside").allTextContents()).toEqual([
+        shown, "waits for 1 lock",
+        "ann", "holds 2 locks",
       ]);
       expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
 

@@ -1,8 +1,10 @@
 /** `npm run picture`: kills the leader of a real cluster under load, and saves the dashboard as the README's picture. */
+import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 import type { LocalCluster } from "../../lib/cli/cluster.js";
 import { HttpClient } from "../../lib/cli/http-client.js";
+import { connect, onSchedule, whileHolding } from "../../lib/client/index.js";
 import { shownLeader, withCluster } from "./real-cluster.js";
 
 const FILE = "docs/dashboard.png";
@@ -14,12 +16,19 @@ try {
     await page.goto(cluster.members[0]?.url ?? "");
     await shownLeader(page);
     for (let writer = 0; writer < 8; writer += 1) void keepWriting(cluster, writer);
+    const urls = cluster.members.map(({ url }) => `${url}/store`);
+    const replicas = await Promise.all(["r1", "r2", "r3"].map((name) => connect(urls, { name, state: false })));
+    for (const replica of replicas) {
+      whileHolding(replica, "outbox", ({ signal }) => once(signal, "abort"));
+      onSchedule(replica, "0 3 * * *", () => undefined, { name: "report", anywhere: true });
+    }
     await sleep(20_000);
     const leader = await shownLeader(page);
     cluster.processOf(leader).kill();
     await shownLeader(page, leader);
     await sleep(12_000);
     await page.screenshot({ path: FILE, fullPage: true });
+    await Promise.all(replicas.map((replica) => replica.stop()));
   });
 } finally {
   await browser.close();
