@@ -1,5 +1,15 @@
-import type { Mutant } from "./mutants.js";
+import type { Circumstances, Mutant } from "./mutants.js";
 import { SNAPSHOTS, STORES } from "./store-mutants.js";
+
+/** A member that was cut off needs a snapshot. */
+const SHORT_LOGS: Circumstances = {
+  ...STORES,
+  plan: {
+    ...STORES.plan,
+    faults: ["isolation"],
+    node: { ...STORES.plan.node, snapshotPolicy: { entries: 5, keepEntries: 0 } },
+  },
+};
 
 /** Mistakes in the events about locks and schedules. */
 export const EVENT_MUTANTS: readonly Mutant[] = [
@@ -21,7 +31,7 @@ export const EVENT_MUTANTS: readonly Mutant[] = [
     name: "does not say that an installed snapshot has replaced its tables",
     file: "lib/coordination/journal.ts",
     edits: [["isLoaded: true", "isLoaded: this.audience?.stream.fold.current.counters.snapshotsReceived === 0"]],
-    circumstances: { ...SNAPSHOTS, plan: { ...SNAPSHOTS.plan, operations: ["snapshot", "compaction"] } },
+    circumstances: SHORT_LOGS,
     expectedFailure: /folding the changes gives the tables/,
   },
 ];
