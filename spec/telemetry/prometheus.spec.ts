@@ -169,7 +169,7 @@ describe("the numbers of the application", () => {
     registerMetrics(stores.member("a").store, { registry });
     const [dead, reader] = [await stores.connect({ hasState: false }), await stores.connect({ grant: "read" })];
     await stores.run(Promise.all([dead.store.lock("x"), stores.member("a").store.lock("y")]));
-    await expect(stores.run(reader.store.dispatch(1))).rejects.toMatchObject({ reason: "forbidden" });
+    await expect(stores.run(reader.store.dispatch("word"))).rejects.toMatchObject({ reason: "forbidden" });
     dead.clock.kill();
     await stores.clock.advance(11_000);
     expect(await values("a")).toMatchObject({
