@@ -31,8 +31,10 @@ describeInBrowser("the application on the dashboard", (openTab) => {
         shown,
       ]);
       expect(await section.getByLabel("Clients", { exact: true }).locator(".name, .aside").allTextContents()).toEqual([
-        shown, "waits for 1 lock",
-        "ann", "holds 2 locks",
+        shown,
+        "waits for 1 lock",
+        "ann",
+        "holds 2 locks",
       ]);
       expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
 

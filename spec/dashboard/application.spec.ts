@@ -47,7 +47,7 @@ function applicationIn(history: History, moment: Moment) {
 const overviewIn = (history: History, moment: Moment) =>
   overviewOf(defined(applicationIn(history, moment)?.sources), "");
 const storiesOf = (history: History): string[] =>
-  incidentsOf(framesOf(history)).flatMap(({ text }) => (/won the/.test(text) ? [] : partsOf(text).join("")));
+  incidentsOf(framesOf(history)).flatMap(({ text }) => (text.includes("won the") ? [] : partsOf(text).join("")));
 
 describe("the tables of a real member", () => {
   /** Takes, queues for, gives up and loses locks, runs schedules, and opens and closes streams. */
@@ -57,7 +57,7 @@ describe("the tables of a real member", () => {
       look();
     };
     const [one, two, three] = [await cluster.connect(), await cluster.connect(), await cluster.connect()];
-    for (const { store, clock } of cluster.members.values())
+    for (const { store, clock } of cluster.ids.map((id) => cluster.member(id)))
       onSchedule(store, "*/2 * * * * *", () => undefined, { name: "own", clock });
     await pass(2_100);
     onSchedule(three.store, "*/3 * * * * *", () => new Promise((done) => three.clock.schedule(700, () => done(0))), {
@@ -87,7 +87,7 @@ describe("the tables of a real member", () => {
     "are known at every moment from fetch %i alone, forwards, backwards and in a recording",
     async (fetched) => {
       const cluster = await StoreCluster.started();
-      for (const { store, clock } of cluster.members.values())
+      for (const { store, clock } of cluster.ids.map((id) => cluster.member(id)))
         onSchedule(store, "0 3 * * *", () => undefined, { name: "night", clock });
       const history = watch(cluster);
       const seen: { moment: Moment; rows: Rows }[] = [];
