@@ -24,8 +24,6 @@ const OF_MEMBERS: Record<string, (store: never) => unknown> = {
     const directory = await mkdtemp(join(tmpdir(), "backup-"));
     await saveBackup(store, join(directory, "backup")).finally(() => rm(directory, { recursive: true }));
   },
-  registerMetrics: (store) => registerMetrics(store, { registry: new Registry() }),
-  recordMetrics: (store) => recordMetrics(store),
   traceProposals: (store) => traceProposals(store),
 };
 
@@ -42,6 +40,13 @@ export function helpers(test: Clause): void {
       { ok: false, command: "refused", error: { name: "ActionRefusedError" } },
       { ok: true, command: "three", applied: { value: 3 } },
     ]);
+  });
+
+  test("its metrics can be exported", async ({ store }) => {
+    const registry = new Registry();
+    const exports = [registerMetrics(store as never, { registry }), recordMetrics(store as never)];
+    expect(await registry.metrics()).toMatch(/^rxraft_\w+\{/m);
+    for (const each of exports) each.unsubscribe();
   });
 
   test("a function that needs a node works with a member, and tells any other store so", async ({ store }) => {
