@@ -10,6 +10,7 @@ import { lockEvents } from "./parts/clients/events.js";
 import { handOver, heldLocks } from "./parts/clients/locks.js";
 import { liveState } from "./parts/clients/state.js";
 import { comparison } from "./parts/comparison.js";
+import { data } from "./parts/data.js";
 import { delays, stalls } from "./parts/delays.js";
 import { largeCommands, library, manyKeys } from "./parts/library.js";
 import { longestStep, memory, subscriber, waiting } from "./parts/memory.js";
@@ -38,6 +39,7 @@ const PARTS = [
   { name: "bundle", measure: bundle, title: "the size of connect in a bundle" },
   { name: "large", measure: largeCommands, title: "commands of 64 KiB, beside an earlier release" },
   { name: "keys", measure: manyKeys, title: "a million keys" },
+  { name: "data", measure: data, title: "a Table of a million rows; 1,000 live queries on it, and on SQLite" },
   { name: "subscriber", measure: subscriber, title: "the cost of events" },
   { name: "events", measure: lockEvents, title: "the cost of the events of locks, also in the bundle" },
   { name: "compare", measure: comparison, title: "the cost of comparing the members' states" },

@@ -1,0 +1,150 @@
+// The process of a member that has a counter, or its rows in a `Table` or in SQLite. Or of pages that follow queries.
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { monitorEventLoopDelay } from "node:perf_hooks";
+import { setImmediate as nextTask, setTimeout as sleep } from "node:timers/promises";
+import { filter, firstValueFrom, type Observable, timeout } from "rxjs";
+import type * as Client from "../../../lib/client/index.js";
+import type * as Library from "../../../lib/index.js";
+import type * as Ops from "../../../lib/ops/index.js";
+import type * as Sqlite from "../../../lib/sqlite/index.js";
+import { closedLoop, loadOf, type LoadOrder, timeOf } from "../load.js";
+import { obey } from "../orders.js";
+import type { StoreMemberTask } from "./store-member.js";
+
+export type Kind = "counter" | "table" | "sqlite";
+export type DataTask = MemberTask | Pick<StoreMemberTask, "build" | "token">;
+export type DataMemberOrders = Awaited<ReturnType<typeof memberOrders>>;
+export type ReadersOrders = Awaited<ReturnType<typeof readersOrders>>;
+
+type MemberTask = StoreMemberTask & { readonly kind: Kind; readonly rows: number };
+
+interface Row {
+  readonly id: number;
+  readonly edition: number;
+  readonly text: string;
+}
+
+/** Writes `count` rows from `first` on. */
+type Action = readonly ["put", first: number, count: number, edition: number];
+
+const ROW_BYTES = 100;
+const ROWS_PER_ANSWER = 20;
+const ROWS_PER_FILL = 1_000;
+/** A prime. Steps of this size reach all rows, and never two neighbours in turn. */
+const STRIDE = 7_919;
+const PATIENT = { timeoutMs: 60_000 };
+
+/** Each text has bytes of its own, like one that has come from the network. */
+function rowOf(id: number, edition: number): Row {
+  return { id, edition, text: Buffer.alloc(ROW_BYTES, `${id} ${edition} `).toString("latin1") };
+}
+
+async function openStore({ build, node, kind }: MemberTask) {
+  const { openReplicated, Table } = (await import(`${build}index.js`)) as typeof Library;
+  if (kind === "counter") return openReplicated<number, Action>({ node, initial: 0, reducer: (sum) => sum + 1 });
+  if (kind === "table")
+    return openReplicated({
+      node,
+      initial: new Table<Row, number>(),
+      reducer(rows, [, first, count, edition]: Action) {
+        for (let id = first; id < first + count; id += 1) rows = rows.with(id, rowOf(id, edition));
+        return rows;
+      },
+      queries: { page: ({ state }, from: number) => state.range({ from, limit: ROWS_PER_ANSWER }) },
+    });
+  const { openSqlite } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
+  return openSqlite({
+    node,
+    migrations: ["CREATE TABLE rows (id INTEGER PRIMARY KEY, edition INTEGER, text TEXT)"],
+    transactions: {
+      put({ sql }, first: number, count: number, edition: number) {
+        for (let id = first; id < first + count; id += 1)
+          sql`REPLACE INTO rows VALUES (${id}, ${edition}, ${rowOf(id, edition).text})`;
+      },
+    },
+    queries: {
+      page: ({ sql }, from: number) => sql`SELECT * FROM rows WHERE id >= ${from} ORDER BY id LIMIT ${ROWS_PER_ANSWER}`,
+    },
+  });
+}
+
+async function memberOrders(task: MemberTask) {
+  const { bearerTokens, storeHandler } = (await import(`${task.build}ops/index.js`)) as typeof Ops;
+  const store = (await openStore(task)) as Library.ReplicatedStore<unknown, Action>;
+  const server = createServer(storeHandler(store, { authorize: bearerTokens({ write: task.token }) }));
+  await once(server.listen(task.port, "127.0.0.1"), "listening");
+  let writes = 0;
+  const write = () => store.dispatch(["put", ((writes += 1) * STRIDE) % task.rows, 1, 0]);
+  return {
+    leads: () => store.metrics.value.leadership?.established === true,
+    catchUp: async () => void (await store.read(PATIENT)),
+
+    async fill() {
+      for (let id = 0; id < task.rows; id += ROWS_PER_FILL)
+        await store.dispatch(["put", id, ROWS_PER_FILL, 0], PATIENT);
+    },
+
+    /** Each call comes in a task of its own, as a request of a server does. */
+    load: (order: LoadOrder) => closedLoop(order, () => nextTask().then(write)),
+
+    /** The pause includes garbage collection. */
+    async snapshot() {
+      await write();
+      const pauses = monitorEventLoopDelay({ resolution: 1 });
+      pauses.enable();
+      await sleep(5); // the first sample only starts the clock
+      const wholeMs = await timeOf(() => store.node.takeSnapshot(PATIENT));
+      await sleep(5);
+      pauses.disable();
+      return { pauseMs: pauses.max / 1e6, wholeMs };
+    },
+  };
+}
+
+async function readersOrders({ build, token }: DataTask) {
+  const { connect } = (await import(`${build}client/index.js`)) as typeof Client;
+  type Page = Client.RemoteStore<never, Action> & { follow(name: "page", from: number): Observable<readonly Row[]> };
+  const open = async (address: string) => (await connect(`http://${address}`, { token, state: false })) as Page;
+  const answers: Observable<readonly Row[]>[] = [];
+  let writer: Page;
+  let edition = 0;
+
+  /** From a write until the one page that has its row shows it. */
+  const change = (): Promise<number> => {
+    const written = (edition += 1);
+    const page = (written * STRIDE) % answers.length;
+    const shown = (answers[page] as Observable<readonly Row[]>).pipe(
+      filter(([row]) => (row?.edition ?? 0) >= written),
+      timeout(PATIENT.timeoutMs),
+    );
+    const action: Action = ["put", page * ROWS_PER_ANSWER, 1, written];
+    return timeOf(() => Promise.all([firstValueFrom(shown), writer.dispatch(action)]));
+  };
+
+  return {
+    /** Opens a page for each address. Each follows rows that no other does. */
+    async open({ addresses, writeTo }: { addresses: readonly string[]; writeTo: string }) {
+      writer = await open(writeTo);
+      for (const address of addresses) {
+        const answer = (await open(address)).follow("page", answers.length * ROWS_PER_ANSWER);
+        answer.subscribe();
+        await firstValueFrom(answer);
+        answers.push(answer);
+      }
+    },
+
+    /** Writes at a steady pace, however long the answers take. */
+    async change({ seconds, everyMs }: { seconds: number; everyMs: number }) {
+      const latencies: Promise<number>[] = [];
+      while (latencies.length * everyMs < 1000 * seconds) {
+        latencies.push(change());
+        await sleep(everyMs);
+      }
+      return loadOf(1000 / everyMs, await Promise.all(latencies));
+    },
+  };
+}
+
+const task = JSON.parse(process.argv[2] ?? "") as DataTask;
+await obey("node" in task ? await memberOrders(task) : await readersOrders(task));
