@@ -3,7 +3,7 @@ import { type Committed, isPromise } from "../base/ports.js";
 import { kindOfCopied } from "../codec/plain-data.js";
 import type { LogIndex } from "../core/entry.js";
 import type { RecentExceptions } from "../store/recent-exceptions.js";
-import type { Reduced } from "../store/replicated-machine.js";
+import type { Reduced, StoreEntry } from "../store/replicated-machine.js";
 import type { Connection } from "./connection.js";
 import { type Database, reasonOf } from "./driver.js";
 import { accepted, type Call, type Entry, isCall, type Migration } from "./entries.js";
@@ -28,8 +28,11 @@ interface Steps<E> {
 
 export function applyCalls(place: Workplace, batch: readonly Committed<Entry>[], mark: string): Reduced[] {
   return commit(place, batch, mark, {
-    run: ({ index, command }) =>
-      isCall(command) ? runCall(place, command, index) : { ok: false, message: "the entry is malformed, or outdated" },
+    run(entry) {
+      const { index, command } = entry;
+      if (!isCall(command)) return { ok: false, message: "the entry is malformed, or outdated" };
+      return runCall(place, command, index, place.connection.rules === "example" ? command.now : stampOf(entry));
+    },
   });
 }
 
@@ -44,7 +47,7 @@ export function applyMigration(place: Workplace, entry: Committed<Migration>, ma
     return commit(place, [entry], mark, {
       run({ index, command }) {
         tables.expectMigration();
-        return outcomeOf(place, index, command.now, () => runMigration(place, command.text));
+        return outcomeOf(place, index, stampOf(entry), () => runMigration(place, command.text));
       },
       record(migration, outcome) {
         tables.expectMigration();
@@ -54,6 +57,11 @@ export function applyMigration(place: Workplace, entry: Committed<Migration>, ma
   } finally {
     connection.db.pragma("foreign_keys = ON");
   }
+}
+
+/** The cluster's time, which `withSessions` adds to each entry. */
+function stampOf({ occasion }: StoreEntry<unknown>): number {
+  return occasion?.now ?? 0;
 }
 
 /** An entry that undoes the whole transaction, as `OR ROLLBACK` does, is refused. The others run again. */
@@ -88,9 +96,9 @@ function commit<E>(place: Workplace, batch: readonly Committed<E>[], mark: strin
   }
 }
 
-function runCall(place: Workplace, call: Call, index: LogIndex): Reduced {
+function runCall(place: Workplace, call: Call, index: LogIndex, now: number): Reduced {
   const { program, connection, tables } = place;
-  const { name, args, now, seed, user = "" } = call;
+  const { name, args, seed, user = "" } = call;
   const transaction = name === null ? () => undefined : program.transactions[name];
   // To refuse the call would be wrong, because other members may know the transaction.
   if (transaction === undefined) throw new Error(`this node has no transaction "${name}"; upgrade it`);

@@ -18,6 +18,7 @@ export interface Call {
   readonly args: readonly unknown[];
   /** The version that the call needs, of the database and of the program. */
   readonly version: number;
+  /** The clock of the proposer. Only the example's rules use it. */
   readonly now: number;
   readonly seed: string;
   /** Missing for "". */
@@ -31,7 +32,6 @@ export interface Migration {
   /** The version that it leads to. */
   readonly migration: number;
   readonly text: string;
-  readonly now: number;
 }
 
 /** A call that runs nothing. Members with fewer migrations than `version` stop at it. */

@@ -58,6 +58,10 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
     return this.current.value.state.version;
   }
 
+  get rules(): Rules {
+    return rulesAfter(this.migrations.value);
+  }
+
   /** Why the cluster has refused this member's text of the next migration; null if it has not. */
   get refusal(): string | null {
     const last = this.migrations.value.at(-1);
@@ -67,7 +71,7 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
   /** The migration that this member would log next; null if there is none. */
   get pending(): Migration | null {
     const text = this.parts.program.migrations[this.version];
-    return text === undefined || this.refusal !== null ? null : { migration: this.version + 1, text, now: 0 };
+    return text === undefined || this.refusal !== null ? null : { migration: this.version + 1, text };
   }
 
   async open(): Promise<string | null> {
@@ -89,17 +93,17 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
 
   prepare(command: Entry): Entry {
     const entry = entryOf(this.parts.program, command);
-    const now = this.parts.wallTime();
-    return isMigration(entry) ? { ...entry, now } : { ...entry, now, seed: randomUUID() };
+    return isMigration(entry) ? entry : { ...entry, now: this.parts.wallTime(), seed: randomUUID() };
   }
 
   /** A migration must come in a batch of its own. */
   apply(batch: readonly Committed<Entry>[], mark: string): Reduced[] {
-    const { index, term, command } = batch.at(-1) as Committed<Entry>;
+    const last = batch.at(-1) as Committed<Entry>;
+    const { index, command } = last;
     const isNext = isMigration(command) && command.migration === this.version + 1;
     this.exceptions.trim();
     const outcomes = this.withRoom(() =>
-      isNext ? this.migrate({ index, term, command }, mark) : applyCalls(this.opened, batch, mark),
+      isNext ? this.migrate({ ...last, command }, mark) : applyCalls(this.opened, batch, mark),
     );
     if (batch.every((entry) => isCall(entry.command) && entry.command.name !== null)) this.show(index);
     else this.showAll(index);
@@ -174,7 +178,7 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
   /** Takes the file's connection, which must be new, into use. */
   private attach({ file, calendar }: Pick<Opened, "file" | "calendar">, rules?: Rules): Opened {
     const tables = new OwnTables(file.db);
-    rules ??= tables.migrations.some(({ refusal }) => refusal === null) ? "strict" : "example";
+    rules ??= rulesAfter(tables.migrations);
     const connection = new Connection(file.db, rules, calendar);
     const { exceptions, parts } = this;
     return (this.place = { file, calendar, tables, connection, exceptions, program: parts.program });
@@ -228,4 +232,8 @@ export class SqliteMachine implements DiskMachine<Entry, Reduced, Query, unknown
     if (this.place === null) throw new StoppedError("stopped");
     return this.place;
   }
+}
+
+function rulesAfter(migrations: readonly LoggedMigration[]): Rules {
+  return migrations.some(({ refusal }) => refusal === null) ? "strict" : "example";
 }

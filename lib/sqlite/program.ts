@@ -6,7 +6,7 @@ export type Sql = <Row>(text: TemplateStringsArray, ...values: unknown[]) => Row
 /** What a transaction may use besides its arguments. Every member gets the same. */
 export interface Context {
   readonly sql: Sql;
-  /** When the transaction was proposed, in milliseconds since 1970. */
+  /** The time that a majority of the voters' clocks had reached at the proposal, in ms since 1970. It never falls. */
   readonly now: number;
   /** A random UUID. */
   readonly seed: string;

@@ -1,7 +1,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { findFree } from "../../lib/cli/cluster.js";
-import { type RaftMetrics, waitFor } from "../../lib/index.js";
+import { type Clock, type RaftMetrics, systemClock, waitFor } from "../../lib/index.js";
 import { openSqlite, type SqliteStore } from "../../lib/sqlite/index.js";
 import { defined } from "../support/defined.js";
 import { scratchDirectories } from "./support.js";
@@ -88,6 +88,10 @@ export function clusters(): { (...ids: string[]): Promise<Members>; readonly war
     return defined(all[all.push(new Members(emptyDirectory(), peers)) - 1]);
   };
   return Object.assign(create, { warnings });
+}
+
+export function clockAhead(ms: number): Clock {
+  return { ...systemClock, wallTime: () => Date.now() + ms };
 }
 
 type Watched = Pick<SqliteStore, "node">["node"];

@@ -5,9 +5,10 @@ import { ActionRefusedError, ConfigError, ofType, OutdatedError, TimeoutError } 
 import { type Sql, TransactionRefusedError } from "../../lib/sqlite/index.js";
 import { recorded } from "../support/recorded.js";
 import { when } from "../support/served-store.js";
-import { clusters, type Context, lead, until } from "./members.js";
+import { clockAhead, clusters, type Context, lead, until } from "./members.js";
 import { describeWithSqlite } from "./support.js";
 
+const DAY_MS = 86_400_000;
 const USERS = "CREATE TABLE users (name TEXT)";
 const PAYMENTS = "CREATE TABLE payments (cents INTEGER)";
 const transactions = {
@@ -88,13 +89,11 @@ describeWithSqlite("the migrations of a SQLite store", () => {
     const stamped = program(
       "CREATE TABLE users (name, at DEFAULT (unixepoch())); INSERT INTO users (name) VALUES ('root')",
     );
-    const [a] = await members.openAll(stamped);
-    const today = Date.UTC(2001, 0, 1); // SQLite's own clock is far ahead of it
-    const clock = jest.spyOn(Date, "now").mockReturnValue(today);
-    await a.run("add", "ann").finally(() => clock.mockRestore());
+    const [a] = await members.openAll(stamped, { clock: clockAhead(-DAY_MS) });
+    await a.run("add", "ann");
     const users = (sql: Sql) => sql<{ at: number }>`SELECT * FROM users`;
     const before = await a.read(users);
-    expect(before[1]).toEqual({ name: "ann", at: today / 1000 });
+    expect(before.map(({ at }) => Math.round((Date.now() - 1000 * at) / DAY_MS))).toEqual([1, 1]);
 
     await members.stop("b");
     for (const suffix of ["", "-wal"]) rmSync(members.fileOf("b") + suffix, { force: true });

@@ -32,14 +32,12 @@ describeWithSqlite("a SQLite store", () => {
     const [a, b] = all;
     await Promise.all(all.map((db) => db.migrate(1)));
     const emitted = all.map((db) => lastValueFrom(db.live(notes).pipe(take(2), toArray())));
-    const before = Date.now();
     await expect(a.run("add", true as never)).rejects.toThrow("can only bind");
     expect(await b.run("add", "one")).toBe(1);
 
     const [first, ...others] = await Promise.all(emitted);
     const seed = expect.stringMatching(/^[\w-]{36}$/);
     expect(first).toEqual([[], [{ text: "one", at: expect.any(Number), seed, user: "" }]]);
-    expect(first?.[1]?.[0]?.at).toBeGreaterThanOrEqual(before);
     expect(others).toEqual([first, first]);
   });
 

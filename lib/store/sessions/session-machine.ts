@@ -105,14 +105,19 @@ export function withSessions<C, R, Q = never, A = never>(
   return withSessionsAndGate(machine, options, null);
 }
 
-/** Gives a node the part that holds back its commands. */
-type GateMaker = (node: DeskNode & StewardedNode) => CommandGate;
+/** What a machine that uses the time, and has migrations of its own, decides by itself. */
+interface OwnRules {
+  /** Gives a node the part that holds back its commands. */
+  makeGate(node: DeskNode & StewardedNode): CommandGate;
+  /** See `stampGate`. */
+  needsStamp(command: unknown): boolean;
+}
 
 /** Like `withSessions`, for a machine of rxraft that has migrations of its own. */
 export function withSessionsAndGate<C, R, Q, A>(
   machine: StateMachine<C, R, Q, A>,
   options: SessionMachineOptions<R, C>,
-  makeGate: GateMaker | null,
+  rules: OwnRules | null,
 ): SessionMachine<C, R, Q, A> {
   refuseWithout("apply", "machine", machine, "a state machine");
   refuseUnknownOptions(options, ["resultCodec", "version", "versionOf", ...Object.keys(DEFAULT_SESSION_LIMITS)]);
@@ -120,7 +125,7 @@ export function withSessionsAndGate<C, R, Q, A>(
   if (!isCount(version))
     throw new ConfigError([{ option: "version", value: version, allowed: "a whole number from 0" }]);
   const stampOf = commandVersions(version, options.versionOf);
-  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf, makeGate);
+  const wrapped = new MachineWithSessions(machine, resultCodec, checkedLimits(options), version, stampOf, rules);
   passDatabase(machine, wrapped);
   passComparable(machine, wrapped);
   // If `machine` has no `query` method, the new state machine must have no `query` method either.
@@ -146,7 +151,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     private readonly limits: SessionLimits,
     private readonly version: number,
     private readonly stampOf: ((command: C) => number) | null,
-    makeGate: GateMaker | null,
+    private readonly rules: OwnRules | null,
   ) {
     this.store =
       (machine as Partial<Evolving>).evolution instanceof Evolution ? (machine as unknown as Evolving) : null;
@@ -155,7 +160,7 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     this.inner = {
       hasFormats: hasMethod(machine, "shortenedForKey"),
       evolves: this.store !== null,
-      usesTime: this.store?.hasContext === true,
+      usesTime: rules !== null || this.store?.hasContext === true,
     };
     const { shortenedForKey } = machine as { readonly shortenedForKey?: (result: R, characters: number) => R };
     this.keeper = new ResultKeeper(resultCodec, this.inner.hasFormats ? shortenedForKey : undefined);
@@ -166,11 +171,11 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     attachCompanion(this.notices, (node: DeskNode & StewardedNode, path) => {
       const stamps = new Stamps(node.metrics, () => this.table.now);
       this.watch.openDesk(node, this.isWrappedIn(path), this.store && { timers: this.store.timers, stamps });
-      const gate = makeGate?.(node) ?? this.gateOf(node, path);
+      const gate = rules?.makeGate(node) ?? this.gateOf(node, path);
       if (!this.inner.usesTime) return { commandView: asProposed, gate };
       this.stamps = stamps;
       stamps.follow();
-      return { commandView: asProposed, gate: stampGate(stamps, gate) };
+      return { commandView: asProposed, gate: stampGate(stamps, gate, (command) => this.needsStamp(command)) };
     });
     this.table = this.emptyTable();
   }
@@ -194,7 +199,9 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const inner = prepareCommand(machine, command.command);
     const prepared = Object.is(inner, command.command) ? command : { ...command, command: inner };
     const versioned = version === versionOf(prepared) ? prepared : { ...prepared, version };
-    return this.stamps?.isReady === true ? { ...versioned, ...this.stamps.next() } : versioned;
+    return this.stamps?.isReady === true && this.needsStamp(inner)
+      ? { ...versioned, ...this.stamps.next() }
+      : versioned;
   }
 
   apply(
@@ -247,6 +254,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     this.table = this.emptyTable();
     this.watch.journal.noteLoaded();
     return this.machine.reset();
+  }
+
+  private needsStamp(command: unknown): boolean {
+    return this.rules?.needsStamp(command) ?? true;
   }
 
   /** True if code of the application sees the session commands: a wrapper, a replaced method, or a codec. */

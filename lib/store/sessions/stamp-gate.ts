@@ -5,16 +5,24 @@ import { isSessionCommand } from "./session-command.js";
 /**
  * Holds back the application's commands until they can get a stamp, and then lets `next` decide. A new session waits
  * too, so that its commands keep their order.
+ * @param needsStamp gets the application's command, or `undefined` for a new session.
  */
-export function stampGate(stamps: Stamps, next: CommandGate | null): CommandGate {
+export function stampGate(
+  stamps: Stamps,
+  next: CommandGate | null,
+  needsStamp: (command: unknown) => boolean,
+): CommandGate {
   const lacksStamp = (command: unknown): boolean =>
-    !stamps.isReady && isSessionCommand(command) && ("command" in command || command.type === "openSession");
+    !stamps.isReady &&
+    isSessionCommand(command) &&
+    ("command" in command ? needsStamp(command.command) : command.type === "openSession" && needsStamp(undefined));
   return {
     preparesAnew: true,
     holds: (command) => lacksStamp(command) || next?.holds(command) === true,
     async whenOpen(command, limits) {
       if (lacksStamp(command)) await stamps.whenReady(limits);
       if (next?.holds(command) === true) await next.whenOpen(command, limits);
+      if (lacksStamp(command)) await stamps.whenReady(limits); // a migration may have brought the need
     },
     afterUpgrade: async (limits) => next?.afterUpgrade(limits),
   };
