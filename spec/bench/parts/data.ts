@@ -1,11 +1,12 @@
 import { randomUUID } from "node:crypto";
 import { fileURLToPath } from "node:url";
-import { addressOf, Cluster, IDS, peersAt, residentMiB } from "../cluster.js";
+import { addressOf, Cluster, IDS, peersAt } from "../cluster.js";
 import { median } from "../load.js";
 import type { Program } from "../orders.js";
 import type { DataMemberOrders, DataTask, Kind, ReadersOrders } from "../programs/data-member.js";
 import { type Stage, urlOf } from "../stage.js";
 import { type Contestant, inTurns, warmUp } from "../turns.js";
+import { residentMiB } from "../usage.js";
 
 const SCRIPT = fileURLToPath(new URL("../programs/data-member.js", import.meta.url));
 const [FEW, MANY] = [10_000, 1_000_000];
