@@ -45,7 +45,7 @@ async function rates(stage: Stage, large: Filled): Promise<void> {
   const small = await fill(stage, "a `Table` of 10,000 rows", "table", FEW);
   const all = [counter, small, large];
   for (const each of all) await warmUp(stage, each, 1, CALLERS);
-  const results = await inTurns(stage, all, [{ callers: CALLERS }]);
+  const results = await inTurns(stage, all, [{ callers: CALLERS, isApart: true }]);
   stage.report.rates("64 callers in separate tasks", results);
   const shares = [small, large].flatMap((table) => results.ratios(table, counter));
   stage.report.budget("actions on a `Table` of 10,000 / a million rows over a counter's", shares, {

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { monitorEventLoopDelay } from "node:perf_hooks";
-import { setImmediate as nextTask, setTimeout as sleep } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 import { filter, firstValueFrom, type Observable, timeout } from "rxjs";
 import type * as Client from "../../../lib/client/index.js";
 import type * as Library from "../../../lib/index.js";
@@ -85,8 +85,7 @@ async function memberOrders(task: MemberTask) {
         await store.dispatch(["put", id, ROWS_PER_FILL, 0], PATIENT);
     },
 
-    /** Each call comes in a task of its own, as a request of a server does. */
-    load: (order: LoadOrder) => closedLoop(order, () => nextTask().then(write)),
+    load: (order: LoadOrder) => closedLoop(order, write),
 
     /** The pause includes garbage collection. */
     async snapshot() {
