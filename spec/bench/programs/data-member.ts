@@ -25,19 +25,18 @@ interface Row {
   readonly text: string;
 }
 
-/** Writes `count` rows from `first` on. */
-type Action = readonly ["put", first: number, count: number, edition: number];
+type Action = readonly ["put", rows: readonly Row[]];
 
-const ROW_BYTES = 100;
+const TEXT = "v".repeat(100);
 const ROWS_PER_ANSWER = 20;
 const ROWS_PER_FILL = 1_000;
 /** A prime. Steps of this size reach all rows, and never two neighbours in turn. */
 const STRIDE = 7_919;
 const PATIENT = { timeoutMs: 60_000 };
 
-/** Each text has bytes of its own, like one that has come from the network. */
-function rowOf(id: number, edition: number): Row {
-  return { id, edition, text: Buffer.alloc(ROW_BYTES, `${id} ${edition} `).toString("latin1") };
+/** Each member decodes the action, so each of its rows has a text of its own. */
+function rowOf(id: number, edition = 0): Row {
+  return { id, edition, text: TEXT };
 }
 
 async function openStore({ build, node, kind }: MemberTask) {
@@ -47,10 +46,7 @@ async function openStore({ build, node, kind }: MemberTask) {
     return openReplicated({
       node,
       initial: new Table<Row, number>(),
-      reducer(rows, [, first, count, edition]: Action) {
-        for (let id = first; id < first + count; id += 1) rows = rows.with(id, rowOf(id, edition));
-        return rows;
-      },
+      reducer: (state, [, rows]: Action) => rows.reduce((table, row) => table.with(row.id, row), state),
       queries: { page: ({ state }, from: number) => state.range({ from, limit: ROWS_PER_ANSWER }) },
     });
   const { openSqlite } = (await import(`${build}sqlite/index.js`)) as typeof Sqlite;
@@ -58,9 +54,8 @@ async function openStore({ build, node, kind }: MemberTask) {
     node,
     migrations: ["CREATE TABLE rows (id INTEGER PRIMARY KEY, edition INTEGER, text TEXT)"],
     transactions: {
-      put({ sql }, first: number, count: number, edition: number) {
-        for (let id = first; id < first + count; id += 1)
-          sql`REPLACE INTO rows VALUES (${id}, ${edition}, ${rowOf(id, edition).text})`;
+      put({ sql }, rows: readonly Row[]) {
+        for (const { id, edition, text } of rows) sql`REPLACE INTO rows VALUES (${id}, ${edition}, ${text})`;
       },
     },
     queries: {
@@ -75,14 +70,14 @@ async function memberOrders(task: MemberTask) {
   const server = createServer(storeHandler(store, { authorize: bearerTokens({ write: task.token }) }));
   await once(server.listen(task.port, "127.0.0.1"), "listening");
   let writes = 0;
-  const write = () => store.dispatch(["put", ((writes += 1) * STRIDE) % task.rows, 1, 0]);
+  const write = () => store.dispatch(["put", [rowOf(((writes += 1) * STRIDE) % task.rows)]]);
   return {
     leads: () => store.metrics.value.leadership?.established === true,
     catchUp: async () => void (await store.read(PATIENT)),
 
     async fill() {
       for (let id = 0; id < task.rows; id += ROWS_PER_FILL)
-        await store.dispatch(["put", id, ROWS_PER_FILL, 0], PATIENT);
+        await store.dispatch(["put", Array.from({ length: ROWS_PER_FILL }, (_, at) => rowOf(id + at))], PATIENT);
     },
 
     load: (order: LoadOrder) => closedLoop(order, write),
@@ -117,7 +112,7 @@ async function readersOrders({ build, token }: DataTask) {
       filter(([row]) => (row?.edition ?? 0) >= written),
       timeout(PATIENT.timeoutMs),
     );
-    const action: Action = ["put", page * ROWS_PER_ANSWER, 1, written];
+    const action: Action = ["put", [rowOf(page * ROWS_PER_ANSWER, written)]];
     return timeOf(() => Promise.all([firstValueFrom(shown), writer.dispatch(action)]));
   };
 
