@@ -2,7 +2,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Registry } from "prom-client";
-import { lastValueFrom, of, toArray } from "rxjs";
+import { filter, firstValueFrom, lastValueFrom, of, toArray } from "rxjs";
 import * as rx from "../../lib/index.js";
 import { opsHandler, storeHandler } from "../../lib/ops/index.js";
 import { saveBackup } from "../../lib/recovery/index.js";
@@ -42,11 +42,13 @@ export function helpers(test: Clause): void {
     ]);
   });
 
-  test("its metrics can be exported", async ({ store }) => {
+  test("the exporters take every store", async ({ store }) => {
     const registry = new Registry();
-    const exports = [registerMetrics(store as never, { registry }), recordMetrics(store as never)];
-    expect(await registry.metrics()).toMatch(/^rxraft_\w+\{/m);
-    for (const each of exports) each.unsubscribe();
+    const exporting = [registerMetrics(store as never, { registry }), recordMetrics(store as never)];
+    await using _lock = await store.lock("one");
+    await firstValueFrom(store.metrics.pipe(filter(({ application }) => application?.locksHeld === 1)));
+    expect(await registry.metrics()).toMatch(/^rxraft_\w*held\w*\{.*\} 1$/m);
+    for (const each of exporting) each.unsubscribe();
   });
 
   test("a function that needs a node works with a member, and tells any other store so", async ({ store }) => {
