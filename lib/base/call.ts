@@ -1,4 +1,5 @@
 import type { LogIndex, Term } from "../core/entry.js";
+import { scheduleLimit } from "./calendar.js";
 import { refuseUnknownOptions } from "./check.js";
 import { ConfigError, StoppedError, TimeoutError } from "./errors.js";
 import type { CallSignal, Clock } from "./ports.js";
@@ -164,7 +165,7 @@ export class Deadlines {
     if (deadline >= this.dueAt) return;
     this.cancel();
     this.dueAt = deadline;
-    this.cancel = this.clock.schedule(deadline - this.clock.now(), () => {
+    this.cancel = scheduleLimit(this.clock, deadline - this.clock.now(), () => {
       this.dueAt = Infinity;
       this.watch(this.expire(this.clock.now()));
     });

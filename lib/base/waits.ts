@@ -1,5 +1,6 @@
 /** The ways to wait: for a time, and for work that a signal, a deadline or the end of its owner cuts short. */
 import { Observable } from "rxjs";
+import { scheduleLimit } from "./calendar.js";
 import { listen } from "./call.js";
 import { TimeoutError } from "./errors.js";
 import type { Limits } from "./limits.js";
@@ -56,7 +57,7 @@ export function within<T>(
   let cancelTimer = (): void => undefined;
   const timely = new Promise<T>((resolve, reject) => {
     const giveUp = (): void => reject(new TimeoutError(operation, timeoutMs, { diagnosis: diagnose() }));
-    cancelTimer = clock.schedule(deadline - clock.now(), giveUp);
+    cancelTimer = scheduleLimit(clock, deadline - clock.now(), giveUp);
     work.then(resolve, reject);
   });
   return unlessAborted(timely, signal).finally(cancelTimer);

@@ -1,3 +1,4 @@
+import { calendarOf, canJump, jumpedMs } from "../base/calendar.js";
 import { RaftError } from "../base/errors.js";
 import type { Clock } from "../base/ports.js";
 import type { LogIndex } from "../core/entry.js";
@@ -15,6 +16,8 @@ export interface CountdownRule<T extends Lapsing> {
   readonly maxTickMs: number;
   /** True if only the leader may end the items. Default: any member does, if the leader is `TAKE_OVER_MS` late. */
   readonly isOfLeader?: boolean;
+  /** True if nothing renews the items. The jumps of a test cluster then count, and stop when an item is due. */
+  readonly isFinal?: boolean;
   items(): Iterable<T>;
   /** Proposes "end these items, unless they were renewed after their `index`". May leave some for a later call. */
   expire(due: readonly T[]): Promise<unknown>;
@@ -38,6 +41,7 @@ export class Countdown<T extends Lapsing> {
   private seenAt = new Map<LogIndex, number>();
   /** Null while there are no items. */
   private cancelTick: (() => void) | null = null;
+  private cancelLimit: (() => void) | null = null;
   private isExpiring = false;
   private isStopped = false;
 
@@ -59,23 +63,37 @@ export class Countdown<T extends Lapsing> {
     return this.reading - (this.seenAt.get(index) ?? this.reading);
   }
 
+  /** True if no item that can be renewed has been silent since the entry at `index`. */
+  isAllRenewedAfter(index: LogIndex): boolean {
+    return this.rule.isFinal === true || [...this.rule.items()].every((item) => item.index > index);
+  }
+
   stop(): void {
     this.isStopped = true;
     this.cancelTick?.();
   }
 
   private tickIn(delayMs: number, wasRunning: boolean): void {
-    const from = this.clock.now();
+    const [from, jumpedBefore] = [this.clock.now(), jumpedMs(this.clock)];
     this.cancelTick = this.clock.schedule(delayMs, () => {
       const { runningState, leaderId, isStorageFull, role } = this.metrics();
       const isRunning = runningState === "running" && leaderId !== null && !isStorageFull;
       if (wasRunning && isRunning) this.reading += Math.min(this.clock.now() - from, delayMs + MAX_LATE_MS);
+      if (this.rule.isFinal === true) this.reading += jumpedMs(this.clock) - jumpedBefore;
       const isLeader = role === "leader";
       const { due, shortestMs } = this.look(isLeader ? 0 : this.rule.isOfLeader === true ? Infinity : TAKE_OVER_MS);
       this.cancelTick = null;
       if (shortestMs < Infinity) this.tickIn(Math.max(10, Math.min(this.rule.maxTickMs, shortestMs / 10)), isRunning);
+      if (this.rule.isFinal === true && canJump(this.clock)) this.limitJumps();
       if (isRunning && due.length > 0 && !this.isExpiring) void this.expire(due);
     });
+  }
+
+  /** A due item may have a successor, which only the next tick sees. */
+  private limitJumps(): void {
+    const leftMs = Math.min(...Array.from(this.rule.items(), ({ index, ttlMs }) => ttlMs - this.ageOf(index)));
+    this.cancelLimit?.();
+    this.cancelLimit = calendarOf(this.clock).schedule(Math.max(leftMs, this.rule.maxTickMs), () => undefined);
   }
 
   private look(graceMs: number): { due: T[]; shortestMs: number } {

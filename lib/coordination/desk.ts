@@ -81,6 +81,7 @@ export class Desk {
   /** The callers of `wait`, by the name of the lock and the id of the claim. */
   private readonly waits = new Map<string, Map<string, () => void>>();
   private waitCount = 0;
+  private readonly countdowns: Pick<Countdown<Lapsing>, "isAllRenewedAfter">[] = [];
   private readonly report: ((error: unknown) => void) | undefined;
 
   constructor(
@@ -140,7 +141,13 @@ export class Desk {
     const countdown = new Countdown(rule, this.node.metrics.getValue, this.clock, (cause) => this.reportRefusal(cause));
     this.lifetime.add(changes.subscribe(() => countdown.wake()));
     this.lifetime.add(() => countdown.stop());
+    this.countdowns.push(countdown);
     return countdown;
+  }
+
+  /** True if each claim, will and session has been made or renewed after the entry at `index`. */
+  isAllRenewedAfter(index: LogIndex): boolean {
+    return this.countdowns.every((countdown) => countdown.isAllRenewedAfter(index));
   }
 
   /** Merges steps into entries that this node can take. */

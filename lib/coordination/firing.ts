@@ -52,7 +52,7 @@ export class Firing {
   }
 
   private note(step: FireStep): void {
-    const now = this.desk.clock.now();
+    const now = this.stamps.calendar.now();
     if (step.type === "begun") {
       if (now - this.last.endedAt > BURST_MS) this.limit = FIRST_LIMIT;
       this.last.begunAt = now;
@@ -66,7 +66,7 @@ export class Firing {
 
   /** A timer that is planned too early stays, because most changes of the table don't bring the next time forward. */
   private plan(): void {
-    const { clock } = this.desk;
+    const clock = this.stamps.calendar;
     const at = this.nextAt();
     if (at !== Infinity && at >= (this.planned?.at ?? Infinity)) return;
     this.planned?.cancel();
@@ -75,7 +75,7 @@ export class Firing {
 
   private wake(): void {
     this.planned = null;
-    if (this.nextAt() <= this.desk.clock.now()) void this.propose();
+    if (this.nextAt() <= this.stamps.calendar.now()) void this.propose();
     else this.plan();
   }
 
@@ -88,7 +88,7 @@ export class Firing {
     if (leaderId === null || isOutdated) return Infinity;
     stamps.follow();
     if (!stamps.isKnown) return Infinity;
-    const dueAt = desk.clock.now() + stamps.msUntil(Math.ceil(nextTime));
+    const dueAt = stamps.calendar.now() + stamps.msUntil(Math.ceil(nextTime));
     const at = Math.max(dueAt, last.endedAt + (last.isFull ? 0 : GAP_MS), this.failedAt + RETRY_MS);
     const hasTakenOver = this.ownIndex === last.index && at - last.endedAt <= BURST_MS;
     return role === "leader" || hasTakenOver ? at : at + TAKE_OVER_MS;
@@ -97,14 +97,14 @@ export class Firing {
   private async propose(): Promise<void> {
     const { desk, stamps } = this;
     const limits = desk.limitsOf("propose", { timeoutMs: ENTRY_MS, signal: undefined });
-    const limit = desk.clock.now() - this.last.endedAt > BURST_MS ? FIRST_LIMIT : this.limit;
+    const limit = stamps.calendar.now() - this.last.endedAt > BURST_MS ? FIRST_LIMIT : this.limit;
     this.isProposing = true;
     try {
       if (!stamps.isReady) await stamps.whenReady(limits); // a restored cluster has timers before it has their format
       const command: FireCommand = { type: "fire", format: TIME_FORMAT, limit, ...stamps.next() };
       this.ownIndex = (await desk.propose(command, limits)).index;
     } catch (error) {
-      this.failedAt = desk.clock.now();
+      this.failedAt = stamps.calendar.now();
       // The timers stay due, so this member or another tries again. The node's events tell what is wrong.
       if (!(error instanceof RaftError)) desk.reportRefusal(error);
     }

@@ -1,3 +1,4 @@
+import { holdJumps } from "../base/calendar.js";
 import { Interruption, listen, timeoutOf } from "../base/call.js";
 import { anything, checked, whole } from "../base/check.js";
 import { ConfigError, type ConfigProblem, OverloadedError } from "../base/errors.js";
@@ -104,6 +105,7 @@ export class Locker {
       if (!isJob) void lock?.release();
     });
     const stopListening = listen(call.signal, () => wait.abort(call.signal?.reason));
+    const allowJumps = holdJumps(this.surroundings.clock, call.timeoutMs);
     try {
       const parts = { ...this.surroundings, coordinator: this.coordinator, beat: this.beat };
       const onDoubt = (): void => void (claim.isInDoubt = true);
@@ -131,6 +133,7 @@ export class Locker {
       throw error;
     } finally {
       stopListening();
+      allowJumps?.();
     }
   }
 

@@ -1,6 +1,8 @@
 import { filter, firstValueFrom, type Observable } from "rxjs";
+import { calendarOf } from "../base/calendar.js";
 import { StoppedError } from "../base/errors.js";
 import type { Limits } from "../base/limits.js";
+import type { Clock } from "../base/ports.js";
 import { within } from "../base/waits.js";
 import { diagnoseMetrics } from "../events/diagnosis.js";
 import { internalsOf, type NodeInternals } from "../events/internals.js";
@@ -30,6 +32,8 @@ const SPEED_AHEAD = 1 / 2;
 export class Stamps {
   /** Emits when the time becomes known, and when it is corrected. */
   readonly changes: Observable<unknown>;
+  /** The clock on which `msUntil` counts. */
+  readonly calendar: Clock;
   private readonly internals: Required<NodeInternals>;
   /** `now` and the monotonic time, when `now` was last seen ahead of the stamps. */
   private ahead = { now: 0, at: Infinity };
@@ -41,6 +45,7 @@ export class Stamps {
     private readonly now: () => number,
   ) {
     this.internals = internalsOf(metrics) as Required<NodeInternals>;
+    this.calendar = calendarOf(this.internals.clock);
     this.changes = this.internals.time.offsetMs.pipe(filter((offsetMs) => offsetMs !== null));
   }
 
@@ -71,14 +76,14 @@ export class Stamps {
 
   /** The stamp of a command that is proposed now. The time must be known. */
   next(): Stamp {
-    const { clock, seed } = this.internals;
-    const at = clock.now();
+    const { seed } = this.internals;
+    const at = this.calendar.now();
     return { clusterTime: Math.floor(Math.max(this.agreedAt(at), this.slowedAt(at))), randomSeed: seed };
   }
 
   /** How long it takes until the stamps reach `time`. The time must be known. */
   msUntil(time: number): number {
-    const at = this.internals.clock.now();
+    const at = this.calendar.now();
     return Math.min(time - this.agreedAt(at), (time - this.slowedAt(at)) / SPEED_AHEAD);
   }
 

@@ -1,3 +1,4 @@
+import { steadyWallTime } from "../base/calendar.js";
 import type { ForwardReply, ForwardRequest } from "../base/ports.js";
 import { isMember, quorumReached } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
@@ -65,7 +66,7 @@ export class ClockPoll {
     if (askedAt === undefined) return;
     if (wallTime === undefined) {
       if (core.isLeader && this.cancelPoll === null) this.poll();
-      return this.send(from, [askedAt, clock.wallTime(), (this.agreed ?? NaN) + clock.now()]);
+      return this.send(from, [askedAt, steadyWallTime(clock), (this.agreed ?? NaN) + clock.now()]);
     }
     const now = clock.now();
     if (!(askedAt <= now && askedAt >= this.asked.since)) return; // it answers a question of another run, or leader
@@ -111,7 +112,7 @@ export class ClockPoll {
   private agree(): void {
     const { clock, core } = this.node;
     const now = clock.now();
-    this.noteClock(core.id, clock.wallTime(), now);
+    this.noteClock(core.id, steadyWallTime(clock), now);
     for (const [id, { heardAt }] of this.clocks) if (now - heardAt > SILENCE_MS) this.clocks.delete(id);
     const [earliest, latest] = [-Infinity, Infinity].map((unknown) =>
       quorumReached(core.configuration, (id) => this.clocks.get(id)?.offsetMs ?? unknown),
@@ -123,7 +124,7 @@ export class ClockPoll {
 
   private set(offsetMs: number): void {
     const { clock, core, loop } = this.node;
-    const aheadMs = Math.round(clock.wallTime() - clock.now() - offsetMs);
+    const aheadMs = Math.round(steadyWallTime(clock) - clock.now() - offsetMs);
     if (Math.abs(aheadMs - this.reportedAheadMs) >= DIFFERENCE_MS) {
       this.reportedAheadMs = Math.abs(aheadMs) >= DIFFERENCE_MS ? aheadMs : 0;
       loop.report({ type: "ClockDiffers", term: core.term, aheadMs: this.reportedAheadMs });

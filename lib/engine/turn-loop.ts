@@ -1,3 +1,4 @@
+import { steadyWallTime } from "../base/calendar.js";
 import type { Clock } from "../base/ports.js";
 import type { RaftEventBody } from "../core/events.js";
 import type { RaftCore } from "../core/raft.js";
@@ -162,7 +163,7 @@ export class TurnLoop {
    */
   noticeSuspension(now: number): void {
     const { core, clock, stallThresholdMs } = this.options;
-    const offsetMs = clock.wallTime() - now;
+    const offsetMs = steadyWallTime(clock) - now;
     const ms = offsetMs - this.wallOffsetMs;
     if (ms < 0) this.wallOffsetMs = offsetMs;
     if (ms < MIN_SUSPENSION_MS) return;

@@ -1,4 +1,5 @@
 import { type Observable, shareReplay, type Subscription } from "rxjs";
+import { holdJumps } from "../base/calendar.js";
 import { type CallOptions, Interruption, listen } from "../base/call.js";
 import {
   NotLeaderError,
@@ -74,6 +75,7 @@ export class Retrier {
   ): Promise<Retried<T>> {
     let uncertain: ProposalIndeterminateError | null = null;
     let lastError: unknown;
+    const allowJumps = holdJumps(this.clock, limits.timeoutMs);
     this.connect();
     try {
       for (let retries = 0; ; retries += 1) {
@@ -93,6 +95,7 @@ export class Retrier {
         if (leader === this.leader) await this.pause(Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** retries), limits);
       }
     } finally {
+      allowJumps?.();
       this.disconnect();
     }
   }

@@ -47,6 +47,10 @@ export class TestClients {
     return this.#clients.size === 0;
   }
 
+  get isAnyCutOff(): boolean {
+    return [...this.#clients.values()].some(({ isCutOff }) => isCutOff);
+  }
+
   async connect<V, A, R>(options: TestClientOptions<never, never>): Promise<RemoteStore<V, A, R>> {
     const isKnown = (list: unknown): boolean =>
       Array.isArray(list) && list.length > 0 && list.every((id) => this.ids.includes(id as NodeId));

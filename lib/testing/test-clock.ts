@@ -1,5 +1,6 @@
 import { performance } from "node:perf_hooks";
 import timers from "node:timers";
+import type { Calendar } from "../base/calendar.js";
 import type { Clock } from "../base/ports.js";
 import { VirtualClock } from "./virtual-clock.js";
 
@@ -17,32 +18,48 @@ const TICK_MS = 2;
 const MAX_GAP_MS = 4;
 
 /**
- * The clock of a test cluster. It follows real time, with two exceptions:
+ * The clock of a test cluster. It follows real time, with three exceptions:
  * - It stands still while the process is stalled, so a busy machine or a breakpoint causes no election.
  * - `skip` moves it ahead to the next timer while all nodes are idle.
+ * - `jump` moves it ahead to its own next timer, and leaves `steady` behind. See `base/calendar.ts`.
  */
-export class TestClock implements Clock {
-  /** Used only as a timer queue. `#timers.now()` lags behind `now()`, because it advances only when a timer fires. */
+export class TestClock implements Calendar {
+  readonly testCalendar = this;
+  /** The clock of the members and clients. */
+  readonly steady: Clock & { readonly testCalendar: Calendar } = {
+    testCalendar: this,
+    now: () => this.#steadyNow(),
+    wallTime: () => this.wallTime(),
+    schedule: (delayMs, callback) => enqueue(this.#steadyTimers, this.#steadyNow(), delayMs, callback),
+    yield: (callback) => this.yield(callback),
+  };
+  jumpedMs = 0;
+  /** When a timer of this clock, and not of `steady`, has fired last. */
+  firedAt = -Infinity;
+  /** Both are used only as queues. Their `now()` lags behind, because it advances only when a timer fires. */
   readonly #timers = new VirtualClock();
-  readonly #wallTimeAtStart = Date.now();
+  readonly #steadyTimers = new VirtualClock();
+  readonly #holds = new Set<object>();
   readonly #ticker = setInterval(() => this.#runTimers(), TICK_MS);
   #readAt = realNow();
-  #now = 0;
+  #steadyMs = 0;
   #pendingYields = 0;
 
+  constructor(private readonly startTime = Date.now()) {}
+
   now(): number {
-    const readAt = realNow();
-    this.#now += Math.min(readAt - this.#readAt, MAX_GAP_MS);
-    this.#readAt = readAt;
-    return this.#now;
+    return this.#steadyNow() + this.jumpedMs;
   }
 
   wallTime(): number {
-    return this.#wallTimeAtStart + Math.floor(this.#now);
+    return this.startTime + Math.floor(this.#steadyMs) + this.jumpedMs;
   }
 
   schedule(delayMs: number, callback: () => void): () => void {
-    return this.#timers.schedule(this.now() + Math.max(0, delayMs) - this.#timers.now(), callback);
+    return enqueue(this.#timers, this.now(), delayMs, () => {
+      this.firedAt = this.now();
+      callback();
+    });
   }
 
   yield(callback: () => void): void {
@@ -53,19 +70,32 @@ export class TestClock implements Clock {
     });
   }
 
+  hold(): () => void {
+    const hold = {};
+    this.#holds.add(hold);
+    return () => this.#holds.delete(hold);
+  }
+
+  /** True while a callback of `yield` is pending, because some node then still has work to do. */
+  get isBusy(): boolean {
+    return this.#pendingYields > 0;
+  }
+
   /** Resolves after one round of the event loop. */
   nextRound(): Promise<void> {
     return new Promise((resolve) => void setImmediate(resolve));
   }
 
-  /**
-   * Jumps to the next timer, but not beyond the time `limit`. Does nothing while a callback of `yield` is pending,
-   * because some node then still has work to do.
-   */
+  /** Moves both clocks to the next timer of either, but not beyond the time `limit`. */
   skip(limit: number): void {
-    if (this.#pendingYields > 0) return;
-    this.#now = Math.max(this.#now, Math.min(this.#timers.nextAt, limit));
+    this.#steadyMs = Math.max(this.#steadyMs, Math.min(this.#nextSteadyMs, limit - this.jumpedMs));
     this.#runTimers();
+  }
+
+  /** Moves this clock alone to just before its next timer, but not beyond the time `limit`. */
+  jump(limit: number): void {
+    if (this.#holds.size > 0) return;
+    this.jumpedMs += Math.max(0, Math.floor(Math.min(this.#timers.nextAt, limit) - this.now()));
   }
 
   /** Stops the timers, so that the process can end. */
@@ -73,8 +103,24 @@ export class TestClock implements Clock {
     clearInterval(this.#ticker);
   }
 
-  #runTimers(): void {
-    const now = this.now();
-    while (this.#timers.nextAt <= now) this.#timers.runNext();
+  get #nextSteadyMs(): number {
+    return Math.min(this.#steadyTimers.nextAt, this.#timers.nextAt - this.jumpedMs);
   }
+
+  #steadyNow(): number {
+    const readAt = realNow();
+    this.#steadyMs += Math.min(readAt - this.#readAt, MAX_GAP_MS);
+    this.#readAt = readAt;
+    return this.#steadyMs;
+  }
+
+  #runTimers(): void {
+    const now = this.#steadyNow();
+    for (let at = this.#nextSteadyMs; at <= now; at = this.#nextSteadyMs)
+      (at === this.#steadyTimers.nextAt ? this.#steadyTimers : this.#timers).runNext();
+  }
+}
+
+function enqueue(queue: VirtualClock, now: number, delayMs: number, callback: () => void): () => void {
+  return queue.schedule(now + Math.max(0, delayMs) - queue.now(), callback);
 }

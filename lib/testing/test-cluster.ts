@@ -1,6 +1,8 @@
+import { isDate } from "node:util/types";
 import { refuseUnknownOptions, unknownOptions } from "../base/check.js";
 import { ConfigError, NotLeaderError, StoppedError, TimeoutError } from "../base/errors.js";
 import type { Clock, StateMachine } from "../base/ports.js";
+import { isCount } from "../coordination/fields.js";
 import { isMember, voteResult } from "../core/configuration.js";
 import type { NodeId } from "../core/entry.js";
 import { isRecord } from "../core/membership.js";
@@ -12,6 +14,7 @@ import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
 import type { RemoteStore, Store } from "../store/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
+import { Jumps } from "./jumps.js";
 import { CheckedMembers } from "./purity/checked-members.js";
 import { SnapshotWork } from "./snapshot-work.js";
 import { type TestClientOptions, TestClients } from "./test-clients.js";
@@ -23,6 +26,8 @@ type Wiring = Required<Pick<RaftNodeOptions<never, never>, "id" | "peers" | "sto
 interface CommonOptions<C> {
   /** The ids of the nodes. Default: a, b and c. */
   readonly ids?: readonly NodeId[];
+  /** The wall time at which `clock` begins, as a `Date` or in ms since 1970. Default: now. */
+  readonly startTime?: Date | number;
   /** Options for every node, such as `snapshotPolicy`. The defaults are the same as in production. */
   readonly node?: Omit<RaftNodeOptions<C, never>, keyof Wiring | "stateMachine" | "seed" | "runId">;
 }
@@ -68,7 +73,10 @@ export interface TestCluster<M> extends AsyncDisposable {
    * @throws {NotLeaderError | TimeoutError} if either wait takes 30 election timeouts on `clock`.
    */
   caughtUp(): Promise<void>;
-  /** Lets `ms` milliseconds pass on `clock`, as fast as the members can work. */
+  /**
+   * Lets `ms` milliseconds pass on `clock`, as fast as the members can work. After the first minute, it jumps over the
+   * time in which a healthy cluster would only send heartbeats and renewals.
+   */
   advance(ms: number): Promise<void>;
   /** Cuts all links between these members and the others. */
   partition(...ids: readonly NodeId[]): void;
@@ -118,7 +126,7 @@ export async function openTestNodes<C, R, Q = never, A = never>(
   options: TestNodesOptions<C, R, Q, A>,
 ): Promise<TestCluster<RaftNode<C, R, Q, A>>> {
   const { stateMachine } = options ?? {}; // `unknownOptions` refuses a missing object
-  const problems = unknownOptions(options, ["ids", "node", "stateMachine"]);
+  const problems = unknownOptions(options, ["ids", "node", "startTime", "stateMachine"]);
   if (typeof stateMachine !== "function")
     problems.push({ option: "stateMachine", value: stateMachine, allowed: "a function that creates a state machine" });
   if (problems.length > 0) throw new ConfigError(problems);
@@ -146,8 +154,8 @@ export async function openTestStores<S, A, R>(
   given: TestStoresOptions<S, A, R> | WithContext<TestStoresOptions<S, A, R>, S, A>,
 ): Promise<TestStores<S, A, R>> {
   const options = given as TestStoresOptions<S, A, R>;
-  if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node"]);
-  const { ids: _ids, node, ...store } = options;
+  if (!isRecord(options)) refuseUnknownOptions(options, ["reducer", "initial", "ids", "node", "startTime"]);
+  const { ids: _ids, startTime: _startTime, node, ...store } = options;
   const programs = new Map<NodeId, typeof store>();
   return MemoryCluster.open(options, async (members, wiring, changes = {}) => {
     if (!isRecord(changes) || "node" in changes)
@@ -173,8 +181,7 @@ const MAX_TIMEOUTS = 30;
 const CLOSING_TIMEOUTS = 3;
 
 class MemoryCluster<M extends Member> implements TestCluster<M> {
-  readonly clock = new TestClock();
-  readonly network = new MemoryNetwork({ clock: this.clock });
+  readonly network: MemoryNetwork;
   readonly #disks: ReadonlyMap<NodeId, MemoryDisk>;
   readonly #runs = new Map<
     NodeId,
@@ -184,13 +191,19 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   #closing: Promise<void> | null = null;
 
   static async open<C, M extends Member>(
-    { ids = ["a", "b", "c"], node }: CommonOptions<C>,
+    { ids = ["a", "b", "c"], node, startTime = Date.now() }: CommonOptions<C>,
     openMember: OpenMember<M>,
   ): Promise<MemoryCluster<M>> {
     if (!isListOfIds(ids))
       throw new ConfigError([{ option: "ids", value: ids, allowed: "an array of one or more different node ids" }]);
+    const startMs = isDate(startTime) ? startTime.getTime() : startTime;
+    if (!isCount(startMs) || Number.isNaN(new Date(startMs).getTime()))
+      throw new ConfigError([
+        { option: "startTime", value: startTime, allowed: "a Date from 1970 on, or whole ms since 1970" },
+      ]);
     const maxWaitMs = MAX_TIMEOUTS * (node?.electionTimeoutMaxMs ?? DEFAULT_CORE_OPTIONS.electionTimeoutMaxMs);
-    const cluster = new MemoryCluster(ids, maxWaitMs, new CheckedMembers(node?.compare), openMember);
+    const checked = new CheckedMembers(node?.compare);
+    const cluster = new MemoryCluster(new TestClock(startMs), ids, maxWaitMs, checked, openMember);
     try {
       for (const id of ids) await cluster.restart(id);
       await cluster.leader();
@@ -202,13 +215,15 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   private constructor(
+    readonly clock: TestClock,
     private readonly ids: readonly NodeId[],
     private readonly maxWaitMs: number,
     private readonly checked: CheckedMembers,
     private readonly openMember: OpenMember<M>,
   ) {
+    this.network = new MemoryNetwork({ clock: clock.steady });
     this.#disks = new Map(ids.map((id) => [id, new MemoryDisk()]));
-    this.#clients = new TestClients(ids, (id) => this.#runs.get(id)?.member, this.clock);
+    this.#clients = new TestClients(ids, (id) => this.#runs.get(id)?.member, clock.steady);
   }
 
   get members(): readonly M[] {
@@ -246,7 +261,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   async advance(ms: number): Promise<void> {
     if (!(Number.isFinite(ms) && ms >= 0))
       throw new ConfigError([{ option: "ms", value: ms, allowed: "a finite number from 0" }]);
-    await this.#unlessDiverged(() => this.#skipUntil(() => false, ms));
+    const jumps = new Jumps(this.clock, () => this.#membersInTouch());
+    await this.#unlessDiverged(() => this.#skipUntil(() => false, ms, jumps));
   }
 
   partition(...ids: readonly NodeId[]): void {
@@ -315,7 +331,11 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     const peers = Object.fromEntries(this.ids.map((peer) => [peer, peer]));
     const storage = new MemoryStorage(this.#disks.get(id));
     const transport = this.network.transport();
-    const member = await this.openMember(this.checked, { id, peers, storage, transport, clock: this.clock }, changes);
+    const member = await this.openMember(
+      this.checked,
+      { id, peers, storage, transport, clock: this.clock.steady },
+      changes,
+    );
     this.#runs.set(id, { member, transport, work: new SnapshotWork(member) });
     return member;
   }
@@ -333,7 +353,7 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
   }
 
   /** Lets time pass until `isDone` returns true, but for `limitMs` at most. */
-  async #skipUntil(isDone: () => boolean, limitMs = this.maxWaitMs): Promise<void> {
+  async #skipUntil(isDone: () => boolean, limitMs = this.maxWaitMs, jumps?: Jumps): Promise<void> {
     const deadline = this.clock.now() + limitMs;
     for (;;) {
       await this.clock.nextRound();
@@ -341,8 +361,18 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
       // Don't skip ahead while entries are being applied, or a snapshot is saved or restored. An asynchronous state
       // machine needs real time to finish. If the clock jumped ahead meanwhile, the calls that wait would time out.
       const isApplying = this.#applying().some(({ applied, committed }) => applied.index < committed.index);
-      if (!isApplying && ![...this.#runs.values()].some(({ work }) => work.isUnderWay)) this.clock.skip(deadline);
+      if (this.clock.isBusy || isApplying || [...this.#runs.values()].some(({ work }) => work.isUnderWay)) continue;
+      jumps?.attempt(deadline);
+      this.clock.skip(deadline);
     }
+  }
+
+  /** The running members; null unless they and all clients reach one leader. */
+  #membersInTouch(): M[] | null {
+    const leader = this.#findLeader();
+    const running = this.members.filter(({ metrics }) => metrics.value.runningState === "running");
+    const isWhole = leader !== undefined && this.#connectedTo(leader).length === running.length;
+    return isWhole && !this.#clients.isAnyCutOff ? running : null;
   }
 
   /**

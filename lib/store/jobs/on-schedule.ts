@@ -1,4 +1,5 @@
 import type { Observable } from "rxjs";
+import { calendarOf } from "../../base/calendar.js";
 import { type Applied, type CallOptions, MAX_TIMER_MS } from "../../base/call.js";
 import {
   anything,
@@ -146,7 +147,7 @@ export function onSchedule(
     problems.push({ option: "name", value: name, allowed: `1 to ${MAX_NAME_LENGTH} characters` });
   const given = checked(options, OPTIONS, problems);
   const locker = anywhere ? lockerOf(source) : null;
-  const timed = { ...given, clock: clock ?? locker?.surroundings.clock ?? given.clock };
+  const timed = { ...given, clock: clock ?? calendarOf(locker?.surroundings.clock ?? given.clock) };
   const outbox = locker === null ? outboxOf(nodeOf(source as ScheduleNode, "events").metrics) : locker.outbox;
   const settings = { ...timed, ...jobSettings(`the schedule "${name}"`, timed), name, outbox };
   const releaseName = reserveName(source, name, slots);

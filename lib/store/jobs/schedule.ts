@@ -1,4 +1,5 @@
 import { concat, isObservable, Observable, Subscription } from "rxjs";
+import { canJump } from "../../base/calendar.js";
 import { MAX_TIMER_MS } from "../../base/call.js";
 import { JobError } from "../../base/errors.js";
 import type { ScheduleCommand, ScheduleProgress } from "../../coordination/schedule-table.js";
@@ -145,7 +146,8 @@ export class Schedule<G extends Tenure> {
   private async nextSlot(finished: number, signal: AbortSignal): Promise<number> {
     const { clock, catchUpMs } = this.settings;
     const first = this.slots.after(finished);
-    while (clock.wallTime() < first) await this.pause(Math.min(first - clock.wallTime(), CLOCK_CHECK_MS), signal);
+    const checkMs = canJump(clock) ? Infinity : CLOCK_CHECK_MS; // nobody adjusts the clock of a test cluster
+    while (clock.wallTime() < first) await this.pause(Math.min(first - clock.wallTime(), checkMs), signal);
     const slot = this.slots.due(first, Math.floor(clock.wallTime()), catchUpMs);
     if (slot > first)
       this.report(

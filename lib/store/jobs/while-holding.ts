@@ -1,4 +1,5 @@
 import { Observable, type ObservableInput, ReplaySubject, share, type Subscriber, type TeardownLogic } from "rxjs";
+import { calendarOf } from "../../base/calendar.js";
 import { Interruption } from "../../base/call.js";
 import { checked, collectProblems } from "../../base/check.js";
 import { TimeoutError } from "../../base/errors.js";
@@ -52,7 +53,10 @@ export function whileHolding<T>(
   collectProblems(problems, () => lockerOf(store));
   const given = checked(options, { ...JOB_OPTIONS, ttlMs: TTL_OPTION }, problems);
   const locker = lockerOf(store);
-  const settings = jobSettings(`the job "${name}"`, { ...given, clock: options.clock ?? locker.surroundings.clock });
+  const settings = jobSettings(`the job "${name}"`, {
+    ...given,
+    clock: options.clock ?? calendarOf(locker.surroundings.clock),
+  });
   const mandate = new LockMandate(locker, name, { ...settings, ttlMs: given.ttlMs });
   const runner = new JobRunner(mandate, job, settings, { name, outbox: locker.outbox });
   return Object.assign(guardedJob(runner.values, locker.failures), { stop: () => runner.stop() });

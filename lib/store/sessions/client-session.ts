@@ -1,3 +1,4 @@
+import { calendarOf } from "../../base/calendar.js";
 import type { Applied, CallOptions } from "../../base/call.js";
 import { anything, checked, nodeOf, type NodeOrStore, positive, rule } from "../../base/check.js";
 import {
@@ -171,7 +172,12 @@ export class ClientSession<C, R> {
   constructor(private readonly parts: ClientSessionParts<C, R>) {
     const { clock, retrier, sessionTimeoutMs, maxResultsPerSession, maxPendingBytes } = parts;
     this.window = new SequenceWindow(maxResultsPerSession, clock, () => retrier.diagnose());
-    this.keepAlive = new KeepAlive({ clock, sessionTimeoutMs, send: (limits) => this.sendKeepAlive(limits) });
+    const expiresByWallTime = stampOf(parts.node).format === undefined;
+    this.keepAlive = new KeepAlive({
+      clock: expiresByWallTime ? calendarOf(clock) : clock,
+      sessionTimeoutMs,
+      send: (limits) => this.sendKeepAlive(limits),
+    });
     this.pendingBytes = new PendingBytes(maxPendingBytes);
     const ownSessions = deskOf(parts.node.metrics)?.wills?.ownSessions.add(parts.session);
     const stopFollowing = retrier.follow(() => this.handleNodeEnd());

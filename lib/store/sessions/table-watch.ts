@@ -66,6 +66,7 @@ export class TableWatch implements CoordinatedMachine {
     desk.countDown(this.sessionsChanged, {
       maxTickMs: TICK_MS,
       isOfLeader: true,
+      isFinal: true,
       items: () => this.table().keys.lapsing(),
       expire: ([minute]) => expire({ sessions: [], minute: minute?.index ?? 0 }),
     });

@@ -1,0 +1,55 @@
+import { UNJUMPED_MS } from "../base/calendar.js";
+import { deskOf } from "../coordination/desk.js";
+import type { LogIndex } from "../core/entry.js";
+import type { RaftMetrics } from "../events/metrics.js";
+import type { RaftNode } from "../node/raft-node.js";
+import type { TestClock } from "./test-clock.js";
+
+/** The members have this long to finish what a timer has begun, and to set the next one. A countdown ticks in it. */
+const SETTLE_MS = 1_500;
+/** The end of an `advance` has no jump, so that every periodic check sees the final time. */
+const LAST_MS = 15_000;
+
+type Member = Pick<RaftNode<never, never>, "metrics">;
+
+/** Decides when one call of `advance` may jump: only while nothing would happen but heartbeats and renewals. */
+export class Jumps {
+  /** Since when the same members have been in touch under the same leader, and the commit index of that moment. */
+  private calm: { readonly cast: string; readonly since: number; readonly index: LogIndex } | null = null;
+  private lookedAt = -Infinity;
+
+  /** @param inTouch returns the running members; null unless they and all clients reach one leader. */
+  constructor(
+    private readonly clock: TestClock,
+    private readonly inTouch: () => readonly Member[] | null,
+  ) {}
+
+  /** Call it when all is applied. */
+  attempt(deadline: number): void {
+    const { clock } = this;
+    const now = clock.now();
+    if (now - Math.max(this.lookedAt, clock.firedAt) < SETTLE_MS) return;
+    if (this.isCalm(now)) clock.jump(deadline - LAST_MS);
+    this.lookedAt = clock.now();
+  }
+
+  private isCalm(now: number): boolean {
+    const members = this.inTouch() ?? [];
+    const all = members.map(({ metrics }): RaftMetrics => metrics.value);
+    const cast = all.map(({ runId, term }) => `${runId} ${term}`).join();
+    if (cast !== this.calm?.cast)
+      this.calm = { cast, since: now, index: Math.max(0, ...all.map(({ lastLog }) => lastLog.index)) };
+    const { since, index } = this.calm;
+    return members.length > 0 && now - since >= UNJUMPED_MS && members.every((member) => isIdle(member, index));
+  }
+}
+
+/**
+ * Only a renewal shows that the owner of a claim, a will or a session is alive. A job may need real time, and its slot
+ * would look stuck after a jump.
+ */
+function isIdle({ metrics }: Member, calmIndex: LogIndex): boolean {
+  const desk = deskOf(metrics);
+  if (desk === undefined) return true;
+  return desk.isAllRenewedAfter(calmIndex) && desk.tables.schedules.rows().every(([, { attempt }]) => attempt === 0);
+}
