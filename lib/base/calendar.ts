@@ -30,9 +30,7 @@ export function jumpedMs(clock: Clock): number {
 
 /** The wall time that keeps step with `clock.now()`. A jump must not look like a suspension of the machine. */
 export function steadyWallTime(clock: Clock): number {
-  return canJump(clock) && clock.testCalendar !== clock
-    ? clock.wallTime() - clock.testCalendar.jumpedMs
-    : clock.wallTime();
+  return clock.wallTime() - (calendarOf(clock) === clock ? 0 : jumpedMs(clock));
 }
 
 /** For a call that counts its time limit on `clock`. Returns the function to call at its end. */

@@ -1,6 +1,7 @@
 import { printable } from "../base/printable.js";
 import { TTL_MS } from "../coordination/claim.js";
 import { isEventType } from "../events/text.js";
+import { KV_LIMITS } from "../server/kv-machine.js";
 import { endpointUrl, parseEndpoint, parseEndpoints, parseId, parseInteger } from "./addresses.js";
 import type { ClusterClient } from "./cluster-client.js";
 import type { ClientCredentials } from "./http-client.js";
@@ -112,6 +113,7 @@ export interface ClientFlags {
   readonly ifRevision?: number;
   readonly yes?: boolean;
   readonly ttl?: number;
+  readonly ttlS?: number;
   readonly waitS?: number;
   readonly noWait?: boolean;
 }
@@ -249,6 +251,11 @@ export const OPTIONS: Readonly<Record<keyof ClientFlags, OptionSpec>> = {
     flags: "--ttl <seconds>",
     description: `if the cluster hears nothing from this process for so long, it passes the lock on (default: ${TTL_MS.default / 1000})`,
     parse: integer(TTL_MS.min / 1000, TTL_MS.max / 1000),
+  },
+  ttlS: {
+    flags: "--ttl-s <seconds>",
+    description: "delete the key after this time, unless it is written again (default: keep it)",
+    parse: integer(1, KV_LIMITS.maxTtlMs / 1000),
   },
   waitS: {
     flags: "--wait-s <seconds>",

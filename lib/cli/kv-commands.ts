@@ -16,12 +16,13 @@ export const putCommand: ClientCommand = {
   name: "put",
   arguments: "<key> [value]",
   summary: "Write a key. Without a value, or with -, the value comes from standard input.",
-  options: ["ifAbsent", "ifRevision"],
+  options: ["ifAbsent", "ifRevision", "ttlS"],
   examples: [
     ["rxraft put greeting hello", ""],
     ["rxraft put logo < logo.png", "bytes from a file"],
     ['rxraft put -- token "$TOKEN"', "a key or value that may begin with a hyphen"],
     ["rxraft put lock me --if-absent", "exit code 1 if the key exists"],
+    ["rxraft put workers/7 up --ttl-s 30", "gone after 30 seconds, unless it is written again"],
   ],
   run: async (context) => {
     const [key = "", text = "-"] = context.args;
@@ -33,9 +34,11 @@ export const putCommand: ClientCommand = {
         EXIT.failed,
       );
     const headers = preconditionOf(context.flags);
-    const reply = await context.cluster.anyNode("PUT", kvPath(key), { body, headers });
-    const { revision } = jsonOf(reply) as { revision: number };
-    print(context, { key, revision, created: reply.status === 201 }, () => `revision ${revision}`);
+    const { ttlS } = context.flags;
+    const query = queryOf({ ttlMs: ttlS && 1000 * ttlS });
+    const reply = await context.cluster.anyNode("PUT", `${kvPath(key)}${query}`, { body, headers });
+    const { revision, expiresAt } = jsonOf(reply) as { revision: number; expiresAt?: number };
+    print(context, { key, revision, created: reply.status === 201, expiresAt }, () => `revision ${revision}`);
     return EXIT.ok;
   },
 };

@@ -307,7 +307,7 @@ export function choiceParam<T extends string>(
 /** @throws {HttpProblem} 400 when the parameter is not an integer from 1 to `max`. */
 export function countParam(params: ReadonlyMap<string, string>, name: string, fallback: number, max: number): number {
   const text = params.get(name) ?? String(fallback);
-  const value = /^\d{1,9}$/.test(text) ? Number(text) : 0;
+  const value = /^\d{1,15}$/.test(text) ? Number(text) : 0;
   if (value < 1 || value > max)
     throw badParameter(`${name} is ${JSON.stringify(text)}; allowed: an integer from 1 to ${max}`);
   return value;

@@ -9,6 +9,7 @@ import { BODY_STEP_BYTES, HttpProblem, type OpsRequest } from "../ops/exchange.j
 import { type OpsOptions, OpsService } from "../ops/handler.js";
 import { AdmissionControl, DEFAULT_OPS_LIMITS, type OpsLimits, resolveLimits } from "../ops/limits.js";
 import { isLoopback } from "../transport/tcp/options.js";
+import type { KeyExpiry } from "./key-expiry.js";
 import { KV_LIMITS, type KvMachine } from "./kv-machine.js";
 import { kvRoutes } from "./kv-routes.js";
 import type { KvNode } from "./kv-server.js";
@@ -21,6 +22,8 @@ export interface HttpServiceOptions extends Pick<OpsOptions, "authorize" | "allo
   readonly limits?: Partial<HttpLimits>;
   /** The state machine of the node. Without it, keys can't be watched. */
   readonly machine?: KvMachine;
+  /** Without it, keys can't have a TTL. */
+  readonly expiry?: KeyExpiry | undefined;
   /** Default: the store may grow without a limit. */
   readonly quota?: Quota;
   /**
@@ -82,6 +85,7 @@ export class HttpService {
   readonly limits: HttpLimits;
   readonly checksums: AdmissionControl;
   readonly quota: Quota | undefined;
+  readonly expiry: KeyExpiry | undefined;
   readonly ops: OpsService;
   readonly watches: Watches | null;
   readonly #locks: LockService;
@@ -93,7 +97,7 @@ export class HttpService {
   /** @throws {ConfigError} when a limit is out of range. */
   constructor(
     readonly node: KvNode,
-    { limits, machine, quota, tls, ...options }: HttpServiceOptions = {},
+    { limits, machine, expiry, quota, tls, ...options }: HttpServiceOptions = {},
   ) {
     this.limits = resolveLimits(DEFAULT_HTTP_LIMITS, limits, {
       maxBodyBytes: KV_LIMITS.maxValueBytes,
@@ -101,6 +105,7 @@ export class HttpService {
     });
     this.checksums = new AdmissionControl(this.limits.maxChecksums, 1);
     this.quota = quota;
+    this.expiry = expiry;
     const opsOptions = { authorize: trustLoopback, ...options };
     this.#locks = new LockService(node, this.limits, (error) => this.ops.onError(error));
     const routes = { ...kvRoutes(this), ...this.#locks.routes };

@@ -7,21 +7,36 @@ import { checkCommandFormat } from "../base/formats.js";
 import type { Committed, StateMachine } from "../base/ports.js";
 import { digestOf } from "../codec/digest.js";
 import type { CoordinatedMachine } from "../coordination/desk.js";
+import { isCount } from "../coordination/fields.js";
 import { Journal } from "../coordination/journal.js";
+import { isStamped, type Stamp, TIME_FORMAT } from "../coordination/stamps.js";
 import {
   type CoordinationCommand,
   type CoordinationResult,
   CoordinationTables,
   isCoordinationCommand,
 } from "../coordination/tables.js";
+import { type FireCommand, isFireCommand, type Timer, TimerTable } from "../coordination/timer-table.js";
 import { type Change, ChangeHistory } from "./change-history.js";
 import { decodeSnapshot, encodeSnapshot, encodeStore, type Stored } from "./kv-snapshot.js";
 import { SortedMap } from "./sorted-map.js";
 
 /** A write to the replicated key-value store. */
 export type KvCommand =
-  | { readonly type: "put"; readonly key: string; readonly value: Uint8Array; readonly expect?: Expectation }
-  | { readonly type: "delete"; readonly key: string; readonly expect?: Expectation };
+  Put | TimedPut | { readonly type: "delete"; readonly key: string; readonly expect?: Expectation };
+
+interface Put {
+  readonly type: "put";
+  readonly key: string;
+  readonly value: Uint8Array;
+  readonly expect?: Expectation;
+}
+
+/** A put whose key expires `ttlMs` after the stamp, unless it is written again. */
+interface TimedPut extends Put, Stamp {
+  readonly format: typeof TIME_FORMAT;
+  readonly ttlMs: number;
+}
 
 /**
  * The precondition of a write: the key must be absent, be present, or have one of the listed revisions. A list of
@@ -32,12 +47,17 @@ export type Expectation = "absent" | "present" | readonly number[];
 /** The result of a write. After `conflict` and `refused`, the store is unchanged. */
 export type KvResult =
   /** `revision` is the log index of the write. The key has this revision until the next write. */
-  | { readonly type: "stored"; readonly revision: number; readonly created: boolean }
+  | { readonly type: "stored"; readonly revision: number; readonly created: boolean; readonly expiresAt?: number }
   | { readonly type: "deleted"; readonly existed: boolean }
   /** The precondition did not hold. `revision` is the current revision of the key; null when the key is absent. */
   | { readonly type: "conflict"; readonly revision: number | null }
   /** The command is malformed. */
   | { readonly type: "refused"; readonly reason: string };
+
+/** The result of a `FireCommand`. */
+interface Fired {
+  readonly type: "fired";
+}
 
 export type KvQuery =
   | { readonly type: "get"; readonly key: string }
@@ -79,6 +99,7 @@ interface KvListed {
   readonly key: string;
   readonly revision: number;
   readonly bytes: number;
+  readonly expiresAt?: number;
 }
 
 /**
@@ -88,6 +109,8 @@ interface KvListed {
 export const KV_LIMITS = Object.freeze({
   maxKeyBytes: 1024,
   maxValueBytes: 1024 * 1024,
+  /** Ten years. */
+  maxTtlMs: 3650 * 86_400_000,
   maxExpectedRevisions: 16,
   maxPageEntries: 1000,
   /**
@@ -100,6 +123,9 @@ export const KV_LIMITS = Object.freeze({
 /** The memory that the store needs for a key, beyond the bytes of key and value. Measured: 400 to 570 bytes. */
 const KEY_OVERHEAD_BYTES = 512;
 
+/** What the timer of a key with a TTL adds to that. */
+const TIMER_OVERHEAD_BYTES = 384;
+
 const NO_BYTES = new Uint8Array(0);
 
 const COMPARED_PAGE_BYTES = 4 << 20;
@@ -110,7 +136,7 @@ const DIGEST_SLICE_BYTES = 1024 * 1024;
 /**
  * The state machine of the key-value store. Keys are strings, values are bytes. Beside the keys, it has the tables of
  * locks and schedules. They leave the index and the checksum of the keys alone, which would otherwise change with every
- * renewal of a lock.
+ * renewal of a lock. A key with a TTL has a timer of its name, and stays until an entry fires that.
  *
  * The machine checks every command, because commands may come from an older or hostile peer. A malformed command gets
  * the result `refused` on every node. The machine does not throw, because an exception would stop the node. Queries are
@@ -125,12 +151,24 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   readonly journal = new Journal(() => this.#coordination);
   /** Emits after a batch that had a command for a key, and when the `history` has been replaced. */
   readonly keysChanged = new Subject<void>();
+  /** The quota bounds them, because they count in `footprint`. */
+  readonly timers = new TimerTable({ all: Infinity, ofUser: Infinity });
+  #now = 0;
   #coordination = new CoordinationTables();
   #history = new ChangeHistory(0);
   #entries = new SortedMap<Stored>();
   #index = 0;
   /** The total size of all keys (in UTF-8) and values, in bytes. */
   #bytes = 0;
+
+  constructor() {
+    this.journal.watchTimers(this.timers);
+  }
+
+  /** The greatest stamp so far; 0 until the first put with a TTL. */
+  get now(): number {
+    return this.#now;
+  }
 
   get coordination(): CoordinationTables {
     return this.#coordination;
@@ -148,13 +186,13 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   /** An estimate of the memory that the store needs, in bytes. */
   get footprint(): number {
-    return this.#bytes + this.#entries.size * KEY_OVERHEAD_BYTES;
+    return this.#bytes + this.#entries.size * KEY_OVERHEAD_BYTES + this.timers.size * TIMER_OVERHEAD_BYTES;
   }
 
   /** The share of one key in `footprint`; 0 if the key is absent. */
   footprintAt(key: string): number {
     const stored = this.#entries.get(key);
-    return stored === undefined ? 0 : footprintOf(key, stored.value);
+    return stored === undefined ? 0 : footprintOf(key, stored.value, stored.expiresAt !== undefined);
   }
 
   /** The keys that begin with `prefix` and sort after `after`. The store must not change during the iteration. */
@@ -166,13 +204,18 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
   }
 
   apply(batch: readonly Committed<CoordinationCommand>[]): readonly CoordinationResult[];
+  apply(batch: readonly Committed<FireCommand>[]): readonly Fired[];
   apply(batch: readonly Committed<KvCommand>[]): readonly KvResult[];
-  apply(batch: readonly Committed<KvCommand | CoordinationCommand>[]): readonly (KvResult | CoordinationResult)[] {
+  apply(
+    batch: readonly Committed<KvCommand | CoordinationCommand | FireCommand>[],
+  ): readonly (KvResult | CoordinationResult | Fired)[] {
     for (const { index, command } of batch) checkCommandFormat(command, index);
     const indexBefore = this.#index;
-    const results = batch.map(({ index, command }) =>
-      isCoordinationCommand(command) ? this.#coordination.apply(command, index) : this.#execute(index, command),
-    );
+    const results = batch.map(({ index, command }) => {
+      if (isCoordinationCommand(command)) return this.#coordination.apply(command, index);
+      return isFireCommand(command) ? this.#expire(index, command) : this.#execute(index, command);
+    });
+    this.timers.publish();
     this.journal.noteBatch(batch);
     if (results.some(({ type }) => type === "locks")) this.locksChanged.next();
     if (this.#index !== indexBefore) this.keysChanged.next();
@@ -220,7 +263,9 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 
   snapshot(): AsyncIterable<Uint8Array> {
     // Capture the state now, because more commands may be applied before the chunks are read.
-    const chunks = encodeSnapshot(this.#index, this.#entries.view(), this.#coordination.view());
+    const keys = this.timers.view().map(({ name, time }) => [name, time] as const);
+    const tables = { ...this.#coordination.view(), ...(this.#now > 0 && { expiry: { now: this.#now, keys } }) };
+    const chunks = encodeSnapshot(this.#index, this.#entries.view(), tables);
     return (async function* () {
       yield* chunks;
     })();
@@ -234,6 +279,8 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#index = index;
     this.#bytes = 0;
     for (const [key, stored] of entries.entriesFrom("")) this.#bytes += sizeOf(key, stored);
+    this.#now = tables?.expiry?.now ?? 0;
+    this.timers.restore((tables?.expiry?.keys ?? []).map(([key, time]) => timerOf(key, time)));
     this.journal.noteLoaded();
     this.#beginHistory();
     this.locksChanged.next();
@@ -244,6 +291,8 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     this.#entries = new SortedMap();
     this.#index = 0;
     this.#bytes = 0;
+    this.#now = 0;
+    this.timers.restore([]);
     this.journal.noteLoaded();
     this.#beginHistory();
   }
@@ -265,16 +314,38 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
     const current = this.#entries.get(command.key);
     if (!holds(command.expect, current)) return { type: "conflict", revision: current?.revision ?? null };
     if (current !== undefined) this.#bytes -= sizeOf(command.key, current);
+    if (current?.expiresAt !== undefined) this.timers.cancel(command.key);
     if (command.type === "delete") {
       this.#entries.delete(command.key);
       if (current !== undefined) this.#note(command.key, "delete");
       return { type: "deleted", existed: current !== undefined };
     }
-    const stored = { value: command.value, revision: index };
+    const expiry = isTimed(command) ? { expiresAt: this.#setTimer(command) } : null;
+    const stored = { value: command.value, revision: index, ...expiry };
     this.#entries.set(command.key, stored);
     this.#bytes += sizeOf(command.key, stored);
     this.#note(command.key, stored);
-    return { type: "stored", revision: index, created: current === undefined };
+    return { type: "stored", revision: index, created: current === undefined, ...expiry };
+  }
+
+  /** Returns its time. */
+  #setTimer({ key, ttlMs, clusterTime }: TimedPut): number {
+    this.#now = Math.max(this.#now, clusterTime);
+    this.timers.set(timerOf(key, this.#now + ttlMs));
+    return this.#now + ttlMs;
+  }
+
+  #expire(index: number, { limit, clusterTime }: FireCommand): Fired {
+    const keys: string[] = [];
+    this.#now = Math.max(this.#now, clusterTime);
+    this.timers.fire({ limit }, index, this.#now, ({ name }) => {
+      this.#bytes -= sizeOf(name, this.#entries.get(name) as Stored); // every write cancels the timer of its key
+      this.#entries.delete(name);
+      keys.push(name);
+    });
+    if (keys.length > 0) this.#index = index;
+    keys.forEach((key, at) => this.#note(key, "expire", keys.length - 1 - at));
+    return { type: "fired" };
   }
 
   #list({ prefix, after, limit, values }: KvQuery & { type: "list" }): KvAnswer {
@@ -308,8 +379,17 @@ export class KvMachine implements StateMachine<KvCommand, KvResult, KvQuery, KvA
 }
 
 /** A key as lists and watches show it, without its value. */
-export function listedOf(key: string, { revision, value }: Stored): KvListed {
-  return { key, revision, bytes: value.length };
+export function listedOf(key: string, { revision, value, expiresAt }: Stored): KvListed {
+  return { key, revision, bytes: value.length, ...(expiresAt !== undefined && { expiresAt }) };
+}
+
+/** Without the format, an earlier release has ignored the other fields. */
+function isTimed(command: object): command is TimedPut {
+  return "format" in command && command.format === TIME_FORMAT;
+}
+
+function timerOf(key: string, time: number): Timer {
+  return { name: key, time, user: "", payload: null };
 }
 
 function holds(expect: Expectation | undefined, current: Stored | undefined): boolean {
@@ -320,8 +400,8 @@ function holds(expect: Expectation | undefined, current: Stored | undefined): bo
 }
 
 /** What a key with this value adds to `KvMachine.footprint`. */
-export function footprintOf(key: string, value: Uint8Array): number {
-  return Buffer.byteLength(key) + value.length + KEY_OVERHEAD_BYTES;
+export function footprintOf(key: string, value: Uint8Array, hasTtl = false): number {
+  return Buffer.byteLength(key) + value.length + KEY_OVERHEAD_BYTES + (hasTtl ? TIMER_OVERHEAD_BYTES : 0);
 }
 
 function sizeOf(key: string, stored: Stored): number {
@@ -346,7 +426,12 @@ function commandProblem(command: unknown): string | null {
   if (!isObject(command)) return "the command is not an object";
   switch (command["type"]) {
     case "put":
-      return keyProblem(command["key"]) ?? valueProblem(command["value"]) ?? expectationProblem(command["expect"]);
+      return (
+        keyProblem(command["key"]) ??
+        valueProblem(command["value"]) ??
+        expectationProblem(command["expect"]) ??
+        ttlProblem(command)
+      );
     case "delete":
       return keyProblem(command["key"]) ?? expectationProblem(command["expect"]);
     default:
@@ -372,6 +457,14 @@ function queryProblem(query: unknown): string | null {
 function valueProblem(value: unknown): string | null {
   if (!(value instanceof Uint8Array)) return "the value is not bytes";
   return value.length > KV_LIMITS.maxValueBytes ? `the value is larger than ${KV_LIMITS.maxValueBytes} bytes` : null;
+}
+
+function ttlProblem(command: object): string | null {
+  if (!isTimed(command)) return null;
+  const { ttlMs } = command;
+  if (!isCount(ttlMs) || ttlMs < 1 || ttlMs > KV_LIMITS.maxTtlMs)
+    return `the TTL is not within 1–${KV_LIMITS.maxTtlMs} ms`;
+  return isStamped(command) ? null : "the put has a TTL, but no stamp of the time";
 }
 
 function expectationProblem(expect: unknown): string | null {

@@ -31,7 +31,7 @@ import {
 export function kvRoutes(service: HttpService): Routes {
   return {
     "/kv/<key>": {
-      help: "GET, HEAD, PUT, DELETE: the value of a key, as bytes. The ETag is its revision. The headers `If-Match` and `If-None-Match: *` make a write conditional. A read takes `consistency=linearizable|lease|stale`; a stale read also takes `maxStalenessMs`",
+      help: "GET, HEAD, PUT, DELETE: the value of a key, as bytes. The ETag is its revision. The headers `If-Match` and `If-None-Match: *` make a write conditional. After a PUT with `ttlMs`, the key expires. A read takes `consistency=linearizable|lease|stale`; a stale read also takes `maxStalenessMs`",
       changedBy: "write",
       GET: (exchange, { admission }) => admission.admit(0, () => get(exchange, service)),
       PUT: (exchange, { admission }) =>
@@ -74,6 +74,7 @@ async function get(exchange: Exchange, service: HttpService): Promise<void> {
 
 async function put(exchange: Exchange, service: HttpService, growTo: (bytes: number) => void): Promise<void> {
   const { maxBodyBytes, bodyTimeoutMs } = service.limits;
+  const ttlMs = ttlOf(exchange, service);
   const write = writeOf(exchange);
   const encoding = exchange.header("content-encoding") ?? "identity";
   if (encoding !== "identity")
@@ -84,18 +85,22 @@ async function put(exchange: Exchange, service: HttpService, growTo: (bytes: num
   await service.endOfPass();
   const value = await exchange.readBody(maxBodyBytes, bodyTimeoutMs, growTo);
   if (isJson(exchange.header("content-type"))) requireJson(value);
-  const reservedBytes = service.quota?.reserve(write.key, value) ?? 0;
+  const reservedBytes = service.quota?.reserve(write.key, value, ttlMs !== undefined) ?? 0;
   try {
-    const result = resultOf(exchange, await propose(exchange, service, { type: "put", value, ...write }));
+    const result = resultOf(exchange, await propose(exchange, service, { type: "put", value, ...write }, ttlMs));
     if (result.type !== "stored") throw unexpected(result);
     exchange.set("ETag", etagOf(result.revision));
-    exchange.json({ key: write.key, revision: result.revision }, result.created ? 201 : 200);
+    exchange.json(
+      { key: write.key, revision: result.revision, expiresAt: result.expiresAt },
+      result.created ? 201 : 200,
+    );
   } finally {
     service.quota?.release(reservedBytes);
   }
 }
 
 async function remove(exchange: Exchange, service: HttpService): Promise<void> {
+  if (exchange.query !== "") paramsOf(exchange.query, []);
   const write = writeOf(exchange);
   if (write.expect === "absent")
     throw badPrecondition("If-None-Match: * would delete a key only if the key is absent; leave the header out");
@@ -175,9 +180,17 @@ function keyOf(exchange: Exchange): string {
   return key;
 }
 
+/** @throws {HttpProblem} when the parameters of a put are not valid. */
+function ttlOf({ query }: Exchange, { expiry }: HttpService): number | undefined {
+  const params = query === "" ? undefined : paramsOf(query, ["ttlMs"]);
+  if (params?.has("ttlMs") !== true) return undefined;
+  if (expiry === undefined)
+    throw new HttpProblem(409, "no_ttls", "this node has no TTLs, because its stateMachine is no KvMachine");
+  return countParam(params, "ttlMs", 0, KV_LIMITS.maxTtlMs);
+}
+
 /** Parses the key and the precondition of a write. @throws {HttpProblem} when either is not valid. */
 function writeOf(exchange: Exchange): { readonly key: string; readonly expect?: Expectation } {
-  if (exchange.query !== "") paramsOf(exchange.query, []);
   const key = keyOf(exchange);
   const expect = expectationOf(exchange.header("if-match"), exchange.header("if-none-match"));
   return expect === undefined ? { key } : { key, expect };
@@ -207,7 +220,13 @@ async function read(
 }
 
 /** Proposes a command. The call is aborted when the client closes the connection. */
-function propose(exchange: Exchange, { node, limits }: HttpService, command: KvCommand): Promise<Applied<KvResult>> {
+function propose(
+  exchange: Exchange,
+  { node, limits, expiry }: HttpService,
+  command: KvCommand,
+  ttlMs?: number,
+): Promise<Applied<KvResult>> {
+  if (expiry?.concerns(exchange, ttlMs) === true) return expiry.propose(exchange, command, ttlMs, limits.callTimeoutMs);
   return node.propose(command, { timeoutMs: limits.callTimeoutMs, signal: exchange.gone });
 }
 

@@ -8,6 +8,7 @@ import type { SnapshotPolicy } from "../engine/options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import { type OpenNodeOptions, openRaftNode } from "../open.js";
 import { HttpService, type HttpServiceOptions } from "./http.js";
+import { KeyExpiry } from "./key-expiry.js";
 import { type KvAnswer, type KvCommand, KvMachine, type KvQuery, type KvResult } from "./kv-machine.js";
 import { Quota } from "./quota.js";
 
@@ -49,7 +50,7 @@ interface KvServerOptions {
   readonly quotaBytes?: number;
   /** Called at most once, when the node has caught up and finds the store near or above its quota. */
   readonly onQuotaWarning?: (message: string) => void;
-  /** Default: a new `KvMachine`. A wrapper has no quota and no watches, and has locks only if it is made by `withSessions`. */
+  /** Default: a new `KvMachine`. A wrapper has no quota, TTLs or watches, and has locks only if it is made by `withSessions`. */
   readonly stateMachine?: KvStateMachine;
   /** Called with the node before it starts, so that subscribers get every event. */
   readonly onCreated?: (node: KvNode) => void;
@@ -92,8 +93,8 @@ export async function openKvServer(options: KvServerOptions, httpOptions: HttpSe
         ...timing(electionTimeoutMs, electionTimeoutMaxMs),
       },
       (created) => {
-        if (stateMachine instanceof KvMachine) new Desk(created, stateMachine); // lives as long as the node
-        services.push(new HttpService(created, { ...httpOptions, ...parts }));
+        const expiry = parts.machine && new KeyExpiry(new Desk(created, parts.machine), parts.machine);
+        services.push(new HttpService(created, { ...httpOptions, ...parts, expiry }));
         onCreated?.(created);
       },
     );

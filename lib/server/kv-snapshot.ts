@@ -2,6 +2,7 @@ import { crc32 } from "node:zlib";
 import { ByteReader } from "../base/chunks.js";
 import { OutdatedError } from "../base/errors.js";
 import { decodeSection, encodeSection } from "../coordination/section.js";
+import { TIME_FORMAT } from "../coordination/stamps.js";
 import { type CoordinationView, formatOfTables } from "../coordination/tables.js";
 import { keyProblem, KV_LIMITS } from "./kv-machine.js";
 import { SortedMap, type SortedView } from "./sorted-map.js";
@@ -20,7 +21,8 @@ import { SortedMap, type SortedView } from "./sorted-map.js";
  *   check    crc32 u32 of everything before it
  *   keys     a whole snapshot of version 1
  *
- * Version 3 has the layout of version 2, and says that the tables have what only format 3 of rxraft knows.
+ * Version 3 has the layout of version 2, and says that the tables have what only format 3 of rxraft knows. From the
+ * first put with a TTL on, that includes `expiry`.
  *
  * Integers that may exceed 32 bits are float64, which is exact up to 2^53. Nodes with equal state write equal bytes.
  */
@@ -40,15 +42,19 @@ export interface Stored {
   readonly value: Uint8Array;
   /** The log index of the command that wrote the value. */
   readonly revision: number;
+  /** Only a key with a TTL has it. In ms since 1970, by the cluster's time. */
+  readonly expiresAt?: number;
+}
+
+interface Tables extends CoordinationView {
+  /** The machine's `now`, and the keys that have a TTL, in the order in which they expire. */
+  readonly expiry?: { readonly now: number; readonly keys: readonly (readonly [key: string, expiresAt: number])[] };
 }
 
 /** Encodes the whole state in chunks of at most 64 KiB. @param index the log index of the last command for a key. */
-export function* encodeSnapshot(
-  index: number,
-  view: SortedView<Stored>,
-  tables: CoordinationView,
-): IterableIterator<Uint8Array> {
-  const hasTables = tables.claims.length + tables.schedules.length > 0 || tables.released !== undefined;
+export function* encodeSnapshot(index: number, view: SortedView<Stored>, tables: Tables): IterableIterator<Uint8Array> {
+  const hasTables =
+    tables.claims.length + tables.schedules.length > 0 || (tables.released ?? tables.expiry) !== undefined;
   if (hasTables) yield* withChecksum(tablesOf(tables));
   yield* encodeStore(index, view);
 }
@@ -56,7 +62,7 @@ export function* encodeSnapshot(
 /** @throws {Error} when the chunks are not a valid snapshot. */
 export async function decodeSnapshot(
   chunks: AsyncIterable<Uint8Array>,
-): Promise<StoreContent & { readonly tables: CoordinationView | undefined }> {
+): Promise<StoreContent & { readonly tables: Tables | undefined }> {
   const reader = new CheckingReader(chunks);
   const decoder = new StoreDecoder();
   try {
@@ -66,7 +72,13 @@ export async function decodeSnapshot(
     const tables = hasTables ? await decodeTables(reader) : undefined;
     if (tables === undefined) decoder.push(prefix);
     for await (const chunk of reader.rest()) decoder.push(chunk);
-    return { ...decoder.end(), tables };
+    const content = decoder.end();
+    for (const [key, expiresAt] of tables?.expiry?.keys ?? []) {
+      const stored = content.entries.get(key);
+      if (stored === undefined) throw new Error("the snapshot has a TTL for a key that it lacks");
+      content.entries.set(key, { ...stored, expiresAt });
+    }
+    return { ...content, tables };
   } finally {
     await reader.close();
   }
@@ -88,8 +100,8 @@ function* withChecksum(pieces: Iterable<Uint8Array>): IterableIterator<Uint8Arra
   yield trailer;
 }
 
-function* tablesOf(tables: CoordinationView): IterableIterator<Uint8Array> {
-  yield prefixOf(formatOfTables(tables));
+function* tablesOf(tables: Tables): IterableIterator<Uint8Array> {
+  yield prefixOf(tables.expiry === undefined ? formatOfTables(tables) : TIME_FORMAT);
   yield* encodeSection(tables);
 }
 
@@ -134,12 +146,12 @@ function* chunked(pieces: Iterable<Uint8Array>): IterableIterator<Uint8Array> {
   if (bytes > 0) yield Buffer.concat(waiting, bytes);
 }
 
-async function decodeTables(reader: CheckingReader): Promise<CoordinationView> {
+async function decodeTables(reader: CheckingReader): Promise<Tables> {
   const tables = await decodeSection(reader);
   const { checksum } = reader;
   await reader.need(TRAILER_BYTES);
   if (reader.u32() !== checksum) throw new Error("the snapshot does not match its checksum");
-  return tables as CoordinationView;
+  return tables as Tables;
 }
 
 /** Keeps the checksum of the fields that it has read. */

@@ -73,9 +73,9 @@ export class Quota {
    * always gets room.
    * @throws {HttpProblem} 507 if the put does not fit; 503 if that depends on the puts in progress.
    */
-  reserve(key: string, value: Uint8Array): number {
+  reserve(key: string, value: Uint8Array, hasTtl = false): number {
     const room = this.bytes - this.machine.footprint;
-    let growth = footprintOf(key, value);
+    let growth = footprintOf(key, value, hasTtl);
     // Far from the quota, a put need not look up the value that it replaces.
     if (growth > room - this.#reservedBytes) {
       growth -= this.machine.footprintAt(key);

@@ -7,6 +7,7 @@ import {
   whileHolding,
 } from "../../lib/index.js";
 import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
+import { defined } from "../support/defined.js";
 import { SCRIPTED, timer } from "../time/support.js";
 import { Adder } from "./adder.js";
 
@@ -14,6 +15,7 @@ const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 const NOON = Date.parse("2031-03-01T12:00Z");
+const NOTES = { reducer: SCRIPTED.reducer, initial: SCRIPTED.initial, context: true } as const;
 const COUNTER = { reducer: (sum: number, by: number) => sum + by, initial: 0, startTime: NOON };
 
 describe("`startTime`", () => {
@@ -23,7 +25,7 @@ describe("`startTime`", () => {
     const node = { reporter: (event: RaftEvent) => events.push(event) };
     await using cluster = await openTestStores({ reducer, initial: 0, context: true, startTime, node });
     await cluster.member("a").dispatch(null);
-    for (const time of [cluster.clock.wallTime(), cluster.member("a").state.value, events[0].wallTime])
+    for (const time of [cluster.clock.wallTime(), cluster.member("a").state.value, defined(events[0]).wallTime])
       expect(Math.floor((time - NOON) / MINUTE)).toBe(0);
   });
 
@@ -54,7 +56,7 @@ describe("a long `advance`", () => {
   });
 
   it("fires timers and the callbacks of its clock at their times, also while a member is stopped", async () => {
-    await using cluster = await openTestStores({ ...SCRIPTED, context: true, startTime: NOON });
+    await using cluster = await openTestStores({ ...NOTES, startTime: NOON });
     const { clock } = cluster;
     const store = cluster.member("a");
     await store.dispatch({ note: "set", ...timer("month", 30 * DAY) });
@@ -65,12 +67,12 @@ describe("a long `advance`", () => {
     expect([calls, store.state.value.size]).toEqual([[(5 * DAY) / 1_000], 1]);
     await cluster.advance(2 * DAY);
     const [set, fired] = store.state.value.range();
-    expect(Math.floor((fired.now - set.now) / 1_000)).toBe((30 * DAY) / 1_000);
+    expect(Math.floor((defined(fired).now - defined(set).now) / 1_000)).toBe((30 * DAY) / 1_000);
     expect(Math.floor((clock.now() - before) / 1_000)).toBe((31 * DAY) / 1_000);
   });
 
   it("ends no leadership, lock, will or session, and looks like no stall or wrong clock", async () => {
-    await using cluster = await openTestStores({ ...SCRIPTED, context: true });
+    await using cluster = await openTestStores(NOTES);
     const client = await cluster.connect({ state: false, presence: { whenGone: ["tab", { note: "gone" }] } });
     const lock = await client.lock("held", { ttlMs: 1_000 });
     await cluster.member("a").dispatch({ note: "before" });
@@ -81,7 +83,7 @@ describe("a long `advance`", () => {
     await cluster.member("a").dispatch({ note: "after" });
     const [before, after, ...others] = cluster.member("a").state.value.range();
     expect([lock.held, cluster.member("a").metrics.value.term, others]).toEqual([true, term, []]);
-    expect(after).toMatchObject({ text: "after", client: before.client });
+    expect(after).toMatchObject({ text: "after", client: defined(before).client });
     expect([...types].filter((type) => /Stalled|ClockDiffers|Lease|Expired/.test(type))).toEqual([]);
   });
 
@@ -104,10 +106,11 @@ describe("a long `advance`", () => {
     expect(await failed).toEqual([expect.any(TimeoutError), 7]);
   });
 
-  it("lets a call of the node time out at its limit", async () => {
-    await using cluster = await openTestNodes({ stateMachine: () => new Adder(), startTime: NOON });
-    const adding = (await cluster.leader()).changeMembership({ type: "addVoters", nodes: { d: "d" } }, { timeoutMs: 3 * MINUTE });
-    const failed = adding.catch(() => Math.floor((cluster.clock.wallTime() - NOON) / MINUTE));
+  it("lets an action that waits for an old member time out at its limit", async () => {
+    await using cluster = await openTestStores(COUNTER);
+    const store = await cluster.restart("a", { version: 1, versionOf: () => 1 });
+    const waiting = store.dispatch(1, { timeoutMs: 3 * MINUTE });
+    const failed = waiting.catch(() => Math.floor((cluster.clock.wallTime() - NOON) / MINUTE));
     await cluster.advance(DAY);
     expect(await failed).toBe(3);
   });
