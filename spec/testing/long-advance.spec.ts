@@ -1,5 +1,6 @@
 import {
   ConfigError,
+  msgpackCodec,
   onSchedule,
   type RaftEvent,
   type ReducerContext,
@@ -85,6 +86,22 @@ describe("a long `advance`", () => {
     expect([lock.held, cluster.member("a").metrics.value.term, others]).toEqual([true, term, []]);
     expect(after).toMatchObject({ text: "after", client: defined(before).client });
     expect([...types].filter((type) => /Stalled|ClockDiffers|Lease|Expired/.test(type))).toEqual([]);
+  });
+
+  it("keeps a session that expires by the wall time, as under a codec of the application", async () => {
+    const codec = msgpackCodec<number>();
+    const commandCodec = {
+      encode: (sum: number) => codec.encode(sum),
+      decode: (bytes: Uint8Array) => codec.decode(bytes),
+    };
+    await using cluster = await openTestStores({ ...COUNTER, node: { commandCodec } as never });
+    const types = new Set<string>();
+    cluster.member("a").events.subscribe(({ type }) => types.add(type));
+    await cluster.member("a").dispatch(1);
+    await cluster.advance(HOUR);
+    await cluster.member("b").dispatch(1);
+    await cluster.caughtUp();
+    expect([cluster.member("a").state.value, types.has("SessionExpired")]).toEqual([2, false]);
   });
 
   it("ends the lock of a stopped member after its TTL", async () => {
