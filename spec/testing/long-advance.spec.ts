@@ -2,10 +2,12 @@ import {
   ConfigError,
   msgpackCodec,
   onSchedule,
+  openSession,
   type RaftEvent,
   type ReducerContext,
   TimeoutError,
   whileHolding,
+  withSessions,
 } from "../../lib/index.js";
 import { openTestNodes, openTestStores } from "../../lib/testing/index.js";
 import { defined } from "../support/defined.js";
@@ -88,20 +90,16 @@ describe("a long `advance`", () => {
     expect([...types].filter((type) => /Stalled|ClockDiffers|Lease|Expired/.test(type))).toEqual([]);
   });
 
-  it("keeps a session that expires by the wall time, as under a codec of the application", async () => {
-    const codec = msgpackCodec<number>();
-    const commandCodec = {
-      encode: (sum: number) => codec.encode(sum),
-      decode: (bytes: Uint8Array) => codec.decode(bytes),
-    };
-    await using cluster = await openTestStores({ ...COUNTER, node: { commandCodec } as never });
-    const types = new Set<string>();
-    cluster.member("a").events.subscribe(({ type }) => types.add(type));
-    await cluster.member("a").dispatch(1);
+  it("keeps a session that expires by the wall time, as that of a wrapped node does", async () => {
+    const stateMachine = () => withSessions(new Adder(), { resultCodec: msgpackCodec<number>() });
+    await using cluster = await openTestNodes({ stateMachine });
+    const node = cluster.member("a");
+    const { metrics, serverMetrics, events } = node;
+    const wrapper = { metrics, serverMetrics, events, propose: node.propose.bind(node) };
+    const session = await openSession(wrapper, { clock: cluster.clock });
     await cluster.advance(HOUR);
-    await cluster.member("b").dispatch(1);
-    await cluster.caughtUp();
-    expect([cluster.member("a").state.value, types.has("SessionExpired")]).toEqual([2, false]);
+    expect(await session.propose(1)).toMatchObject({ value: 1 });
+    await session.close();
   });
 
   it("ends the lock of a stopped member after its TTL", async () => {
