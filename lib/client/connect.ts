@@ -4,6 +4,7 @@ import type { ConfigProblem } from "../base/errors.js";
 import { isName, MAX_NAME } from "../coordination/fields.js";
 import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import type { Reporter } from "../events/reporter.js";
+import { callerOf } from "../remote/protocol.js";
 import type { RemoteStore, Store } from "../store/interface.js";
 import type { UnknownQueries } from "../store/queries/interface.js";
 import { credentialProblems, type Credentials } from "./credentials.js";
@@ -16,8 +17,8 @@ export interface ConnectOptions extends CallOptions, Credentials {
   /** With false, the store does not follow the state. Locks, jobs, `dispatch` and `read` work without it. Default true. */
   readonly state?: boolean;
   /**
-   * The `version` of the reducer for which this client was written. Members with a lower one refuse its actions with an
-   * `OutdatedError`. Default 0.
+   * The `version` of the reducer for which this client was written. Members with a lower one show it no state and no
+   * answers, so it moves on. They refuse its actions with an `OutdatedError`. Default 0.
    */
   readonly version?: number;
   /**
@@ -91,7 +92,7 @@ export async function connect(
     reporter,
     onUnhandledError,
   } = checked(options, rules, problems);
-  const caller = { id: newSecret(secureRandom), owner: name };
+  const caller = callerOf(newSecret(secureRandom), version, name);
   const links = bases.map((base) => new HttpLink(base, caller, { token, headers }));
   const settings = {
     clock: clientClock,

@@ -137,7 +137,7 @@ function allowOf({ allow }: Rights): Allow {
   throw new AccessError("forbidden", "this client may not dispatch; it needs the role write, or a grant with `allow`");
 }
 
-function tooOld(version: number, needed: number): OutdatedError {
+export function tooOld(version: number, needed: number): OutdatedError {
   const message = `the client has version ${needed} of the application, but the member has only version ${version}; upgrade the members first`;
   return Object.assign(new OutdatedError(version, needed, null), { message });
 }

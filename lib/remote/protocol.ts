@@ -27,9 +27,20 @@ export const MAX_BATCH = 256;
 
 /** Names a remote store, for its own streams and for the dashboard. Nothing trusts it. */
 export interface Caller {
-  /** Random. */
+  /**
+   * Random, and then `-v` and the client's `version`, if that is above 0. It is part of the id because earlier members
+   * refuse a stream with a further parameter. Earlier clients name none.
+   */
   readonly id: string;
   readonly owner: string;
+}
+
+export function callerOf(secret: string, version: number, owner: string): Caller {
+  return { id: version > 0 ? `${secret}-v${version}` : secret, owner };
+}
+
+export function versionOfCaller({ id }: Caller): number {
+  return Number(/-v(\d+)$/.exec(id)?.[1] ?? 0);
 }
 
 interface OfSession {

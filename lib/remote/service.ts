@@ -12,12 +12,12 @@ import { internalsOf } from "../events/internals.js";
 import type { Question } from "../store/queries/question.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { ActionRate } from "./action-rate.js";
-import { Actions } from "./actions.js";
+import { Actions, tooOld } from "./actions.js";
 import { type AnswersParts, failureOf, requireQuery } from "./answers.js";
 import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
 import { Picture } from "./picture.js";
-import type { Answer, Call, Caller, Calls, Following } from "./protocol.js";
+import { type Answer, type Call, type Caller, type Calls, type Following, versionOfCaller } from "./protocol.js";
 import { requireSight, type Rights } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { Turns } from "./turns.js";
@@ -124,7 +124,11 @@ export class StoreService {
     if (this.isClosed) throw new StoppedError("stopping");
     const stream = streams.add(caller, rights.user, new Picture(answering, rights, following), sink);
     const end = (error?: unknown): void => streams.end(stream, error === undefined ? null : this.failure(error));
-    store.read({ timeoutMs: FIRST_READ_MS }).then(() => streams.begin(stream), end);
+    const begin = (): void => {
+      this.requireVersion(caller);
+      streams.begin(stream);
+    };
+    store.read({ timeoutMs: FIRST_READ_MS }).then(begin).catch(end);
     return { end };
   }
 
@@ -195,8 +199,10 @@ export class StoreService {
         return result;
       }
       case "read":
+        this.requireVersion(caller);
         return this.read(call, rights, attempt);
       case "query":
+        this.requireVersion(caller);
         return this.query(call, rights, attempt);
       case "follow": {
         const { streams } = this.requireState();
@@ -302,6 +308,16 @@ export class StoreService {
   private requireLeader(): void {
     const { value: metrics } = this.desk.node.metrics;
     if (metrics.leaderId === null || metrics.isOutdated) throw new TransportError(diagnoseMetrics(metrics));
+  }
+
+  /**
+   * A newer client may expect another shape of the state. A rollout ends that trouble, and a balancer may lead the next
+   * attempt to an upgraded member, so the client gets an error that passes.
+   */
+  private requireVersion(caller: Caller): void {
+    const { version } = this.requireState().store.served;
+    const needed = versionOfCaller(caller);
+    if (needed > version) throw new TransportError(tooOld(version, needed).message);
   }
 
   private requireState(): StateParts {

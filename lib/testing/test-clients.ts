@@ -8,6 +8,7 @@ import { newSecret, secureRandom } from "../coordination/surroundings.js";
 import type { NodeId } from "../core/entry.js";
 import { DEFAULT_LIMITS } from "../engine/options.js";
 import type { Reporter } from "../events/reporter.js";
+import { callerOf } from "../remote/protocol.js";
 import { type Grant, rightsOf } from "../remote/rights.js";
 import { DEFAULT_SERVICE_LIMITS, type ServedStore, StoreService } from "../remote/service.js";
 import type { RemoteStore, Store } from "../store/interface.js";
@@ -74,7 +75,7 @@ export class TestClients {
     });
     const [rights, caller, network] = [
       rightsOf(grant),
-      { id: newSecret(secureRandom), owner: name },
+      callerOf(newSecret(secureRandom), version, name),
       { isCutOff: false },
     ];
     const links = members.map(
