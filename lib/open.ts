@@ -13,7 +13,7 @@ import { checkCreateOptions, checkOnCreated, checkOpenOptions, checkStoreOptions
 import { migrateBeforeThread, migrationFor } from "./open/migration.js";
 import { catchUp } from "./store/catch-up.js";
 import type { ReducerContext } from "./store/context.js";
-import type { Migrations } from "./store/evolution/migrations.js";
+import type { LastMigration, Migrations } from "./store/evolution/migrations.js";
 import type { NoQueries, Queries } from "./store/queries/interface.js";
 import { type Probe, type Reduced, type Reducer, storeMachine } from "./store/replicated-machine.js";
 import { sessionCodec } from "./store/sessions/session-codec.js";
@@ -231,8 +231,8 @@ export type WithContext<Options, S, A> = Omit<Options, "context" | "reducer"> & 
 };
 
 /** With `context: true`, the reducer has a third parameter. */
-export function openReplicated<S, A, R = never, Q = NoQueries>(
-  options: WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A>,
+export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
+  options: WithContext<OpenReplicatedOptions<S, A, R, Q>, S, A> & LastMigration<S, V>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
 /**
@@ -244,8 +244,8 @@ export function openReplicated<S, A, R = never, Q = NoQueries>(
  * @throws {EncodingError} if there is no `stateCodec` and `initial` is not plain data.
  * @throws {ConfigError} if an option is wrong, or a migration is missing or fails. Also throws the errors of `start()`.
  */
-export function openReplicated<S, A, R = never, Q = NoQueries>(
-  options: OpenReplicatedOptions<S, A, R, Q>,
+export function openReplicated<S, A, R = never, Q = NoQueries, V extends number = number>(
+  options: OpenReplicatedOptions<S, A, R, Q> & LastMigration<S, V>,
   onCreated?: (node: ReplicatedNode<S, A>) => void,
 ): Promise<ReplicatedStore<S, A, R, Q>>;
 export function openReplicated<S, A, R, Q>(

@@ -23,6 +23,20 @@ export interface Migration {
 /** The migrations by the `version` that each leads to. */
 export type Migrations = Readonly<Record<number, Migration>>;
 
+/**
+ * Makes the compiler check that the migration to the program's own version, `V`, returns the state `S`. The index keeps it
+ * from inferring `S` there, as `NoInfer` does from TypeScript 5.4 on.
+ * @hidden
+ */
+export interface LastMigration<S, V extends number> {
+  readonly version?: V;
+  readonly migrations?: number extends V
+    ? unknown
+    : {
+        readonly [K in V]?: Omit<Migration, "up"> & { readonly up: (old: never) => [S][S extends unknown ? 0 : never] };
+      };
+}
+
 /** Checks the option `migrations`. */
 export function migrationProblems(options: Readonly<Record<string, unknown>>): ConfigProblem[] {
   const { migrations, version = 0 } = options;
