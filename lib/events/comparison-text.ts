@@ -22,7 +22,7 @@ export function describeDifference(event: EventBodies["StatesDiffer"], node: Nod
   if (isReplay)
     return (
       `the log of ${node} has led to another state at entry ${index} than before the restart: the reducer, the state machine or \`initial\` was edited, or is not deterministic. ` +
-      "Put the code back; to keep the new state, take a snapshot, or delete the data while you develop"
+      "Put the code back and restart, before a snapshot makes the new state last. To change a reducer, add a migration; while you develop, delete the data"
     );
   const since = equalIndex > 0 ? `; they were equal at entry ${equalIndex}` : "";
   return `the members' states differ ${placeOf(event)} (entry ${index}${since}). They run different code, or code that is not deterministic; \`rxraft compare\` shows the values`;

@@ -265,6 +265,7 @@ describe("a replay that gives another state", () => {
     const cluster = await single();
     await cluster.start("a", withOptions(WRONG, { reporter: undefined }));
     expect(cluster.warnings).toEqual([expect.stringContaining("has led to another state")]);
+    expect(cluster.warnings[0]).toContain("Put the code back and restart, before a snapshot");
     await cluster.dispatch(ANN);
     await cluster.settle();
     expect(cluster.comparisonOf("a")).toMatchObject({ verdict: "differ", changedReplays: ["a"] });
