@@ -6,7 +6,7 @@ import type { warn as warnProcess } from "../base/warning.js";
 import { digestOf } from "../codec/digest.js";
 import type { Versions } from "../core/configuration.js";
 import type { LogIndex, NodeId } from "../core/entry.js";
-import type { Comparison, EventBodies } from "../core/events.js";
+import type { Comparison, Difference, EventBodies } from "../core/events.js";
 import type { Note } from "../engine/comparison/note.js";
 import type { Delivery, Inspector, Report, Standing } from "../engine/comparison/port.js";
 import { describeDifference } from "../events/comparison-text.js";
@@ -253,12 +253,23 @@ export class Comparer implements Inspector {
     const adopted = this.adopt(comparison);
     const { difference, equalIndex } = comparison;
     if (difference === null) this.reportedPaths.clear();
-    else if (!this.reportedPaths.has(difference.path) && this.reportedPaths.size < MAX_REPORTED_PATHS) {
+    else if (this.isNews(difference, comparison.unchecked)) {
       this.reportedPaths.add(difference.path);
       this.reportDifference({ ...difference, equalIndex, isReplay: false });
     }
     for (const [ticket, call] of this.callers)
       if (Object.hasOwn(tickets, id) && ticket <= (tickets[id] ?? 0)) call.resolve({ comparison: adopted, values });
+  }
+
+  /**
+   * A difference stands while one of its members is unchecked. If it names this member, it may then be about a state from
+   * before this start, which a replay or a snapshot has repaired. The next check of them all finds it again, or ends it.
+   */
+  private isNews({ path, groups, index }: Difference, unchecked: Comparison["unchecked"]): boolean {
+    if (this.reportedPaths.has(path) || this.reportedPaths.size >= MAX_REPORTED_PATHS) return false;
+    const named = groups.flat();
+    if (!named.includes(this.context.resolved.core.id)) return true;
+    return index >= this.witness.firstIndex && !named.some((id) => Object.hasOwn(unchecked, id));
   }
 
   /** Adds what this member knows of itself, and passes the result on to the metrics and the engine. */

@@ -23,6 +23,8 @@ interface Effort {
 export class Witness {
   /** This member's digest at the latest check of a whole state; null if that check has given none. */
   digest: SharedDigest | null = null;
+  /** The index of the first check that this member has answered since its start. */
+  firstIndex: LogIndex = Infinity;
   /** Null once the leader has moved on. The work on a sample ends with it. */
   private sample: Sample | null = null;
   private readonly cache: DigestCache = new WeakMap();
@@ -73,6 +75,7 @@ export class Witness {
     this.sample = this.digest = null;
     const page = index === null ? null : await this.pageOf(request, index, effort);
     if (index === null || page === null) return null;
+    this.firstIndex = Math.min(this.firstIndex, index);
     const migration = steward?.newestMigration ?? 0;
     return { index, runId: run, migration, ...this.standing(), page } satisfies CheckAnswer;
   }

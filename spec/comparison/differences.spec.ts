@@ -177,6 +177,22 @@ describe("a difference", () => {
     expect(cluster.store("b").metrics.value.compacted.index).toBe(0);
   });
 
+  it.each([
+    ["all are up", []],
+    ["another member is away", ["d"]],
+  ])("is not reported again by the member that was replaced, while %s", async (_name, away) => {
+    const cluster = await RolloutCluster.started(RIGHT, { c: WRONG }, ["a", "b", "c", "d", "e"]);
+    await cluster.lead("a");
+    await cluster.dispatch(UNLUCKY);
+    await cluster.settle();
+    expect(cluster.eventsOf("StatesDiffer")).toHaveLength(5);
+    for (const id of away) await cluster.stop(id);
+    await cluster.replace("c", RIGHT);
+    await cluster.settle();
+    expect(cluster.eventsOf("StatesDiffer")).toHaveLength(5);
+    expect(cluster.warnings).toHaveLength(5);
+  });
+
   it("ends when the member restarts with the right code", async () => {
     const cluster = await RolloutCluster.started(RIGHT, { c: WRONG });
     await cluster.dispatch(UNLUCKY);
