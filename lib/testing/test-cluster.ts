@@ -12,6 +12,7 @@ import type { RaftNode } from "../node/raft-node.js";
 import type { OpenReplicatedOptions, RaftNodeOptions, WithContext } from "../open.js";
 import { MemoryDisk, MemoryStorage } from "../storage/memory.js";
 import type { RemoteStore, Store } from "../store/interface.js";
+import type { NoQueries } from "../store/queries/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
 import { Jumps } from "./jumps.js";
@@ -37,8 +38,8 @@ export interface TestNodesOptions<C, R, Q = never, A = never> extends CommonOpti
   readonly stateMachine: (id: NodeId) => StateMachine<C, R, Q, A>;
 }
 
-export interface TestStoresOptions<S, A, R = never>
-  extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A, R>, "node"> {}
+export interface TestStoresOptions<S, A, R = never, Q = NoQueries>
+  extends CommonOptions<A>, Omit<OpenReplicatedOptions<S, A, R, Q>, "node"> {}
 
 /**
  * A cluster in memory, for tests. `M` is the type of a member: a node or a replicated store. While a method such as
@@ -96,20 +97,20 @@ type Changes<S, A, R> = {
 };
 
 /** A test cluster of replicated stores, to which remote stores can connect. */
-export interface TestStores<S, A, R = never> extends TestCluster<ReplicatedStore<S, A, R>> {
-  restart(id: NodeId): Promise<ReplicatedStore<S, A, R>>;
+export interface TestStores<S, A, R = never, Q = NoQueries> extends TestCluster<ReplicatedStore<S, A, R, Q>> {
+  restart(id: NodeId): Promise<ReplicatedStore<S, A, R, Q>>;
   /** A `reducer` with a context needs `context: true` beside it. */
   restart<S2 = S, A2 = A, R2 = R>(
     id: NodeId,
     changes: WithContext<Changes<S2, A2, R2>, S2, A2>,
-  ): Promise<ReplicatedStore<S2, A2, R2>>;
+  ): Promise<ReplicatedStore<S2, A2, R2, Q>>;
   /** Restarts a member with other options, such as a new `reducer` and its `migrations`. Its later restarts keep them. */
-  restart<S2 = S, A2 = A, R2 = R>(id: NodeId, changes: Changes<S2, A2, R2>): Promise<ReplicatedStore<S2, A2, R2>>;
+  restart<S2 = S, A2 = A, R2 = R>(id: NodeId, changes: Changes<S2, A2, R2>): Promise<ReplicatedStore<S2, A2, R2, Q>>;
   /**
    * Opens a remote store, as `connect` of `rxraft/client` does, but without HTTP and on the cluster's clock. `close()`
    * stops it. `V` is the type of its view.
    */
-  connect<V = S>(options?: TestClientOptions<S, A>): Promise<RemoteStore<V, A, R>>;
+  connect<V = S>(options?: TestClientOptions<S, A>): Promise<RemoteStore<V, A, R, Q>>;
   /** Lets everything between a remote store and the members vanish, until `heal()`. */
   cutOff(client: Pick<Store<unknown, never>, "stop">): void;
 }
@@ -139,9 +140,9 @@ export async function openTestNodes<C, R, Q = never, A = never>(
 }
 
 /** With `context: true`, the reducer has a third parameter. */
-export function openTestStores<S, A, R = never>(
-  options: WithContext<TestStoresOptions<S, A, R>, S, A>,
-): Promise<TestStores<S, A, R>>;
+export function openTestStores<S, A, R = never, Q = NoQueries>(
+  options: WithContext<TestStoresOptions<S, A, R, Q>, S, A>,
+): Promise<TestStores<S, A, R, Q>>;
 /**
  * Starts three replicated stores in memory. Resolves once they have a leader.
  * @throws {ConfigError} if an option is wrong.
@@ -149,7 +150,9 @@ export function openTestStores<S, A, R = never>(
  * await using cluster = await openTestStores({ reducer: (sum, by: number) => sum + by, initial: 0 });
  * await cluster.member('b').dispatch(1);
  */
-export function openTestStores<S, A, R = never>(options: TestStoresOptions<S, A, R>): Promise<TestStores<S, A, R>>;
+export function openTestStores<S, A, R = never, Q = NoQueries>(
+  options: TestStoresOptions<S, A, R, Q>,
+): Promise<TestStores<S, A, R, Q>>;
 export async function openTestStores<S, A, R>(
   given: TestStoresOptions<S, A, R> | WithContext<TestStoresOptions<S, A, R>, S, A>,
 ): Promise<TestStores<S, A, R>> {

@@ -3,6 +3,7 @@ import { openReplicated, type ReplicatedStore, type Store, Table } from "../../l
 import { connect, type StoreOf } from "../../lib/client/index.js";
 import { storeHandler } from "../../lib/ops/index.js";
 import { MemoryStorage } from "../../lib/storage/memory.js";
+import { openTestStores } from "../../lib/testing/index.js";
 import { MemoryNetwork } from "../../lib/transport/memory.js";
 
 interface Todo {
@@ -43,4 +44,18 @@ it("types reach from a member's queries to its page", async () => {
   await plain.dispatch({ user: "", id: 1 });
   expect([await member.query("mine", 0), typeof page]).toEqual([[{ user: "", id: 1 }], "function"]);
   handler.close();
+});
+
+it("types reach from the queries of a test cluster to its members and clients", async () => {
+  await using cluster = await openTestStores({
+    reducer: (words: string[], word: string) => [...words, word],
+    initial: [],
+    queries: { all: ({ state }) => state },
+  });
+  const client = await cluster.connect({ state: false });
+  await client.dispatch("milk");
+  const answers: string[][] = [await cluster.member("a").query("all"), await client.query("all")];
+  expect(answers).toEqual([["milk"], ["milk"]]);
+  // @ts-expect-error -- there is no such query
+  await expect(client.query("typo")).rejects.toThrow("no query");
 });
