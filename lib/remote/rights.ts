@@ -125,9 +125,9 @@ function checkGrant(verdict: unknown): void {
 }
 
 /** @throws {AccessError} */
-export function viewOf({ view }: Rights): NonNullable<Rights["view"]> {
+export function viewOf({ view }: Rights, otherwise = "connect with `state: false`"): NonNullable<Rights["view"]> {
   if (view !== null) return view;
-  throw new AccessError("forbidden", "this client's grant has no `view`; give it one, or connect with `state: false`");
+  throw new AccessError("forbidden", `this client's grant has no \`view\`; give it one, or ${otherwise}`);
 }
 
 /** @throws {AccessError} unless the client may see something of the state. */

@@ -18,7 +18,7 @@ import { USER_SHARE } from "./backlog.js";
 import { isCall } from "./calls.js";
 import { Picture } from "./picture.js";
 import { type Answer, type Call, type Caller, type Calls, type Following, versionOfCaller } from "./protocol.js";
-import { requireSight, type Rights } from "./rights.js";
+import { requireSight, type Rights, viewOf } from "./rights.js";
 import { type FrameSink, type StreamLimits, Streams, tooManyStreams } from "./streams.js";
 import { Turns } from "./turns.js";
 import { Views } from "./views.js";
@@ -234,6 +234,7 @@ export class StoreService {
 
   private read({ known, following }: Calls["read"][0], rights: Rights, attempt: Attempt): Promise<Uint8Array | null> {
     const { answering } = this.requireState();
+    if (following?.hasView !== false) viewOf(rights, "use a query in place of `state` and `read()`");
     const picture = new Picture(answering, rights, following);
     return this.afterRead(rights.user, attempt, () => {
       if (answering.views.currentIndex === known) return null;

@@ -48,8 +48,10 @@ export function callOf({ transactions, since = {}, migrations }: Program, action
   if (typeof name !== "string")
     throw new EncodingError('an action is the name of a transaction and its arguments, such as ["add", "milk"]');
   // Another member may have the transaction. An entry with its name would stop this one.
-  if (!Object.hasOwn(transactions, name))
-    throw new ConfigError([{ option: "name", value: name.slice(0, 100), allowed: "a name in `transactions`" }]);
+  if (!Object.hasOwn(transactions, name)) {
+    const allowed = "a name in this member's `transactions`; if it is new, finish the rollout to all members first";
+    throw new ConfigError([{ option: "name", value: name.slice(0, 100), allowed }]);
+  }
   const version = (Object.hasOwn(since, name) ? since[name] : undefined) ?? 1;
   if (version <= migrations.length) return { name, args, version, now: 0, seed: "", ...(user !== "" && { user }) };
   const allowed = `at most the number of migrations, ${migrations.length}; add a migration, if only ""`;

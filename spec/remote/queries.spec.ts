@@ -313,3 +313,8 @@ describe("the limits of queries", () => {
     expect([blocks.mock.calls.length > 10, warning.mock.calls]).toEqual([true, []]);
   });
 });
+
+it("read() without a view points to queries", async () => {
+  const { store } = await pageOf("ann");
+  await expect(cluster.run(store.read())).rejects.toThrow(/has no `view`; give it one, or use a query/);
+});

@@ -220,6 +220,13 @@ describeWithSqlite("a SQLite store", () => {
       expect(await stage.db.read(texts)).toEqual(["one"]);
     });
 
+    it("mentions the rollout for an unknown transaction, and no reducer for failed SQL", async () => {
+      await using stage = await served();
+      await expect(stage.client.dispatch(["wipe"])).rejects.toThrow("finish the rollout");
+      await stage.client.dispatch(["add", "one"]);
+      await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the action was refused: UNIQUE/);
+    });
+
     it("tells it that the migration of its transaction is refused", async () => {
       await using stage = await served({
         ...PROGRAM,
