@@ -79,7 +79,7 @@ async function bundle(files, options) {
   const { output } = await build.generate({
     chunkFileNames: "chunks/[name].js",
     minifyInternalExports: false,
-    comments: false,
+    comments: { annotation: true, jsdoc: false, legal: false },
     ...options,
   });
   await build.close();

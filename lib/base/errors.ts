@@ -490,7 +490,8 @@ export class FatalError extends RaftError {
   }
 }
 
-recogniseAcrossCopies({
+/** Every class of this file, by its name. */
+export const ERROR_CLASSES = {
   RaftError,
   NotLeaderError,
   ProposalIndeterminateError,
@@ -517,7 +518,9 @@ recogniseAcrossCopies({
   MembershipChangeError,
   TransferError,
   FatalError,
-});
+} as const;
+
+recogniseAcrossCopies(ERROR_CLASSES);
 
 /**
  * Marks each class with a symbol that all copies of the package share, and lets `instanceof` look for this mark. An

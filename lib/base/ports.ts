@@ -65,7 +65,7 @@ export interface Codec<T> {
  * A codec for commands that are bytes already. It copies nothing, so neither the caller nor the state machine may
  * change the bytes.
  */
-export const bytesCodec: Codec<Uint8Array> = Object.freeze({
+export const bytesCodec: Codec<Uint8Array> = /* @__PURE__ */ Object.freeze({
   encode: (value: Uint8Array) => value,
   decode: (bytes: Uint8Array) => bytes,
 });

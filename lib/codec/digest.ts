@@ -23,7 +23,7 @@ const TAG = {
   table: 10,
 } as const;
 /** Holds a number only while its bits are read. */
-const NUMBER = new DataView(new ArrayBuffer(8));
+const NUMBER = /* @__PURE__ */ new DataView(/* @__PURE__ */ new ArrayBuffer(8));
 
 /** An array or object whose children are being hashed. */
 interface OpenContainer {

@@ -1,7 +1,6 @@
 import { types } from "node:util";
 import { serialize } from "node:v8";
-import { textOf } from "../base/errors.js";
-import * as raftErrors from "../base/errors.js";
+import { ERROR_CLASSES, textOf } from "../base/errors.js";
 
 /** An error, or any other thrown value, as data that can be sent to another thread. */
 export interface EncodedError {
@@ -32,7 +31,7 @@ const MAX_ORIGINALS = 256;
 const MAX_CAUSES = 16;
 
 const CLASSES: Readonly<Record<string, { readonly prototype: object } | undefined>> = {
-  ...raftErrors,
+  ...ERROR_CLASSES,
   TypeError,
   RangeError,
   SyntaxError,
