@@ -30,11 +30,11 @@ describeInBrowser("the application on the dashboard", (openTab) => {
         "ann",
         shown,
       ]);
-      expect(await section.getByLabel("Clients", { exact: true }).locator(".name, .id").allTextContents()).toEqual([
-        "ann",
-        "b",
+      expect(await section.getByLabel("Clients", { exact: true }).locator(".name, .aside").allTextContents()).toEqual([
         shown,
-        "c",
+        "waits for 1 lock",
+        "ann",
+        "holds 2 locks",
       ]);
       expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
 

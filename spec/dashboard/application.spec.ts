@@ -47,7 +47,7 @@ function applicationIn(history: History, moment: Moment) {
 const overviewIn = (history: History, moment: Moment) =>
   overviewOf(defined(applicationIn(history, moment)?.sources), "");
 const storiesOf = (history: History): string[] =>
-  incidentsOf(framesOf(history)).flatMap(({ text }) => (/won the/.test(text) ? [] : partsOf(text).join("")));
+  incidentsOf(framesOf(history)).flatMap(({ text }) => (text.includes("won the") ? [] : partsOf(text).join("")));
 
 describe("the tables of a real member", () => {
   /** Takes, queues for, gives up and loses locks, runs schedules, and opens and closes streams. */
@@ -57,8 +57,8 @@ describe("the tables of a real member", () => {
       look();
     };
     const [one, two, three] = [await cluster.connect(), await cluster.connect(), await cluster.connect()];
-    for (const id of cluster.ids)
-      onSchedule(cluster.member(id).store, "*/2 * * * * *", () => undefined, { name: "own" });
+    for (const { store, clock } of cluster.ids.map((id) => cluster.member(id)))
+      onSchedule(store, "*/2 * * * * *", () => undefined, { name: "own", clock });
     await pass(2_100);
     onSchedule(three.store, "*/3 * * * * *", () => new Promise((done) => three.clock.schedule(700, () => done(0))), {
       name: "any",
@@ -87,8 +87,8 @@ describe("the tables of a real member", () => {
     "are known at every moment from fetch %i alone, forwards, backwards and in a recording",
     async (fetched) => {
       const cluster = await StoreCluster.started();
-      for (const id of cluster.ids)
-        onSchedule(cluster.member(id).store, "0 3 * * *", () => undefined, { name: "night" });
+      for (const { store, clock } of cluster.ids.map((id) => cluster.member(id)))
+        onSchedule(store, "0 3 * * *", () => undefined, { name: "night", clock });
       const history = watch(cluster);
       const seen: { moment: Moment; rows: Rows }[] = [];
       await work(cluster, () => {
@@ -189,7 +189,8 @@ describe("the application on the page", () => {
   });
 
   it("is unknown after a gap until the tables come, which may overtake their events", () => {
-    const before = change("abc", ["granted", "x", "r1"]);
+    change("abc", ["granted", "x", "r1"]);
+    const before = defined(history.facts.at(-1)); // a missed event may follow in the same millisecond
     for (const node of "abc") cluster.emit(node, "PeerContacted");
     cluster.events.length = 0;
     const after = change("abc", ["granted", "y", "r1"]);
@@ -239,10 +240,11 @@ describe("the application on the page", () => {
   });
 
   it("shows nothing after a broken line of a recording's tables", async () => {
-    const moments = ["x", "y", "z"].map((name) => change("a", ["granted", name, "r1"]));
+    for (const name of ["x", "y", "z"]) change("a", ["granted", name, "r1"]);
     const text = await (await saveRecording(history, { fromMs: START_MS, toMs: cluster.timeMs }, null)).text();
     const opened = (await openRecording(new Blob([text.replace('"name":"y"', '"name":7')]))).history;
     expect(opened.skipped).toBe(1);
+    const moments = opened.facts.filter(({ item }) => item.type === "LocksChanged");
     expect(moments.map((moment) => opened.ledgerOf("a")?.at(moment)?.mirror.locks.size)).toEqual([
       1,
       undefined,
@@ -286,5 +288,18 @@ describe("the application on the page", () => {
       'The job "y" (attempt 1) has failed on a after 20 ms: no.',
       'The schedule "z" has not started its slot 1970-01-01T00:00:00.000Z.',
     ]);
+  });
+
+  it("tells failing timers once for all members, and neither other timers nor wills", () => {
+    for (const error of [null, "no", "no"]) {
+      [cluster.timeMs, index] = [cluster.timeMs + 1000, index + 1];
+      for (const node of "abc") {
+        cluster.emit(node, "ClientsGone", { index, clients: [7] });
+        cluster.emit(node, "TimersFired", { index, count: 2, failed: error === null ? 0 : 1, error });
+      }
+    }
+    deliver();
+    expect(storiesOf(history)).toEqual(["Entry 102 has fired 2 timers; 1 failed: no. This recurred for 1 s."]);
+    expect([...history.problems]).toEqual([]);
   });
 });
