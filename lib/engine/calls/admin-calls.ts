@@ -1,3 +1,4 @@
+import { scheduleLimit } from "../../base/calendar.js";
 import { CALL_OPTIONS, PendingCall } from "../../base/call.js";
 import {
   MembershipChangeError,
@@ -114,7 +115,7 @@ export class AdminCalls {
     if (fault !== null) return Promise.resolve(this.failure(request, "refused", fault));
     const id = this.nextId++;
     const call = new PendingCall<AdminAnswer>(clock.now(), request.timeoutMs + ANSWER_DELAY_MS);
-    const cancelTimer = clock.schedule(call.timeoutMs, () =>
+    const cancelTimer = scheduleLimit(clock, call.timeoutMs, () =>
       call.resolve(this.failure(request, "timedOut", `${NOT_IN_TIME}; ${this.clientCalls.diagnose()}`)),
     );
     call.whenDone(() => {

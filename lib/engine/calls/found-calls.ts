@@ -1,3 +1,4 @@
+import { scheduleLimit } from "../../base/calendar.js";
 import { PendingCall } from "../../base/call.js";
 import { ConfigError, StoppedError, TimeoutError } from "../../base/errors.js";
 import type { CallSignal } from "../../base/ports.js";
@@ -25,7 +26,7 @@ export class FoundCalls {
     if (core.persistedIndex > 0) return false;
     this.checkIsFirstFounder();
     const call = new PendingCall<boolean>(clock.now(), timeoutMs);
-    const cancelTimer = clock.schedule(timeoutMs, () =>
+    const cancelTimer = scheduleLimit(clock, timeoutMs, () =>
       call.reject(new TimeoutError("found", timeoutMs, { diagnosis: this.diagnose() })),
     );
     call.whenDone(() => {

@@ -1,3 +1,4 @@
+import { scheduleLimit } from "../../base/calendar.js";
 import { PendingCall } from "../../base/call.js";
 import { OverloadedError, StoppedError, TimeoutError } from "../../base/errors.js";
 import type { CallSignal, ForwardReply, ForwardRequest } from "../../base/ports.js";
@@ -55,7 +56,7 @@ export class Upgrades {
       throw new OverloadedError("maxPendingProposals", limits.maxPendingProposals);
     const call = new PendingCall<Versions>(clock.now(), timeoutMs);
     const { promise } = call;
-    const cancelTimer = clock.schedule(timeoutMs, () =>
+    const cancelTimer = scheduleLimit(clock, timeoutMs, () =>
       call.reject(new TimeoutError(operation, timeoutMs, { diagnosis: this.diagnose(needed) })),
     );
     this.waiting.set(call, needed);
