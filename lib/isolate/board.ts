@@ -41,7 +41,7 @@ export class Board {
     return micros === FOREVER ? Infinity : micros / 1000;
   }
 
-  /** How many events the node's thread has posted, modulo 2³². */
+  /** How many events the node's thread has posted, modulo 2³²; one more while it holds some back. */
   get postedEvents(): number {
     return Atomics.load(this.#ints, POSTED_EVENTS);
   }

@@ -33,7 +33,10 @@ export class EventSender {
   /** Takes every turn, even one without events. */
   send(turn: Turn): void {
     const isUnwanted = this.backlogBytes >= MERGE_SHARE * this.holdBytes && !this.board.isHeard;
-    if (isUnwanted && turn.events.every(isMergeable)) return (this.#merged ??= new MergedTurns()).add(turn);
+    if (isUnwanted && turn.events.every(isMergeable)) {
+      this.board.postedEvents = (this.#posted + 1) | 0; // merged turns are under way, too
+      return (this.#merged ??= new MergedTurns()).add(turn);
+    }
     this.flush();
     this.#post(turn);
   }

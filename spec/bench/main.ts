@@ -19,7 +19,7 @@ import { release } from "./parts/release.js";
 import { requests } from "./parts/requests.js";
 import { service } from "./parts/service.js";
 import { sqlite } from "./parts/sqlite.js";
-import { presence, stamps, timers } from "./parts/time.js";
+import { presence, stamps, testDay, timers } from "./parts/time.js";
 import { Report } from "./report.js";
 import { type Setting, Stage } from "./stage.js";
 
@@ -41,6 +41,7 @@ const PARTS = [
   { name: "stamps", measure: stamps, title: "the cost of a reducer's context" },
   { name: "timers", measure: timers, title: "50,000 timers in one second" },
   { name: "presence", measure: presence, title: "the cost of 1,000 idle pages with presence" },
+  { name: "day", measure: testDay, title: "a day in a test cluster" },
   { name: "bundle", measure: bundle, title: "the size of connect in a bundle" },
   { name: "large", measure: largeCommands, title: "commands of 64 KiB" },
   { name: "keys", measure: manyKeys, title: "a million keys" },

@@ -2,8 +2,10 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { WILL_MS } from "../../../lib/coordination/coordinator.js";
+import type * as Library from "../../../lib/index.js";
+import type * as Testing from "../../../lib/testing/index.js";
 import { addressOf, Cluster, IDS, peersAt } from "../cluster.js";
-import { median, timeOf } from "../load.js";
+import { median, medianOf, timeOf } from "../load.js";
 import type { PagesOrders, TimeMemberOrders, TimeTask } from "../programs/time-member.js";
 import { type Stage, urlOf } from "../stage.js";
 import { type Contestant, inTurns, warmUp } from "../turns.js";
@@ -11,6 +13,7 @@ import { type Contestant, inTurns, warmUp } from "../turns.js";
 const SCRIPT = fileURLToPath(new URL("../programs/time-member.js", import.meta.url));
 const TIMERS = 50_000;
 const PAGES = 1_000;
+const DAY_MS = 24 * 3_600_000;
 const CALLERS = [{ callers: 1 }, { callers: 64 }, { callers: 1024 }];
 
 export async function stamps(stage: Stage): Promise<void> {
@@ -64,6 +67,24 @@ export async function presence(stage: Stage): Promise<void> {
   if (after.rows !== PAGES) throw new Error(`${after.rows} of ${PAGES} pages are online`);
   const entries = (after.index - before.index) / seconds;
   stage.report.budget("entries per second for 1,000 idle pages with `presence`", [entries], { atMost: [3] });
+}
+
+/** What a unit test of a nightly job pays. */
+export async function testDay(stage: Stage): Promise<void> {
+  const build = urlOf(stage.setting.build);
+  const { onSchedule } = (await import(`${build}index.js`)) as typeof Library;
+  const { openTestStores } = (await import(`${build}testing/index.js`)) as typeof Testing;
+  const ms = await medianOf(stage.setting.rounds, async () => {
+    const cluster = await openTestStores({ reducer: (state: null) => state, initial: null });
+    let runs = 0;
+    const replica = await cluster.connect({ state: false });
+    onSchedule(replica, "0 3 * * *", () => void (runs += 1), { name: "report", anywhere: true });
+    const dayMs = await timeOf(() => cluster.advance(DAY_MS));
+    await cluster.close();
+    if (runs === 0) throw new Error("the nightly job has not run");
+    return dayMs;
+  });
+  stage.report.budget("a day in a test cluster with a nightly job, s", [ms / 1000], { atMost: [2] });
 }
 
 async function startMembers(stage: Stage, hasContext: boolean) {
