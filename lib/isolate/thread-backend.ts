@@ -39,6 +39,8 @@ export interface ThreadParts {
   readonly clock: Clock;
   /** Starts the thread. `memory` is that of the `Board`. */
   readonly spawn: (memory: SharedArrayBuffer) => NodeThread;
+  /** The time of the node's thread, if `clock` can be ahead of it. In a simulation, it is while the application works. */
+  readonly threadTime?: () => number;
 }
 
 /** Creates a node whose engine runs in another thread. The node does nothing before `start()`. */
@@ -46,8 +48,8 @@ export function createThreadedNode<C, R, Q, A>(
   options: FrontOptions<C, R, Q, A>,
   parts: ThreadParts,
 ): RaftNode<C, R, Q, A> {
-  const { resolved, clock } = parts;
-  const turns = new IncomingTurns(clock);
+  const { resolved, clock, threadTime } = parts;
+  const turns = new IncomingTurns(clock, threadTime);
   const backendFor = (stream: EventStream, inspector: Inspector | null): Backend =>
     new ThreadBackend({ ...options, ...parts, inspector }, stream, turns);
   return new Node(options, { resolved, clock, pace: turns.pace, lateTurnsSince: turns.since, backendFor });
@@ -59,12 +61,16 @@ class IncomingTurns {
   readonly pace: FairPace;
   private received = 0;
 
-  constructor(clock: Clock) {
+  constructor(
+    clock: Clock,
+    private readonly threadTime = (): number => Infinity,
+  ) {
     this.pace = new FairPace(clock, () => this.count(0));
   }
 
   /** No turn that is still under way is older than this. */
-  readonly since = (): number => (this.board.postedEvents === this.received ? Infinity : this.board.backlogSince);
+  readonly since = (): number =>
+    this.board.postedEvents === this.received ? this.threadTime() : this.board.backlogSince;
 
   count(events: number): void {
     this.received = (this.received + events) | 0;

@@ -164,7 +164,7 @@ export function createSimulatedThreadNode(
       terminate: () => application.yield(() => exit.resolve(null)),
     };
   };
-  return createThreadedNode(options, { resolved, clock: application, spawn });
+  return createThreadedNode(options, { resolved, clock: application, spawn, threadTime: () => process.now() });
 }
 
 class MemoryPort implements FramePort {
