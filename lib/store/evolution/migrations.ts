@@ -32,9 +32,9 @@ export interface LastMigration<S, V extends number> {
   readonly version?: V;
   readonly migrations?: number extends V
     ? unknown
-    : {
-        readonly [K in V]?: Omit<Migration, "up"> & { readonly up: (old: never) => [S][S extends unknown ? 0 : never] };
-      };
+    : Readonly<
+        Partial<Record<V, Omit<Migration, "up"> & { readonly up: (old: never) => [S][S extends unknown ? 0 : never] }>>
+      >;
 }
 
 /** Checks the option `migrations`. */
