@@ -125,7 +125,7 @@ export class StoreService {
     const stream = streams.add(caller, rights.user, new Picture(answering, rights, following), sink);
     const end = (error?: unknown): void => streams.end(stream, error === undefined ? null : this.failure(error));
     const begin = (): void => {
-      this.requireVersion(caller);
+      if (following !== undefined) this.requireVersion(caller);
       streams.begin(stream);
     };
     store.read({ timeoutMs: FIRST_READ_MS }).then(begin).catch(end);
@@ -199,7 +199,7 @@ export class StoreService {
         return result;
       }
       case "read":
-        this.requireVersion(caller);
+        if (call.following !== undefined) this.requireVersion(caller);
         return this.read(call, rights, attempt);
       case "query":
         this.requireVersion(caller);
@@ -207,6 +207,7 @@ export class StoreService {
       case "follow": {
         const { streams } = this.requireState();
         requireSight(rights);
+        this.requireVersion(caller);
         if (!streams.has(caller, rights.user)) return false;
         return this.afterRead(rights.user, attempt, () => streams.follow(caller, rights, call));
       }
@@ -312,8 +313,9 @@ export class StoreService {
   }
 
   /**
-   * A newer client may expect another shape of the state. A rollout ends that trouble, and a balancer may lead the next
-   * attempt to an upgraded member, so the client gets an error that passes.
+   * A newer client may expect another shape of the answers. A rollout ends that trouble, and a balancer may lead the next
+   * attempt to an upgraded member, so the client gets an error that passes. Without queries it gets the view, because
+   * programs for 0.1.0 may rely on that.
    */
   private requireVersion(caller: Caller): void {
     const { version } = this.requireState().store.served;

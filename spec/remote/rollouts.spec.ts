@@ -23,13 +23,20 @@ async function halfway() {
 }
 
 describe("during a rolling migration, a client with the new version", () => {
-  it("passes over an old member", async () => {
+  it("passes over an old member with its queries", async () => {
     await using cluster = await halfway();
     const options = { members: ["b", "a"], version: 1 };
-    const stateless = { ...options, state: false };
-    expect((await cluster.connect(options)).state.value).toEqual(MILK);
-    expect(await (await cluster.connect(stateless)).read()).toEqual(MILK);
-    expect(await (await cluster.connect(stateless)).query("all")).toEqual(MILK);
+    expect(await (await cluster.connect({ ...options, state: false })).query("all")).toEqual(MILK);
+    const client = await cluster.connect(options);
+    const answers = recorded(client.follow("all"));
+    await cluster.advance(1_000);
+    expect([answers.notes, client.state.value]).toEqual([[MILK], MILK]);
+  });
+
+  it("gets the view of an old member, as long as it has no query", async () => {
+    await using cluster = await halfway();
+    const client = await cluster.connect({ members: ["b"], version: 1 });
+    expect([client.state.value, await client.read()]).toEqual([["milk"], ["milk"]]);
   });
 
   it("is stale instead of going back to the old shape, and goes on with an upgraded member", async () => {
@@ -55,10 +62,11 @@ describe("during a rolling migration, a client with the new version", () => {
     expect(await failure).toBeInstanceOf(ProposalIndeterminateError);
   });
 
-  it("is told over HTTP why an old member shows it nothing", async () => {
+  it("is told over HTTP why an old member answers no query", async () => {
     await using served = await ServedList.open();
     const { url } = await served.serve();
-    const failure = await served.connect(url, { version: 1, timeoutMs: 1_000 }).catch((error: unknown) => error);
+    const client = await served.connect(url, { version: 1 });
+    const failure = await client.query("all", undefined, { timeoutMs: 1_000 }).catch((error: unknown) => error);
     expect(failure).toBeInstanceOf(TimeoutError);
     expect(String(failure)).toContain("upgrade the members first");
   });

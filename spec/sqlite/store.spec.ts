@@ -224,7 +224,7 @@ describeWithSqlite("a SQLite store", () => {
       await using stage = await served();
       await expect(stage.client.dispatch(["wipe"])).rejects.toThrow("finish the rollout");
       await stage.client.dispatch(["add", "one"]);
-      await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the action was refused: UNIQUE/);
+      await expect(stage.client.dispatch(["add", "one"])).rejects.toThrow(/^the reducer refused the action: UNIQUE/);
     });
 
     it("tells it that the migration of its transaction is refused", async () => {

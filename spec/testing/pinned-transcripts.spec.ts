@@ -10,13 +10,13 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
  * or an optimization changes the digest, find the cause first.
  */
 const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly committed: number })[] = [
-  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "899bfa032edf11b1", committed: 123 },
+  { seed: 11, turns: 500, plan: { workload: "journal" }, digest: "0df7f7ee76d003a8", committed: 122 },
   {
     seed: 12,
     turns: 500,
     plan: { workload: "key-value", faults: FAULT_NAMES, faultGapMs: [0, 60] },
-    digest: "54aba3fc346d96f1",
-    committed: 105,
+    digest: "eb11d3c0fd3526f4",
+    committed: 114,
   },
   {
     seed: 16,
@@ -25,7 +25,7 @@ const PINNED: readonly (SimulationOptions & { readonly digest: string; readonly 
     digest: "f5f0769123f7bde0",
     committed: 44,
   },
-  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "67a8b68c1697fab9", committed: 81 },
+  { seed: 18, nodes: 3, turns: 300, plan: { workload: "store" }, digest: "2394e72bf33afc92", committed: 73 },
 ];
 
 test.each(PINNED)(
