@@ -190,6 +190,11 @@ export default defineConfig(
   // Nest declares its options as a class, and tests pass doubles.
   { files: ["examples/**", "spec/**"], rules: { "@typescript-eslint/no-unsafe-class-instance-assignment": "off" } },
   {
+    // With a union in place of the overloads for `context: true`, a reducer's parameters would lose their inferred types.
+    files: ["lib/open.ts", "lib/testing/test-cluster.ts"],
+    rules: { "@typescript-eslint/unified-signatures": "off" },
+  },
+  {
     // Tests reach into unknown data and private parts, pass doubles, and assert with expect-type, which compares by
     // expression. Their texts are ASCII.
     files: ["spec/**"],

@@ -1,7 +1,8 @@
+import { connect } from "../../lib/client/index.js";
 import { ProposalIndeterminateError, TimeoutError } from "../../lib/index.js";
 import { openTestStores } from "../../lib/testing/index.js";
 import { recorded } from "../support/recorded.js";
-import { ServedList } from "../support/served-store.js";
+import { ServedList, TOKENS } from "../support/served-store.js";
 
 type Texts = readonly string[];
 const before = (texts: Texts, text: string): Texts => [...texts, text];
@@ -65,7 +66,8 @@ describe("during a rolling migration, a client with the new version", () => {
   it("is told over HTTP why an old member answers no query", async () => {
     await using served = await ServedList.open();
     const { url } = await served.serve();
-    const client = await served.connect(url, { version: 1 });
+    const client = await connect(url, { token: TOKENS.write, version: 1 });
+    served.atEnd(() => client.stop());
     const failure = await client.query("all", undefined, { timeoutMs: 1_000 }).catch((error: unknown) => error);
     expect(failure).toBeInstanceOf(TimeoutError);
     expect(String(failure)).toContain("upgrade the members first");

@@ -74,7 +74,6 @@ describe("a Table in a store", () => {
 
   it.each<[string, (state: State) => unknown]>([
     ["structuredClone", (state) => structuredClone(state)],
-    // eslint-disable-next-line @typescript-eslint/no-misused-spread -- this is the mistake
     ["a spread", ({ todos }) => ({ todos: { ...todos, more: 1 } })],
   ])("keeps its rows if a reducer copies it with %s", async (_, reducer) => {
     const cluster = await RolloutCluster.started({ ...PROGRAM, reducer }, {}, ["a"]);
