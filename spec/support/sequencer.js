@@ -1,7 +1,10 @@
 import Sequencer from "@jest/test-sequencer";
 
 /** The test files that take longest, mostly because they wait for other processes and real timers. */
-const SLOWEST = ["docs/examples", "scenarios/ways-back", "cli/cluster", "testing/simulation", "scenarios/isolated"];
+const SLOWEST = [
+  ...["docs/examples", "scenarios/ways-back", "cli/cluster", "testing/simulation", "scenarios/isolated"],
+  ...["mutants/mutants.long", "tla/mistakes.long", "testing/simulation.long", "testing/churn.long"],
+];
 
 /**
  * Starts the slowest files first, so that none of them runs alone at the end. With an empty cache, Jest knows no
