@@ -37,12 +37,12 @@ export const TIME_MUTANTS: readonly Mutant[] = [
     expectedFailure: /a timer never fires early/,
   },
   {
-    name: "applies an action at its own time, not at that of the log",
+    name: "fires timers at its own time, not at that of the log",
     file: "lib/store/sessions/session-machine.ts",
     edits: [
       [
-        "const judged = new JudgedBatch",
-        "if (this.stamps?.isReady) this.table.now = Math.max(this.table.now, this.stamps.next().clusterTime - 50);\nconst judged = new JudgedBatch",
+        "this.machine.apply(judged.entries)",
+        "this.machine.apply(judged.entries.map((e) => e.firing && this.stamps?.isReady ? { ...e, occasion: { ...e.occasion, now: Math.max(e.occasion.now, this.stamps.next().clusterTime - 20) } } : e))",
       ],
     ],
     circumstances: TIMERS,

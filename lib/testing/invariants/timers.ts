@@ -26,6 +26,7 @@ export const WRONG_CLOCK_MS = 8 * 3_600_000;
 /** A client is promised this much silence after an entry of its session, on a member's clock. */
 const SILENCE_MS = 9_000;
 const ONCE = "a timer fires once";
+const IN_TOUCH = "no will of a client that stays in touch fires";
 
 /** Follows the timers and wills in the log, and compares them with what the reducers get. */
 export class TimerInvariants {
@@ -131,7 +132,7 @@ export class TimerInvariants {
       !this.areClocksFair ||
         silentMs >= SILENCE_MS / FAIR_CLOCK_RATES[1] ||
         (activeIndex === 0 && this.#mayEnd.has(session)),
-      "no will of a client that stays in touch fires",
+      IN_TOUCH,
       () =>
         `entry ${index} fires the wills of session ${session}, ${silentMs.toFixed(0)} ms after its entry ${use.index}`,
     );
@@ -151,6 +152,7 @@ export class TimerInvariants {
         ONCE,
         () => `entry ${index} fires ${textOf(ring)}, which is not set`,
       );
+      must(pending?.time !== Infinity, IN_TOUCH, () => `entry ${index} fires the will ${ring.name}, which is renewed`);
       const earlyMs = (pending?.time ?? 0) - this.#now;
       must(earlyMs <= 0, "a timer never fires early", () => `entry ${index} fires ${ring.name} ${earlyMs} ms early`);
       this.#pending.delete(ring.name);

@@ -186,6 +186,12 @@ export class SimulatedServer {
     );
   }
 
+  /** With timers, a busy leader stays as long as a real one does, so that the others must do its work. */
+  get #hungMs(): number {
+    const { workload, hasTimers } = this.cluster.plan;
+    return workload === "store" && hasTimers === true ? 30_000 : HUNG_MS;
+  }
+
   /** Some threads get a small backlog, to reach its bound. */
   #threadSettings(application: ApplicationThread, process: Process, dice: Dice): ThreadSettings {
     const { cluster } = this;
@@ -193,7 +199,7 @@ export class SimulatedServer {
     return {
       application,
       process,
-      bounds: { holdBytes: dice.pick([64 << 10, 256 << 10, 64 << 20]), failBytes: Infinity, hungMs: HUNG_MS },
+      bounds: { holdBytes: dice.pick([64 << 10, 256 << 10, 64 << 20]), failBytes: Infinity, hungMs: this.#hungMs },
       delayMs: () => dice.between([0, longestDelayMs]),
       mergesEvents: dice.chance(0.3),
       guard: (check) => cluster.guard(check),
@@ -252,7 +258,7 @@ export class SimulatedServer {
 
   #checkHungDeclines({ events }: ObservedTurn): void {
     const blockedMs = this.run?.thread?.blockedMs ?? 0;
-    if (blockedMs < 2 * HUNG_MS || this.run?.resumedAt !== -Infinity) return;
+    if (blockedMs < 2 * this.#hungMs || this.run?.resumedAt !== -Infinity) return;
     must(
       !events.some(
         (event) => event.type === "RoleChanged" && event.to === "candidate" && event.reason === "transferred",

@@ -75,7 +75,6 @@ export class Time {
     leader.block(ms);
   }
 
-  /** A leader whose application hangs hands over soon. So this one takes a breath now and then, as a loaded one does. */
   async #proveTakeOver(members: readonly Member[]): Promise<void> {
     const { cluster, timers, locks } = this;
     const leader = members.find(({ run }) => run.server.isLeading)?.run;
