@@ -191,12 +191,12 @@ export class JudgedBatch<C, R> {
     const isNewest = logged.type === "command" && logged.format === PROTOTYPE_FORMAT;
     const ofStore = isNewest ? PROTOTYPE_FORMAT : Math.min(this.table.format, PROTOTYPE_FORMAT - 1);
     const format = this.inner.hasFormats ? ofStore : 0;
-    const entry = format === 0 ? { index, term, command } : { index, term, command, format };
-    const versioned = version === 0 || !this.inner.evolves ? entry : { index, term, command, format, version };
-    const timed: StoreEntry<C> = this.inner.usesTime
-      ? { index, term, command, format, version, occasion: this.occasionOf(logged, remote) }
-      : versioned;
-    this.entries.push(isUnchecked === true ? { ...timed, isUnchecked } : timed);
+    let entry: StoreEntry<C>;
+    if (this.inner.usesTime)
+      entry = { index, term, command, format, version, occasion: this.occasionOf(logged, remote) };
+    else if (version !== 0 && this.inner.evolves) entry = { index, term, command, format, version };
+    else entry = format === 0 ? { index, term, command } : { index, term, command, format };
+    this.entries.push(isUnchecked === true ? { ...entry, isUnchecked } : entry);
     this.records.push(record);
     return FIRST;
   }

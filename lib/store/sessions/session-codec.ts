@@ -69,6 +69,7 @@ type CommandType = keyof typeof FIELDS;
 /** The length of the head of a `command`: all that comes before the application's own bytes. A `Stamp` comes on top. */
 export const COMMAND_HEAD_BYTES = headBytesOf("command");
 export const STAMP_BYTES = 13;
+const STAMPED_HEAD_BYTES = STAMP_BYTES + COMMAND_HEAD_BYTES;
 
 /**
  * Creates a codec for session commands from the codec of your own commands. Use it as the node's `commandCodec` if the
@@ -109,8 +110,13 @@ export function sessionCodec<C>(inner: Codec<C>, version = Infinity): Codec<Sess
     return command;
   };
   const decodeStamped = (bytes: Uint8Array): Record<string, unknown> => {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+    if (bytes[STAMP_BYTES] === COMMAND_OF_FORMAT_3 && bytes.length >= STAMPED_HEAD_BYTES) {
+      const action = readStampedAction(view);
+      withPayload(action, bytes.subarray(STAMPED_HEAD_BYTES));
+      return action;
+    }
     const command = decodeFixed(bytes.subarray(STAMP_BYTES));
-    const view = new DataView(bytes.buffer, bytes.byteOffset, STAMP_BYTES);
     command["clusterTime"] = view.getFloat64(1);
     command["randomSeed"] = view.getUint32(9);
     return command;
@@ -232,6 +238,24 @@ function readFields(type: CommandType, view: DataView): Record<string, unknown> 
     const value = view.getFloat64(1 + 8 * i);
     if (!Number.isNaN(value)) command[field] = value;
   });
+  return command;
+}
+
+/** Every action of a store with a context has this form. One literal is faster than adding the fields of the stamp. */
+function readStampedAction(view: DataView): Record<string, unknown> {
+  const command: Record<string, unknown> = {
+    type: "command",
+    session: view.getFloat64(STAMP_BYTES + 9),
+    sequence: view.getFloat64(STAMP_BYTES + 25),
+    ackedThrough: view.getFloat64(STAMP_BYTES + 17),
+    wallTime: view.getFloat64(STAMP_BYTES + 1),
+    command: undefined,
+    format: PROTOTYPE_FORMAT,
+    clusterTime: view.getFloat64(1),
+    randomSeed: view.getUint32(9),
+  };
+  const version = view.getFloat64(STAMP_BYTES + 33);
+  if (!Number.isNaN(version)) command["version"] = version;
   return command;
 }
 

@@ -20,7 +20,7 @@ import {
 import { isOwnCodec } from "../../codec/index.js";
 import type { DeskNode } from "../../coordination/desk.js";
 import { isCount } from "../../coordination/fields.js";
-import { Stamps } from "../../coordination/stamps.js";
+import { type Stamp, Stamps } from "../../coordination/stamps.js";
 import type { LogIndex } from "../../core/entry.js";
 import { Evolution } from "../evolution/evolution.js";
 import { type StewardedNode, StoreSteward } from "../evolution/steward.js";
@@ -198,9 +198,10 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
     const version = this.stampOf?.(command.command) ?? this.version;
     const inner = prepareCommand(machine, command.command);
     const prepared = Object.is(inner, command.command) ? command : { ...command, command: inner };
-    const versioned = version === versionOf(prepared) ? prepared : { ...prepared, version };
+    // A spread that adds a field would give each command a hidden class of its own, which halves the rate.
+    const versioned = version === versionOf(prepared) ? prepared : Object.assign({}, prepared, { version });
     return this.stamps?.isReady === true && this.needsStamp(inner)
-      ? { ...versioned, ...this.stamps.next() }
+      ? withStamp(versioned, this.stamps.next())
       : versioned;
   }
 
@@ -295,4 +296,13 @@ class MachineWithSessions<C, R, Q, A> implements SessionMachine<C, R, Q, A> {
   private emptyTable(): SessionTable {
     return new SessionTable((notice) => this.noticed.next(notice));
   }
+}
+
+/** Spells out the usual action of a store, which is faster than copying it. */
+function withStamp<C>(logged: SessionCommand<C>, stamp: Stamp): SessionCommand<C> & Stamp {
+  if (logged.type !== "command" || logged.format === undefined || Object.keys(logged).length !== 7)
+    return Object.assign({}, logged, stamp);
+  const { type, session, sequence, ackedThrough, wallTime, command, format } = logged;
+  const { clusterTime, randomSeed } = stamp;
+  return { type, session, sequence, ackedThrough, wallTime, command, format, clusterTime, randomSeed };
 }
