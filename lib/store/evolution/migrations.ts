@@ -25,7 +25,8 @@ export type Migrations = Readonly<Record<number, Migration>>;
 
 /**
  * Makes the compiler check that the migration to the program's own version, `V`, returns the state `S`. The index keeps it
- * from inferring `S` there, as `NoInfer` does from TypeScript 5.4 on.
+ * from inferring `S` there, as `NoInfer` does from TypeScript 5.4 on. `Readonly`, because `S` may be
+ * inferred from a reducer that returns a fresh array.
  * @hidden
  */
 export interface LastMigration<S, V extends number> {
@@ -33,7 +34,12 @@ export interface LastMigration<S, V extends number> {
   readonly migrations?: number extends V
     ? unknown
     : Readonly<
-        Partial<Record<V, Omit<Migration, "up"> & { readonly up: (old: never) => [S][S extends unknown ? 0 : never] }>>
+        Partial<
+          Record<
+            V,
+            Omit<Migration, "up"> & { readonly up: (old: never) => Readonly<[S][S extends unknown ? 0 : never]> }
+          >
+        >
       >;
 }
 
