@@ -4,7 +4,7 @@ import { FAULT_NAMES } from "../../lib/testing/simulation/faults.js";
 import { MEMBERSHIP_OPERATION_NAMES, OPERATION_NAMES } from "../../lib/testing/simulation/operators.js";
 import { addCounts, emptyCounts, type SimulationCounts } from "../../lib/testing/simulation/transcript.js";
 import { adding, addingWithoutQueries } from "./adder.js";
-import { RANDOM_SIMULATIONS } from "./random-simulations.js";
+import { CHURN, RANDOM_SIMULATIONS } from "./random-simulations.js";
 
 describe("many fixed seeds", () => {
   /** Simulates the seeds from 1 to `count`. Returns the sums of their counts. */
@@ -72,11 +72,28 @@ describe("many fixed seeds", () => {
       expect.arrayContaining([...MEMBERSHIP_OPERATION_NAMES, "retirement"]),
     );
     expect(Object.keys(counts.events)).toEqual(
-      expect.arrayContaining(["MembershipCommitted", "MembershipReverted", "MembershipRejected", "LearnerPromoted"]),
+      expect.arrayContaining(["MembershipCommitted", "MembershipRejected", "LearnerPromoted"]),
     );
     expect(counts.calls["changeMembership done"]).toBeGreaterThan(50);
     expect(counts.calls["changeMembership: MembershipChangeError"]).toBeGreaterThan(50);
     expect(idsInUse).toBeGreaterThan(8); // some servers were wiped and came back with new ids
+  });
+
+  // Only a leader that is cut off during a change causes that, which is rare among faults of every kind.
+  test("have a membership change that a new leader reverts", async () => {
+    const faults = ["partition", "isolation", "crash"] as const;
+    const plan = {
+      ...CHURN,
+      workload: "journal",
+      databaseShare: 0,
+      faults,
+      faultGapMs: [50, 400],
+      maxBurst: 1,
+      callGapMs: [50, 200],
+    } as const;
+    const counts = emptyCounts();
+    for (let seed = 1; seed <= 12; seed += 1) addCounts(counts, (await simulate({ seed, turns: 600, plan })).counts);
+    expect(Object.keys(counts.events)).toContain("MembershipReverted");
   });
 
   test("make every kind of call to a machine with sessions", async () => {

@@ -24,6 +24,7 @@ type DiskError = "EIO" | "ENOSPC" | "checksum" | "open: the database";
 
 /** A simulated application counts as hung after this long. */
 const HUNG_MS = 500;
+const REAL_BOUNDS = { holdBytes: 64 << 20, failBytes: Infinity, hungMs: 30_000 };
 
 /** The error that a reporter throws on purpose. */
 class ReporterFault extends Error {
@@ -186,20 +187,21 @@ export class SimulatedServer {
     );
   }
 
-  /** With timers, a busy leader stays as long as a real one does, so that the others must do its work. */
-  get #hungMs(): number {
-    const { workload, hasTimers } = this.cluster.plan;
-    return workload === "store" && hasTimers === true ? 30_000 : HUNG_MS;
+  /** In some runs with timers, a busy leader stays as long as a real one does, so that the others must do its work. */
+  get #hasRealBounds(): boolean {
+    const { workload, hasTimers, threadShare } = this.cluster.plan;
+    return workload === "store" && hasTimers === true && threadShare === 1;
   }
 
   /** Some threads get a small backlog, to reach its bound. */
   #threadSettings(application: ApplicationThread, process: Process, dice: Dice): ThreadSettings {
     const { cluster } = this;
     const longestDelayMs = dice.pick([0, 0.2, 3]);
+    const holdBytes = dice.pick([64 << 10, 256 << 10, 64 << 20]);
     return {
       application,
       process,
-      bounds: { holdBytes: dice.pick([64 << 10, 256 << 10, 64 << 20]), failBytes: Infinity, hungMs: this.#hungMs },
+      bounds: this.#hasRealBounds ? REAL_BOUNDS : { holdBytes, failBytes: Infinity, hungMs: HUNG_MS },
       delayMs: () => dice.between([0, longestDelayMs]),
       mergesEvents: dice.chance(0.3),
       guard: (check) => cluster.guard(check),
@@ -258,7 +260,7 @@ export class SimulatedServer {
 
   #checkHungDeclines({ events }: ObservedTurn): void {
     const blockedMs = this.run?.thread?.blockedMs ?? 0;
-    if (blockedMs < 2 * this.#hungMs || this.run?.resumedAt !== -Infinity) return;
+    if (blockedMs < 2 * HUNG_MS || this.#hasRealBounds || this.run?.resumedAt !== -Infinity) return;
     must(
       !events.some(
         (event) => event.type === "RoleChanged" && event.to === "candidate" && event.reason === "transferred",
