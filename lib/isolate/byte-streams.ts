@@ -8,8 +8,11 @@ export type StreamMessage =
   | { readonly type: "streamTaken"; readonly stream: number; readonly bytes: number }
   | { readonly type: "streamCancelled"; readonly stream: number };
 
-/** The sender of a stream pauses while at least this many bytes are sent but not yet read. */
-const WINDOW_BYTES = 1 << 20;
+/**
+ * The sender of a stream pauses while at least this many bytes are sent but not yet read. The disk reads and writes 1 MiB
+ * at a time, so with a window of that size the two threads would take turns.
+ */
+const WINDOW_BYTES = 4 << 20;
 
 /** Longer chunks are sent in pieces of this size, so that they don't hold up other messages. */
 const PIECE_BYTES = 256 << 10;

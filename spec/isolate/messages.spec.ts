@@ -93,7 +93,7 @@ describe("errors that are sent to the other thread", () => {
   });
 });
 
-const WINDOW = 1 << 20;
+const WINDOW = 4 << 20;
 
 describe("streams of bytes between the threads", () => {
   let here: ByteStreams;
@@ -136,7 +136,7 @@ describe("streams of bytes between the threads", () => {
     expect(Math.max(...crossed.map((message) => (message.type === "chunk" ? message.data.length : 0)))).toBe(256 << 10);
   });
 
-  it("wait for the reader after 1 MiB, even inside one large chunk", async () => {
+  it("wait for the reader after 4 MiB, even inside one large chunk", async () => {
     const arriving = there.receive(1);
     void here.send(1, chunks(1, 10 * WINDOW));
     await idle();

@@ -35,7 +35,7 @@ export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
  */
 const CHUNKS_PER_SYNC = 16;
 /** On a busy node, each call waits for a round of the event loop, in which the log grows. */
-const CHUNKS_PER_WRITE = 4;
+const CHUNKS_PER_CALL = 4;
 
 const NAME = "snapshot";
 /** The names of a snapshot that is being written, and of one that is being replaced. Each ends with a UUID. */
@@ -192,10 +192,16 @@ export class SnapshotReader {
   /** Reads from `offset` to the end and closes the file. Each chunk is verified before it is returned. */
   async *chunks(offset: number): AsyncGenerator<Uint8Array, void, undefined> {
     try {
-      const { bytes } = this.meta;
-      for (let start = offset - (offset % SNAPSHOT_CHUNK_BYTES); start < bytes; start += SNAPSHOT_CHUNK_BYTES) {
-        const chunk = await this.#chunk(start, Math.min(SNAPSHOT_CHUNK_BYTES, bytes - start));
-        if (offset < start + chunk.length) yield chunk.subarray(Math.max(0, offset - start));
+      let number = Math.floor(offset / SNAPSHOT_CHUNK_BYTES);
+      for (let ahead = this.#readFrom(number); ahead !== null;) {
+        const records = await ahead;
+        ahead = this.#readFrom(number + CHUNKS_PER_CALL); // the disk reads while the caller works
+        ahead?.catch(() => undefined); // the `await` above gets the error
+        for (let at = 0; at < records.length; at += RECORD_BYTES, number++) {
+          const chunk = this.#verified(records.subarray(at, at + RECORD_BYTES), number);
+          const skipped = Math.max(0, offset - number * SNAPSHOT_CHUNK_BYTES);
+          if (skipped < chunk.length) yield chunk.subarray(skipped);
+        }
       }
     } finally {
       await this.close();
@@ -206,9 +212,14 @@ export class SnapshotReader {
     await this.handle.close();
   }
 
-  async #chunk(start: number, length: number): Promise<Uint8Array> {
-    const number = start / SNAPSHOT_CHUNK_BYTES;
-    const record = await readExactly(this.handle, start + CRC_BYTES * number, CRC_BYTES + length);
+  /** Reads some chunks with their checksums. Returns null if there is no chunk of this number. */
+  #readFrom(number: number): Promise<Uint8Array> | null {
+    const start = number * RECORD_BYTES;
+    const length = Math.min(CHUNKS_PER_CALL * RECORD_BYTES, lengthOfChunks(this.meta) - start);
+    return length > 0 ? readExactly(this.handle, start, length) : null;
+  }
+
+  #verified(record: Uint8Array, number: number): Uint8Array {
     const data = record.subarray(CRC_BYTES);
     if (viewOf(record).getUint32(0) !== crc32(data, number))
       throw corrupt(this.meta, `chunk ${number} does not match its checksum`);
@@ -268,31 +279,50 @@ function doesNotFit(cause: Error): StorageFullError {
   });
 }
 
+/** Fills one buffer while the disk writes the other. */
 async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>): Promise<number> {
-  const records = new Uint8Array(CHUNKS_PER_WRITE * RECORD_BYTES);
+  let records = new Uint8Array(CHUNKS_PER_CALL * RECORD_BYTES);
+  let spare: typeof records | null = null;
+  let writing = Promise.resolve();
   let filled = 0;
   let number = 0;
-  const start = (): number => (number % CHUNKS_PER_WRITE) * RECORD_BYTES;
+  const start = (): number => (number % CHUNKS_PER_CALL) * RECORD_BYTES;
+  const write = async (bytes: Uint8Array, sync: boolean): Promise<void> => {
+    await handle.writeFile(bytes);
+    if (sync) await handle.datasync();
+  };
   const endChunk = async (isLast: boolean): Promise<void> => {
     const end = start() + (filled === 0 ? 0 : CRC_BYTES + filled);
     viewOf(records).setUint32(start(), crc32(records.subarray(start() + CRC_BYTES, end), number));
     number++;
     filled = 0;
-    if (end > 0 && (isLast || start() === 0)) await forSnapshot(handle.writeFile(records.subarray(0, end)));
-    if (!isLast && number % CHUNKS_PER_SYNC === 0) await forSnapshot(handle.datasync());
+    if (end === 0 || (!isLast && start() > 0)) return;
+    await writing;
+    writing = forSnapshot(write(records.subarray(0, end), !isLast && number % CHUNKS_PER_SYNC === 0));
+    writing.catch(() => undefined); // the next `await` gets the error
+    if (!isLast) [records, spare] = [spare ?? new Uint8Array(records.length), records];
   };
-  for await (const chunk of chunks) {
-    for (let from = 0; from < chunk.length;) {
-      const part = chunk.subarray(from, from + SNAPSHOT_CHUNK_BYTES - filled);
-      records.set(part, start() + CRC_BYTES + filled);
-      filled += part.length;
-      from += part.length;
-      if (filled === SNAPSHOT_CHUNK_BYTES) await endChunk(false);
+  try {
+    for await (const chunk of chunks) {
+      for (let from = 0; from < chunk.length;) {
+        const part = chunk.subarray(from, from + SNAPSHOT_CHUNK_BYTES - filled);
+        records.set(part, start() + CRC_BYTES + filled);
+        filled += part.length;
+        from += part.length;
+        if (filled === SNAPSHOT_CHUNK_BYTES) await endChunk(false);
+      }
     }
+    const bytes = number * SNAPSHOT_CHUNK_BYTES + filled;
+    await endChunk(true);
+    return bytes;
+  } finally {
+    await writing; // the caller closes the file
   }
-  const bytes = number * SNAPSHOT_CHUNK_BYTES + filled;
-  await endChunk(true);
-  return bytes;
+}
+
+/** The length of the file without its metadata and footer. */
+function lengthOfChunks({ bytes }: SnapshotMeta): number {
+  return bytes + CRC_BYTES * Math.ceil(bytes / SNAPSHOT_CHUNK_BYTES);
 }
 
 function footerOf(meta: SnapshotMeta): Uint8Array {
@@ -317,9 +347,7 @@ async function readMeta(handle: OpenFile): Promise<SnapshotMeta> {
   const json = await readExactly(handle, size - FOOTER_BYTES - length, length);
   if (crc32(json) !== footer.getUint32(4)) throw corrupt(null, "its metadata does not match the checksum");
   const meta = parseMeta(json);
-  const chunks = Math.ceil(meta.bytes / SNAPSHOT_CHUNK_BYTES);
-  if (size !== meta.bytes + CRC_BYTES * chunks + length + FOOTER_BYTES)
-    throw corrupt(meta, "the file has the wrong length");
+  if (size !== lengthOfChunks(meta) + length + FOOTER_BYTES) throw corrupt(meta, "the file has the wrong length");
   return meta;
 }
 

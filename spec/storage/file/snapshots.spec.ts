@@ -1,4 +1,4 @@
-import { readdirSync, rmSync, symlinkSync } from "node:fs";
+import { readdirSync, rmSync, symlinkSync, truncateSync } from "node:fs";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { POOL } from "../../../lib/storage/file/disk.js";
 import {
@@ -52,6 +52,44 @@ describe("the snapshot file", () => {
     };
     await prepareSnapshot(directory, metaOf(5, 1), chunked(new Uint8Array(9 << 20), 1 << 20), { ...POOL, open });
     expect(syncedMiB).toEqual([4, 8, 9]);
+  });
+
+  it.each([8, 9.5])("of %d chunks is read from any offset, also if the disk is slow to take them", async (chunks) => {
+    const content = bytesOf(chunks * SNAPSHOT_CHUNK_BYTES, 3);
+    const open: typeof POOL.open = async (path, flags) => {
+      const file = await POOL.open(path, flags);
+      const writeFile = file.writeFile.bind(file);
+      file.writeFile = (bytes) => file.stat().then(() => writeFile(bytes));
+      return file;
+    };
+    await (await prepareSnapshot(directory, metaOf(5, 1), chunked(content, 100_000), { ...POOL, open })).publish();
+    for (const offset of [0, 1, 3.5, 4, 5.25, chunks, chunks + 4].map((at) => at * SNAPSHOT_CHUNK_BYTES))
+      expect((await rest(await opened(), offset)).equals(content.subarray(offset))).toBe(true);
+  });
+
+  it.each([1, 2, 3])("is removed if write %d of three fails", async (failing) => {
+    let writes = 0;
+    const open: typeof POOL.open = async (path, flags) => {
+      const file = await POOL.open(path, flags);
+      const writeFile = file.writeFile.bind(file);
+      file.writeFile = (bytes) => ((writes += 1) === failing ? Promise.reject(new Error("EIO")) : writeFile(bytes));
+      return file;
+    };
+    const content = chunked(new Uint8Array(9 * SNAPSHOT_CHUNK_BYTES), 100_000);
+    await expect(prepareSnapshot(directory, metaOf(5, 1), content, { ...POOL, open })).rejects.toThrow("EIO");
+    expect([writes, names()]).toEqual([failing, []]);
+  });
+
+  it("fails for a read ahead only when the reader gets there", async () => {
+    await (await prepared(5, bytesOf(9 * SNAPSHOT_CHUNK_BYTES, 3))).publish();
+    const reader = await opened();
+    truncateSync(`${directory}/snapshot`, 5 * SNAPSHOT_CHUNK_BYTES);
+    let chunks = 0;
+    const reading = async (): Promise<void> => {
+      for await (const { length } of reader.chunks(0)) chunks += length / SNAPSHOT_CHUNK_BYTES;
+    };
+    await expect(reading()).rejects.toThrow("the file is cut short");
+    expect(chunks).toBe(4);
   });
 
   it("can be read to its end after another snapshot has replaced it", async () => {
