@@ -17,6 +17,8 @@ const TAG = 2;
 const POLL_MS = 1_000;
 /** The next question of a node that doesn't know the time, after an answer that didn't help. */
 const RETRY_MS = 20;
+/** After a suspension, every offset may be far behind, also the leader's. So a node asks this often for `POLL_MS`. */
+const WAKING_POLL_MS = 50;
 /** The clock of a voter that has been silent for this long is unknown. */
 const SILENCE_MS = 3 * POLL_MS;
 /** Clocks that are closer than this count as equal. */
@@ -42,6 +44,7 @@ export class ClockPoll {
   /** Null while no member needs the time. */
   private cancelPoll: (() => void) | null = null;
   private asked: { readonly leaderId: NodeId | null; readonly since: number } = { leaderId: null, since: 0 };
+  private suspendedAt = -Infinity;
   private listener: ((offsetMs: number) => void) | null = null;
   private reportedAheadMs = 0;
 
@@ -56,7 +59,9 @@ export class ClockPoll {
 
   /** Called in each turn. */
   settle(): void {
-    if (this.cancelPoll !== null && this.node.core.leaderId !== this.asked.leaderId) this.poll();
+    const { core, loop } = this.node;
+    if (this.cancelPoll === null) return;
+    if (core.leaderId !== this.asked.leaderId || loop.suspendedAt !== this.suspendedAt) this.poll();
   }
 
   handle(from: NodeId, message: ForwardRequest | ForwardReply): void {
@@ -84,11 +89,13 @@ export class ClockPoll {
   }
 
   private poll(): void {
-    const { clock, core } = this.node;
+    const { clock, core, loop } = this.node;
     const { leaderId, configuration } = core;
     const now = clock.now();
     if (leaderId !== this.asked.leaderId) this.asked = { leaderId, since: now };
-    this.pollIn(this.agreed === null && leaderId !== null ? POLL_MS / 4 : POLL_MS);
+    this.suspendedAt = loop.suspendedAt;
+    if (now - this.suspendedAt < POLL_MS) this.pollIn(WAKING_POLL_MS);
+    else this.pollIn(this.agreed === null && leaderId !== null ? POLL_MS / 4 : POLL_MS);
     const sources = core.isLeader ? new Set([...configuration.voters, ...configuration.votersOutgoing]) : [leaderId];
     for (const id of sources) if (id !== null && id !== core.id) this.send(id, [now]);
     if (core.isLeader) this.agree();

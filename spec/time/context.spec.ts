@@ -141,6 +141,18 @@ describe("`now`", () => {
     expect(Math.abs(defined(notesOf(wrong.id)[0]).now - sentAt)).toBeLessThan(20);
   });
 
+  test.each([0, 300, 600, 900])("is right soon after all machines wake up, %d ms into a poll", async (phaseMs) => {
+    const { cluster, dispatch, notesOf } = await started();
+    const follower = await cluster.follower();
+    await dispatch(follower, { note: "before" });
+    await cluster.clock.advance(phaseMs);
+    for (const id of cluster.ids) cluster.member(id).clock.wallOffsetMs = HOUR_MS; // timers have stood still
+    await cluster.clock.advance(200);
+    const sentAt = follower.clock.wallTime();
+    await dispatch(follower, { note: "after" });
+    expect(Math.abs(defined(notesOf(follower.id)[1]).now - sentAt)).toBeLessThan(20);
+  });
+
   test("never falls, and runs at half speed until the clocks have caught up", async () => {
     const { cluster, dispatch, notesOf } = await started();
     const setClocks = async (ms: number): Promise<void> => {
