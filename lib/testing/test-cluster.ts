@@ -57,7 +57,8 @@ export interface TestCluster<M> extends AsyncDisposable {
   readonly network: MemoryNetwork;
   /**
    * The clock of all members. A test runner's fake timers don't affect it. It does not count the time for which the
-   * process is blocked, for example at a breakpoint, so such a pause causes no election.
+   * process is blocked, for example at a breakpoint, so such a pause causes no election. Its `now()` counts the jumps of
+   * `advance`, which the `at` of events does not; compare their `wallTime` with `wallTime()` instead.
    */
   readonly clock: Clock;
   /** Returns the member with this id. @throws {StoppedError} if it was stopped by `stop()` or `close()`. */
@@ -265,7 +266,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     if (!(Number.isFinite(ms) && ms >= 0))
       throw new ConfigError([{ option: "ms", value: ms, allowed: "a finite number from 0" }]);
     const jumps = new Jumps(this.clock, () => this.#membersInTouch());
-    await this.#unlessDiverged(() => this.#skipUntil(() => false, ms, jumps));
+    const cancel = this.clock.schedule(ms, () => undefined); // no other `advance` jumps past a timer
+    await this.#unlessDiverged(() => this.#skipUntil(() => false, ms, jumps)).finally(cancel);
   }
 
   partition(...ids: readonly NodeId[]): void {

@@ -112,6 +112,15 @@ describe("a long `advance`", () => {
     expect(grants.map((ms) => Math.floor(ms / MINUTE))).toEqual([4]);
   });
 
+  it("does not jump past the end of a shorter one", async () => {
+    await using cluster = await openTestStores(COUNTER);
+    const longer = cluster.advance(HOUR);
+    await cluster.advance(10 * MINUTE);
+    const minutes = Math.floor((cluster.clock.wallTime() - NOON) / MINUTE);
+    await longer;
+    expect(minutes).toBe(10);
+  });
+
   it("lets the wait for a lock time out at its limit", async () => {
     await using cluster = await openTestStores(COUNTER);
     await cluster.member("a").lock("job");
