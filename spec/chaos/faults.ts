@@ -88,7 +88,10 @@ const BURST_ERRORS = ["OverloadedError", "TimeoutError", "ProposalIndeterminateE
 const burst: Fault = async (context) => {
   const { cluster } = context;
   const order = { type: "burst", calls: BURST_CALLS } as const;
+  const leader = await cluster.leader();
   const answers = await Promise.all(cluster.members.map((member) => cluster.askStore(member, order)));
+  const successor = (await cluster.leader()) ?? leader;
+  if (leader !== null && successor !== leader) context.problem(`a burst has deposed the leader ${leader.id}`);
   let acknowledged = 0;
   for (const answer of answers) {
     if (answer.type !== "burst") context.problem(`a node did not survive a burst: ${JSON.stringify(answer)}`);
