@@ -13,22 +13,24 @@ const ENTRIES = 500_000;
 const LONG_ROUNDS = 3;
 
 type Pair<T> = readonly [own: T, release: T];
-type StartBoth = (application: Parameters<typeof startRxraft>[2], options?: Options) => Promise<Pair<Cluster>>;
-type Options = { readonly size?: number } & NonNullable<Parameters<typeof startRxraft>[3]>;
+type Application = Parameters<typeof startRxraft>[2];
+type StartBoth = (application: Application, options?: Options) => Promise<Pair<Cluster>>;
+/** `own` replaces the application in this build. */
+type Options = { readonly size?: number; readonly own?: Application } & NonNullable<Parameters<typeof startRxraft>[3]>;
 
 /** The budgets that are ratios over the previous release. */
 export async function release(stage: Stage): Promise<void> {
   const [build] = await stage.peer(NAME, () => Promise.resolve(stage.tool(BASELINE)));
   if (build === undefined) return;
   const started: Cluster[] = [];
-  const startBoth: StartBoth = async (application, { size = 3, ...options } = {}) => {
-    const start = async (name: string, of: string): Promise<Cluster> =>
-      await startRxraft(stage, name, application, { ...options, build: of, ports: await stage.ports(size) });
-    const both = [await start("rxraft", stage.setting.build), await start(NAME, build)] as const;
+  const startBoth: StartBoth = async (application, { size = 3, own = application, ...options } = {}) => {
+    const start = async (name: string, of: string, program: Application): Promise<Cluster> =>
+      await startRxraft(stage, name, program, { ...options, build: of, ports: await stage.ports(size) });
+    const both = [await start("rxraft", stage.setting.build, own), await start(NAME, build, application)] as const;
     started.push(...both);
     return both;
   };
-  for (const measure of [calls, arrays, catchUp, replay]) {
+  for (const measure of [calls, features, arrays, catchUp, replay]) {
     await measure(stage, startBoth);
     await Promise.all(started.splice(0).flatMap(({ members }) => members.map((member) => member.kill())));
   }
@@ -53,11 +55,14 @@ async function calls(stage: Stage, startBoth: StartBoth): Promise<void> {
   const light = await inTurns(stage, [own, earlier], [{ pace: 100, callers: 2 }], turns);
   const ratios = light.ratios(own, earlier, "cpuPercent");
   stage.report.budget("over 0.1.0: CPU time at 100 writes a second", ratios, { atMost: [0.8] });
+}
 
-  const stamped = await warmUp(stage, await startRxraft(stage, "rxraft with a context", "stamped"));
-  const what = "with checks, events and a context, 1 / 64 / 1,024 callers";
-  await compare(stage, what, [stamped, both[1]], guards.toSpliced(1, 0, { callers: 64 }), 0.9);
-  await Promise.all(stamped.members.map((member) => member.kill()));
+/** Both clusters are new, because one that has run for longer is faster. */
+async function features(stage: Stage, startBoth: StartBoth): Promise<void> {
+  const both = await startBoth("dispatch", { own: "stamped" });
+  for (const cluster of both) await warmUp(stage, cluster);
+  const workloads = [1, 64, 1024].map((callers) => ({ callers }));
+  await compare(stage, "with checks, events and a context, 1 / 64 / 1,024 callers", both, workloads, 0.9);
 }
 
 async function arrays(stage: Stage, startBoth: StartBoth): Promise<void> {
