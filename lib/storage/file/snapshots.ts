@@ -284,6 +284,7 @@ async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>):
   let records = new Uint8Array(CHUNKS_PER_CALL * RECORD_BYTES);
   let spare: typeof records | null = null;
   let writing = Promise.resolve();
+  let hasFailed = false as boolean;
   let filled = 0;
   let number = 0;
   const start = (): number => (number % CHUNKS_PER_CALL) * RECORD_BYTES;
@@ -299,11 +300,12 @@ async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>):
     if (end === 0 || (!isLast && start() > 0)) return;
     await writing;
     writing = forSnapshot(write(records.subarray(0, end), !isLast && number % CHUNKS_PER_SYNC === 0));
-    writing.catch(() => undefined); // the next `await` gets the error
+    writing.catch(() => (hasFailed = true));
     if (!isLast) [records, spare] = [spare ?? new Uint8Array(records.length), records];
   };
   try {
     for await (const chunk of chunks) {
+      if (hasFailed) await writing; // at once, because the file may fill the disk
       for (let from = 0; from < chunk.length;) {
         const part = chunk.subarray(from, from + SNAPSHOT_CHUNK_BYTES - filled);
         records.set(part, start() + CRC_BYTES + filled);
@@ -314,9 +316,10 @@ async function writeChunks(handle: OpenFile, chunks: AsyncIterable<Uint8Array>):
     }
     const bytes = number * SNAPSHOT_CHUNK_BYTES + filled;
     await endChunk(true);
+    await writing;
     return bytes;
   } finally {
-    await writing; // the caller closes the file
+    await Promise.allSettled([writing]); // the caller closes the file
   }
 }
 

@@ -1,4 +1,5 @@
 import { readdirSync, rmSync, symlinkSync, truncateSync } from "node:fs";
+import { setImmediate } from "node:timers/promises";
 import { FileStorage } from "../../../lib/storage/file.js";
 import { POOL } from "../../../lib/storage/file/disk.js";
 import {
@@ -78,6 +79,18 @@ describe("the snapshot file", () => {
     const content = chunked(new Uint8Array(9 * SNAPSHOT_CHUNK_BYTES), 100_000);
     await expect(prepareSnapshot(directory, metaOf(5, 1), content, { ...POOL, open })).rejects.toThrow("EIO");
     expect([writes, names()]).toEqual([failing, []]);
+  });
+
+  it("is given up with the first bytes after a failed write", async () => {
+    const open: typeof POOL.open = async (path, flags) =>
+      Object.assign(await POOL.open(path, flags), { writeFile: () => Promise.reject(new Error("EIO")) });
+    let drops = 0;
+    const trickle = async function* (): AsyncGenerator<Uint8Array> {
+      yield new Uint8Array(4 * SNAPSHOT_CHUNK_BYTES);
+      while ((drops += 1) < 100) yield await setImmediate(new Uint8Array(1));
+    };
+    await expect(prepareSnapshot(directory, metaOf(5, 1), trickle(), { ...POOL, open })).rejects.toThrow("EIO");
+    expect([drops, names()]).toEqual([1, []]);
   });
 
   it("fails for a read ahead only when the reader gets there", async () => {
