@@ -88,10 +88,9 @@ const BURST_ERRORS = ["OverloadedError", "TimeoutError", "ProposalIndeterminateE
 const burst: Fault = async (context) => {
   const { cluster } = context;
   const order = { type: "burst", calls: BURST_CALLS } as const;
-  const leader = await cluster.leader();
+  const term = await cluster.term();
   const answers = await Promise.all(cluster.members.map((member) => cluster.askStore(member, order)));
-  const successor = (await cluster.leader()) ?? leader;
-  if (leader !== null && successor !== leader) context.problem(`a burst has deposed the leader ${leader.id}`);
+  if ((await cluster.term()) !== term) context.problem(`a burst has cost an election in term ${term}`);
   let acknowledged = 0;
   for (const answer of answers) {
     if (answer.type !== "burst") context.problem(`a node did not survive a burst: ${JSON.stringify(answer)}`);
