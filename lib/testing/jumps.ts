@@ -44,6 +44,12 @@ export class Jumps {
   }
 }
 
+/** Keeps other calls of `advance` from jumping over the end of one of `ms`, until the returned function is called. */
+export function holdEnd(clock: TestClock, ms: number): () => void {
+  let release = clock.schedule(ms - LAST_MS, () => (release = clock.hold()));
+  return () => release();
+}
+
 /**
  * Only a renewal shows that the owner of a claim, a will or a session is alive. A job may need real time, and its slot
  * would look stuck after a jump.

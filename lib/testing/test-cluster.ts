@@ -15,7 +15,7 @@ import type { RemoteStore, Store } from "../store/interface.js";
 import type { NoQueries } from "../store/queries/interface.js";
 import type { ReplicatedStore } from "../store/store.js";
 import { MemoryNetwork, type MemoryTransport } from "../transport/memory.js";
-import { Jumps } from "./jumps.js";
+import { holdEnd, Jumps } from "./jumps.js";
 import { CheckedMembers } from "./purity/checked-members.js";
 import { SnapshotWork } from "./snapshot-work.js";
 import { type TestClientOptions, TestClients } from "./test-clients.js";
@@ -266,8 +266,8 @@ class MemoryCluster<M extends Member> implements TestCluster<M> {
     if (!(Number.isFinite(ms) && ms >= 0))
       throw new ConfigError([{ option: "ms", value: ms, allowed: "a finite number from 0" }]);
     const jumps = new Jumps(this.clock, () => this.#membersInTouch());
-    const cancel = this.clock.schedule(ms, () => undefined); // no other `advance` jumps past a timer
-    await this.#unlessDiverged(() => this.#skipUntil(() => false, ms, jumps)).finally(cancel);
+    const release = holdEnd(this.clock, ms);
+    await this.#unlessDiverged(() => this.#skipUntil(() => false, ms, jumps)).finally(release);
   }
 
   partition(...ids: readonly NodeId[]): void {
