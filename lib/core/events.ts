@@ -364,7 +364,7 @@ export interface EventBodies extends ApplicationEventBodies {
   };
   /**
    * ⊞ Waiting proposals ended without a result. `superseded`: another leader has committed different entries in their
-   * place, so the commands will never be applied.
+   * place, so the commands will never be applied. A store proposes its action again, so the `dispatch` may still succeed.
    */
   ProposalsDropped: {
     readonly count: number;
