@@ -24,7 +24,7 @@ export function diagnose(view: ClusterView): string {
   const others = [...new Set([...voters, ...votersOutgoing])].filter((id) => id !== nodeId);
   const outage = describeOutage(others, view.unreachable);
   if (leaderId !== null) {
-    const advice = "check the network, the disks and the state machine, or raise timeoutMs";
+    const advice = "check the network, the disks and the state machine, make fewer calls at once, or raise timeoutMs";
     return `${leaderId === nodeId ? "this node" : leaderId} is the leader, but ${outage ?? `the cluster is slow; ${advice}`}`;
   }
   if (founding !== null) {
