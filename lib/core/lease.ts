@@ -183,16 +183,19 @@ export class Rounds {
   }
 }
 
-/**
- * At the beginning of a leader's turn, before any read is served: ends a lease that ran out, and steps down if no
- * quorum has answered within the shortest election timeout (check-quorum, thesis §6.2).
- */
-export function checkLeadershipDeadlines(raft: RaftState, leadership: LeaderState): void {
-  const sleptMs = raft.now - leadership.lastTurnAt;
-  leadership.lastTurnAt = raft.now;
+/** At the beginning of a leader's turn, before any read is served: ends a lease that ran out. */
+export function checkLease(raft: RaftState, leadership: LeaderState): void {
   if (raft.now < leadership.leaseDeadline) return;
   if (isOnlyVoter(raft.configuration, raft.id)) return beginRound(raft, leadership); // a sole voter renews its lease
   setLease(raft, leadership, false);
+}
+
+/**
+ * Steps down if no quorum has answered within the shortest election timeout (check-quorum, thesis §6.2).
+ */
+export function checkQuorum(raft: RaftState, leadership: LeaderState): void {
+  const sleptMs = raft.now - leadership.lastTurnAt;
+  leadership.lastTurnAt = raft.now;
   if (raft.now < checkQuorumDeadline(raft, leadership)) return;
   if (mayHaveOverslept(raft, leadership, sleptMs)) {
     leadership.awakeSince = raft.now;

@@ -30,7 +30,7 @@ import {
   isFoundedAlone,
 } from "./identity.js";
 import { finishLeaderTurn, handlePropose, leaderWakeAt } from "./leader.js";
-import { checkLeadershipDeadlines, handleRead, handleSuspended } from "./lease.js";
+import { checkLease, checkQuorum, handleRead, handleSuspended } from "./lease.js";
 import type { MessageHeader, RaftMessage, SnapshotMeta } from "./messages.js";
 import type { CoreOptions } from "./options.js";
 import { handleChangeMembership, handleWithdrawChange, isNeededForChange } from "./reconfiguration.js";
@@ -89,8 +89,12 @@ export class RaftCore {
     const raft = this.#raft;
     raft.now = Math.max(now, raft.now);
     trimLogCache(raft);
-    if (raft.leadership !== null) checkLeadershipDeadlines(raft, raft.leadership);
+    if (raft.leadership !== null) checkLease(raft, raft.leadership);
+    // A busy leader finds the answers of its quorum among the inputs, so it reads messages before it steps down.
+    const hasMessages = inputs.some(({ type }) => type === "message");
+    if (raft.leadership !== null && !hasMessages) checkQuorum(raft, raft.leadership);
     for (const input of inputs) step(raft, input);
+    if (raft.leadership !== null && hasMessages) checkQuorum(raft, raft.leadership);
     if (!raft.halted) finishTurn(raft);
     const output = raft.outbox;
     raft.outbox = emptyOutbox();

@@ -287,6 +287,21 @@ describe("S14 after a long pause of the process, a follower waits for a fresh el
     expect(cluster.node("a").eventsOf("LeadershipLost")).toMatchObject([{ reason: "quorumLost" }]);
   });
 
+  it.each([
+    ["a new round keeps it in office", 2, "leader"],
+    ["an old round does not", 0, "follower"],
+  ])("a leader reads the answer that is waiting when its time is up: %s", (_, laterRounds, role) => {
+    const cluster = new CoreCluster();
+    cluster.elect("a");
+    cluster.isCut = () => true;
+    const { round } = cluster.node("a").eventsOf("QuorumAcknowledged").at(-1)!;
+    const deadline = cluster.now + MIN_TIMEOUT_MS;
+    while (cluster.node("a").core.wakeAt < deadline) cluster.timeout("a");
+    cluster.now = deadline;
+    cluster.inject("b", "a", { type: "heartbeatReply", term: 2, round: round + laterRounds, willing: true });
+    expect(cluster.status("a").role).toBe(role);
+  });
+
   it("a follower whose timer is always late still campaigns after one extra election timeout", () => {
     const cluster = new CoreCluster();
     cluster.elect("a");
