@@ -4,6 +4,7 @@ import { databaseOf } from "../base/database.js";
 import { CorruptLogError, OutdatedError, StorageError } from "../base/errors.js";
 import type { Inbound, RecoveredState, Transport } from "../base/ports.js";
 import { type Configuration, membersOf, NO_CONFIGURATION } from "../core/configuration.js";
+import { entriesOf } from "../core/entries.js";
 import type { Entry, LogIndex, NodeId } from "../core/entry.js";
 import type { RaftEventBody } from "../core/events.js";
 import type { RaftCore } from "../core/raft.js";
@@ -382,7 +383,7 @@ export class Engine {
 
   private persist(write: DurableWrite, now: number): void {
     const { clock, core, storage } = this.options;
-    this.writes.begin(now);
+    this.writes.begin(now, entriesOf(write).bytes);
     storage.append(write).then(
       () => {
         this.writes.complete();
@@ -503,8 +504,8 @@ export class Engine {
   }
 
   private reportStalls(now: number): void {
-    const { term } = this.options.core;
-    const stalledMs = this.writes.check(now);
+    const { term, isStorageFull } = this.options.core;
+    const stalledMs = this.writes.check(now, isStorageFull);
     if (stalledMs > 0) this.loop.report({ type: "StorageStalled", term, ms: stalledMs });
     if (this.droppedMessages === 0) return;
     this.loop.report({ type: "MessagesDropped", term, count: this.droppedMessages, queue: "inbound" });

@@ -1,6 +1,6 @@
 import { Deadlines } from "../base/call.js";
+import { PacedQueue } from "../base/paced-queue.js";
 import type { Clock } from "../base/ports.js";
-import { Queue } from "../core/queue.js";
 import { BatchReader, BatchWriter } from "./frames.js";
 import type { Message } from "./messages.js";
 import { pack, unpack } from "./packing.js";
@@ -158,9 +158,6 @@ export class Channel<In extends Message, Out extends Message> {
   }
 }
 
-/** `pacedPort` yields to the event loop each time it has delivered this many bytes. */
-const PACE_BYTES = 2 * FRAME_BYTES;
-
 /**
  * Wraps the port of the node's thread, so that timers and I/O can run during a burst of frames. An unwrapped port
  * delivers all waiting frames without a pause, so a burst of 100,000 proposals would delay heartbeats by about a
@@ -170,24 +167,8 @@ export function pacedPort(port: FramePort, clock: Pick<Clock, "yield">): FramePo
   return {
     postMessage: (frame, transfer) => port.postMessage(frame, transfer),
     on(event, listener) {
-      const waiting = new Queue<ArrayBuffer>();
-      let deliveredBytes = 0;
-      const deliver = (): void => {
-        while (deliveredBytes < PACE_BYTES && waiting.length > 0) {
-          const frame = waiting.shift() as ArrayBuffer;
-          deliveredBytes += frame.byteLength;
-          if (deliveredBytes >= PACE_BYTES) clock.yield(resume);
-          listener(frame);
-        }
-      };
-      const resume = (): void => {
-        deliveredBytes = 0;
-        deliver();
-      };
-      port.on(event, (frame) => {
-        waiting.push(frame);
-        deliver();
-      });
+      const frames = new PacedQueue(clock, listener);
+      port.on(event, (frame) => frames.push(frame, frame.byteLength));
     },
   };
 }

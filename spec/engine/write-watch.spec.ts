@@ -22,6 +22,21 @@ describe("WriteWatch", () => {
     expect(watch.check(10_000)).toBe(0);
   });
 
+  test("a write gets more time for the bytes before it, none for those after it, and none on a full disk", () => {
+    const watch = new WriteWatch(100);
+    watch.begin(0, 100);
+    watch.begin(0, 256 << 10);
+    watch.begin(0, 100);
+    expect(watch.check(100)).toBe(100);
+    watch.complete();
+    expect([watch.check(299), watch.check(300)]).toEqual([0, 300]);
+    watch.complete();
+    expect([watch.check(299), watch.check(299, true)]).toEqual([0, 299]);
+    watch.complete();
+    watch.begin(1_000, 100);
+    expect(watch.check(1_100)).toBe(100);
+  });
+
   test("a disk that hangs is reported as StorageStalled while it hangs, and counted in the metrics", async () => {
     const cluster = await MemoryCluster.started({ settings: { storageStallMs: 300, requestTimeoutMs: 60_000 } });
     const leader = await cluster.leader();

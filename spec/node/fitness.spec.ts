@@ -245,6 +245,34 @@ test("a sole voter is never unfit", async () => {
   expect(cluster.eventsOf("a", "NodeUnfit")).toEqual([]);
 });
 
+describe("a disk that works through a burst", () => {
+  const proposeMegabytes = ({ node }: NodeRun) => node.propose("x".repeat(2 << 20), { timeoutMs: 60_000 });
+  afterEach(() => cluster.ids.forEach((id) => cluster.disk(id).releaseSync()));
+
+  test("costs no leadership, unless it hangs for ten times `storageStallMs`", async () => {
+    await open();
+    cluster.disk(leader.id).holdSync();
+    await proposeMegabytes(leader);
+    await cluster.advance(9_800);
+    expect([reasonOf(leader), transfers()]).toEqual([null, 0]);
+    await cluster.advance(2_000);
+    expect([reasonOf(leader), transfers()]).toEqual(["storageStalled", 1]);
+  });
+
+  test("makes no follower refuse its callers, and its first refusals invite a retry", async () => {
+    await open();
+    cluster.disk(follower.id).holdSync();
+    await proposeMegabytes(leader);
+    await cluster.advance(5_000);
+    const early = outcomeOf(follower.node.propose("early", { timeoutMs: 60_000 }));
+    await cluster.advance(5_500);
+    await expect(follower.node.propose("late")).rejects.toMatchObject({ name: "NotLeaderError" });
+    cluster.disk(follower.id).releaseSync();
+    await cluster.advance(200);
+    expect(early.state).toBe("resolved");
+  });
+});
+
 describe("a stalled disk", () => {
   test("makes a leader hand over, unless the stall ends soon", async () => {
     await open();

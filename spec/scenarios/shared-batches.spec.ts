@@ -178,6 +178,46 @@ it.each([
   expect(cluster.members.map(({ node }) => node.metrics.value.term)).toEqual([term, term, term]);
 });
 
+describe("bursts of large commands on both followers, whose slow leader needs 300 ms to send a megabyte,", () => {
+  async function burst(timeoutMs: number) {
+    const cluster = new ThreadedCluster();
+    const [leader, ...followers] = await cluster.start();
+    const { term } = leader.node.metrics.value;
+    cluster.network.intercept((_from, _to, message) => {
+      if (message.type === "append") leader.worker.block(15 * message.entries.length);
+      return "deliver";
+    });
+    const command = "x".repeat(50_000);
+    const calls = followers.flatMap(({ node }) => wordsOf(100).map(() => node.propose(command, { timeoutMs })));
+    return { cluster, leader, term, outcomes: Promise.allSettled(calls) };
+  }
+
+  it("cost no election", async () => {
+    const { cluster, term, outcomes } = await burst(60_000);
+    expect((await cluster.result(outcomes)).filter(({ status }) => status === "rejected")).toEqual([]);
+    expect(cluster.members.map(({ node }) => node.metrics.value.term)).toEqual([term, term, term]);
+  });
+
+  it("stay out of the log once their callers have given up", async () => {
+    const { cluster, leader, outcomes } = await burst(1_000);
+    await cluster.result(outcomes);
+    await cluster.clock.advance(10_000);
+    // The busy leader sees most requests after 360 ms. With their second, that is 46 commands, and a last request of 6.
+    expect((await cluster.result(leader.node.read("all"))).length).toBeLessThanOrEqual(52);
+  });
+
+  it("get a definite answer from a leader that stops", async () => {
+    const { cluster, leader, outcomes } = await burst(60_000);
+    await cluster.clock.advance(500);
+    await cluster.result(leader.node.stop());
+    const results = await cluster.result(outcomes);
+    const errors = results.flatMap((result) => (result.status === "rejected" ? [result.reason.name] : []));
+    expect(new Set(errors)).toEqual(new Set(["StoppedError"]));
+    await cluster.clock.advance(3_000);
+    expect(await cluster.result(cluster.members[1].node.read("all"))).toHaveLength(200 - errors.length);
+  });
+});
+
 it("commands from separate tasks share a batch on a node with a thread of its own", async () => {
   const cluster = new ThreadedCluster({ ids: ["a"] });
   const [{ node, application }] = await cluster.start();

@@ -10,20 +10,20 @@ import {
   StorageError,
   StorageFullError,
 } from "../../base/errors.js";
-import type { CallSignal, ConnectionChange, ForwardOutcome, ForwardReply, ForwardRequest } from "../../base/ports.js";
-import { isMember } from "../../core/configuration.js";
+import type { CallSignal, ConnectionChange, ForwardReply, ForwardRequest } from "../../base/ports.js";
 import type { Entries } from "../../core/entries.js";
-import { EMPTY_PAYLOAD, type LogIndex, type NodeId, type Term } from "../../core/entry.js";
+import type { LogIndex, NodeId, Term } from "../../core/entry.js";
 import { Queue } from "../../core/queue.js";
 import type { ProposalOutcome, TurnOutput } from "../../core/turn.js";
 import type { CommandRun } from "../command-runs.js";
 import type { NodeContext } from "../context.js";
 import type { ResolvedOptions } from "../options.js";
+import type { WriteWatch } from "../write-watch.js";
 import { AdminCalls } from "./admin-calls.js";
-import { refusalOf, RemoteProposal, SeenRequests } from "./forwarded-requests.js";
+import { RemoteProposal } from "./forwarded-requests.js";
 import { type ForwardedAdminCall, Forwarder, notLeaderError } from "./forwarding.js";
-import { decodeLeftOut, hasCommands, splitCommands } from "./joined-commands.js";
-import { checkCommandSize, Proposal } from "./proposal.js";
+import { Intake } from "./intake.js";
+import { Proposal } from "./proposal.js";
 import { type AppliedRange, ProposalTable } from "./proposals.js";
 import { PendingRead, ReadTable } from "./reads.js";
 
@@ -46,9 +46,8 @@ export class ClientCalls {
   private readonly proposals: ProposalTable;
   private readonly reads: ReadTable;
   private readonly forwarder: Forwarder;
-  private readonly seenRequests = new SeenRequests();
+  private readonly intake: Intake;
   private readonly deadlines: Deadlines;
-  private isStopping = false;
   private outdated: OutdatedError | null = null;
   /** Null unless this node refuses its own callers, because a majority has another state. */
   private diverged: DivergedError | null = null;
@@ -57,8 +56,6 @@ export class ClientCalls {
   private wasRestoring = false;
   private isInstalling = false;
   private knownHistory = 0;
-  /** The log index of the latest command that a follower has forwarded to this leader; 0 if there is none. */
-  private lastRemoteIndex = 0;
   /**
    * Recently applied entries and their results, kept while any forwarded call awaits a reply. If the transport reorders
    * messages, this node may apply a forwarded command before the leader's reply reveals the command's index. `expect`
@@ -75,11 +72,12 @@ export class ClientCalls {
   constructor(
     private readonly node: NodeContext,
     private readonly options: Pick<ResolvedOptions, "core" | "runId">,
-    private readonly writes: { waitedMs(now: number): number },
+    private readonly writes: Pick<WriteWatch, "limitMs" | "waitedMs">,
   ) {
     this.proposals = new ProposalTable(node);
     this.admin = new AdminCalls(node, this);
     this.reads = new ReadTable(node);
+    this.intake = new Intake(node, this);
     this.forwarder = new Forwarder(node, options.runId, (part) => part.signal && this.abortOn(part.signal, part));
     this.deadlines = new Deadlines(node.clock, (now) => this.expire(now));
   }
@@ -98,7 +96,7 @@ export class ClientCalls {
    */
   isDrained(): boolean {
     return (
-      this.forwarder.count === 0 && this.proposals.isDrained() && this.node.core.commitIndex >= this.lastRemoteIndex
+      this.forwarder.count === 0 && this.proposals.isDrained() && this.node.core.commitIndex >= this.intake.lastIndex
     );
   }
 
@@ -185,7 +183,7 @@ export class ClientCalls {
 
   /** Processes the core's decisions about proposals and reads. Called in each turn, after the core has run. */
   settle(output: TurnOutput): void {
-    if (!this.node.core.isLeader) this.lastRemoteIndex = 0;
+    if (!this.node.core.isLeader) this.intake.lastIndex = 0;
     if (this.interruptions.size > 0) this.interruptions.clear();
     this.forwarder.followLeader();
     this.noteRestored();
@@ -248,7 +246,7 @@ export class ClientCalls {
   handleForwarded(from: NodeId, message: ForwardRequest | ForwardReply): void {
     if (this.node.core.isForeign(message)) return;
     if (message.type === "forwardReply") this.forwarder.handleReply(from, message);
-    else if (this.seenRequests.isNew(from, message.id)) this.serve(from, message);
+    else this.intake.take(from, message);
   }
 
   handleConnection(change: ConnectionChange): void {
@@ -267,7 +265,7 @@ export class ClientCalls {
 
   /** Refuses all further calls from other nodes, because `stop()` was called. */
   refuseForwarded(): void {
-    this.isStopping = true;
+    this.intake.close();
   }
 
   /**
@@ -287,6 +285,7 @@ export class ClientCalls {
   /** Rejects all pending calls, because the node is stopping or has failed. */
   end(reason: "stopped" | "fatalError", cause: unknown): void {
     this.deadlines.close();
+    this.intake.close();
     this.interrupt(this.values(), reason, cause);
   }
 
@@ -364,8 +363,8 @@ export class ClientCalls {
     const { clock, core, limits } = this.node;
     if (core.unfitReason !== "storageStalled" || core.isLeader) return null;
     const waitedMs = this.writes.waitedMs(clock.now());
-    if (waitedMs < limits.storageStallMs) return null; // the stall has ended since the last turn
-    if (waitedMs < 2 * limits.storageStallMs) return this.behindError("its disk is stalled");
+    if (waitedMs < this.writes.limitMs) return null; // the stall has ended since the last turn
+    if (waitedMs < this.writes.limitMs + limits.storageStallMs) return this.behindError("its disk is stalled");
     return new StorageError(
       "propose",
       `the disk of ${core.id} has not finished a write for ${Math.round(waitedMs)} ms, so the command was refused and has no effect; ask another node`,
@@ -391,60 +390,6 @@ export class ClientCalls {
     const { leaderId, leaderAddress } = notLeaderError(this.node.core);
     const advice = `ask ${leaderId ?? "another node"}, or retry later`;
     return new NotLeaderError(leaderId, leaderAddress, `this node is behind and ${reason}; ${advice}`);
-  }
-
-  /** Handles a call that another node has forwarded to this node, and sends the outcome back. */
-  private serve(from: NodeId, request: ForwardRequest): void {
-    const { clock, commandCodec, core, transport } = this.node;
-    const { timeoutMs } = request; // use the caller's time limit, not this node's `requestTimeoutMs`
-    const arrivedAt = clock.now();
-    let count = 0;
-    const reply = (outcome: ForwardOutcome): void => {
-      if (request.traceparent !== undefined) this.reportTraced(from, request.traceparent, outcome, arrivedAt);
-      if (outcome.ok && count > 0) this.lastRemoteIndex = outcome.index + count - decodeLeftOut(outcome.value) - 1;
-      // Don't call `flush` here, so that the transport can send all replies of a turn in one write. With 64 callers on
-      // a follower, this saves 40 % of the CPU time of a call.
-      transport.send(from, { type: "forwardReply", id: request.id, outcome });
-    };
-    const refuse = (error: unknown): void => reply(refusalOf(error));
-    if (this.isStopping) return refuse(new StoppedError("stopping"));
-    // Refuse non-members here. The transport may still admit a removed server, whose certificate can remain valid.
-    if (!isMember(core.configuration, from)) return refuse(new NotLeaderError(null, null));
-    try {
-      if (hasCommands(request)) {
-        const payloads = splitCommands(request);
-        count = payloads.length;
-        // The limits on pending proposals don't apply, because a forwarded command is pending here for just one turn.
-        for (const payload of payloads) {
-          checkCommandSize(payload, this.node.limits);
-          // Throws if the command can't be decoded. If such a command got into the log, it would stop every node.
-          commandCodec.decode(payload);
-        }
-        this.propose(new RemoteProposal(payloads, arrivedAt, timeoutMs, reply));
-      } else if (request.operation === "admin") {
-        this.admin
-          .serve(request.payload)
-          .then((value) => reply({ ok: true, index: 0, term: core.term, value }), refuse);
-      } else {
-        const read = new PendingRead(undefined, "linearizable", arrivedAt, timeoutMs);
-        read.isRemote = true;
-        read.promise.then(
-          (index) => reply({ ok: true, index: index as LogIndex, term: core.term, value: EMPTY_PAYLOAD }),
-          refuse,
-        );
-        this.read(read);
-      }
-    } catch (error) {
-      refuse(error);
-    }
-  }
-
-  private reportTraced(from: NodeId, traceparent: string, outcome: ForwardOutcome, arrivedAt: number): void {
-    const { clock, core, loop } = this.node;
-    const answer = outcome.ok
-      ? { term: outcome.term, index: outcome.index, refusal: null }
-      : { term: core.term, index: null, refusal: outcome.code };
-    loop.report({ type: "TracedProposalAnswered", ...answer, from, traceparent, ms: clock.now() - arrivedAt });
   }
 
   /**

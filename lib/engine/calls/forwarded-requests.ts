@@ -1,4 +1,4 @@
-/** The leader's side of forwarded calls. */
+/** The parts from which `Intake` makes the leader's side of forwarded calls. */
 import {
   CommandTooLargeError,
   messageOf,

@@ -58,8 +58,8 @@ interface SentRequest {
  */
 const WINDOW_BYTES = 8 << 20;
 /**
- * What each request and each command uses of `WINDOW_BYTES`, beside its bytes. The leader handles all that has arrived
- * before its timers run, so the windows of its followers must hold far less work than an election timeout.
+ * What each request and each command uses of `WINDOW_BYTES`, beside its bytes. So a window holds little
+ * work, even if the commands are small.
  */
 const COST = { request: 32 << 10, command: 4 << 10 } as const;
 /**
