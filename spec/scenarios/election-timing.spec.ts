@@ -294,7 +294,7 @@ describe("S14 after a long pause of the process, a follower waits for a fresh el
     const cluster = new CoreCluster();
     cluster.elect("a");
     cluster.isCut = () => true;
-    const { round } = cluster.node("a").eventsOf("QuorumAcknowledged").at(-1)!;
+    const { round } = defined(cluster.node("a").eventsOf("QuorumAcknowledged").at(-1));
     const deadline = cluster.now + MIN_TIMEOUT_MS;
     while (cluster.node("a").core.wakeAt < deadline) cluster.timeout("a");
     cluster.now = deadline;

@@ -211,7 +211,7 @@ describe("bursts of large commands on both followers, whose slow leader needs 30
     await cluster.clock.advance(500);
     await cluster.result(leader.node.stop());
     const results = await cluster.result(outcomes);
-    const errors = results.flatMap((result) => (result.status === "rejected" ? [result.reason.name] : []));
+    const errors = results.flatMap((result) => (result.status === "rejected" ? [(result.reason as Error).name] : []));
     expect(new Set(errors)).toEqual(new Set(["StoppedError"]));
     await cluster.clock.advance(3_000);
     expect(await cluster.result(cluster.members[1].node.read("all"))).toHaveLength(200 - errors.length);
