@@ -22,6 +22,12 @@ export class PacedQueue<T> {
     this.#deliver();
   }
 
+  /** Ends the pause, and counts the bytes anew. */
+  readonly resume = (): void => {
+    this.#handledBytes = 0;
+    this.#deliver();
+  };
+
   /** Removes the items that wait, and returns them. */
   takeAll(): T[] {
     const items = Array.from(this.#waiting, ({ item }) => item);
@@ -36,13 +42,8 @@ export class PacedQueue<T> {
       if (next === undefined) return;
       this.waitingBytes -= next.bytes;
       this.#handledBytes += next.bytes;
-      if (this.#handledBytes >= PACE_BYTES) this.clock.yield(this.#resume);
+      if (this.#handledBytes >= PACE_BYTES) this.clock.yield(this.resume);
       this.handle(next.item);
     }
   }
-
-  readonly #resume = (): void => {
-    this.#handledBytes = 0;
-    this.#deliver();
-  };
 }

@@ -553,7 +553,7 @@ export type RoleChangeReason =
  * - `storageFull`: the disk is full.
  * - `outvoted`: the node has `compare: { strict: true }`, and a majority has another state.
  * - `damaged`: the node has met a damaged page of its SQLite database.
- * - `storageStalled`: a write has been waiting for `storageStallMs`, or in a burst for up to ten times as long.
+ * - `storageStalled`: a write has been waiting for `storageStallMs`, or behind a backlog for up to ten times as long.
  * - `applicationHung`: the application's thread has stopped answering.
  * - `applicationBehind`: so much waits for the application's thread that the node takes no more entries.
  * - `replaying`: the node has restarted, and is still applying a long log.

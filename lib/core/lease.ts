@@ -183,26 +183,24 @@ export class Rounds {
   }
 }
 
-/** At the beginning of a leader's turn, before any read is served: ends a lease that ran out. */
+/**
+ * At the beginning of a leader's turn, before any read is served: ends a lease that ran out, and gives a leader that has
+ * overslept more time for `checkQuorum`.
+ */
 export function checkLease(raft: RaftState, leadership: LeaderState): void {
+  const sleptMs = raft.now - leadership.lastTurnAt;
+  leadership.lastTurnAt = raft.now;
   if (raft.now < leadership.leaseDeadline) return;
   if (isOnlyVoter(raft.configuration, raft.id)) return beginRound(raft, leadership); // a sole voter renews its lease
   setLease(raft, leadership, false);
+  if (raft.now < checkQuorumDeadline(raft, leadership) || !mayHaveOverslept(raft, leadership, sleptMs)) return;
+  leadership.awakeSince = raft.now;
+  raft.emit({ type: "QuorumCheckExtended", term: raft.term, sleptMs });
 }
 
-/**
- * Steps down if no quorum has answered within the shortest election timeout (check-quorum, thesis §6.2).
- */
+/** Steps down if no quorum has answered within the shortest election timeout (check-quorum, thesis §6.2). */
 export function checkQuorum(raft: RaftState, leadership: LeaderState): void {
-  const sleptMs = raft.now - leadership.lastTurnAt;
-  leadership.lastTurnAt = raft.now;
-  if (raft.now < checkQuorumDeadline(raft, leadership)) return;
-  if (mayHaveOverslept(raft, leadership, sleptMs)) {
-    leadership.awakeSince = raft.now;
-    raft.emit({ type: "QuorumCheckExtended", term: raft.term, sleptMs });
-  } else {
-    becomeFollower(raft, raft.term, "quorumLost");
-  }
+  if (raft.now >= checkQuorumDeadline(raft, leadership)) becomeFollower(raft, raft.term, "quorumLost");
 }
 
 /**

@@ -376,7 +376,7 @@ export class Engine {
       if (this.progressed.observed) this.progressed.next();
     }
     this.reportStalls(now);
-    if (core.isStorageFull && (this.writes.isStalled || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
+    if (core.isStorageFull && (this.writes.isSlow || this.receiver.isOutOfSpace)) this.calls.refuseBlockedReads();
     else if (this.writes.isStalled) this.calls.refuseStalledReads(now);
     this.reportHealth();
   }
@@ -504,8 +504,8 @@ export class Engine {
   }
 
   private reportStalls(now: number): void {
-    const { term, isStorageFull } = this.options.core;
-    const stalledMs = this.writes.check(now, isStorageFull);
+    const { term } = this.options.core;
+    const stalledMs = this.writes.check(now);
     if (stalledMs > 0) this.loop.report({ type: "StorageStalled", term, ms: stalledMs });
     if (this.droppedMessages === 0) return;
     this.loop.report({ type: "MessagesDropped", term, count: this.droppedMessages, queue: "inbound" });

@@ -111,10 +111,7 @@ export interface NodeOptions<C, R, Q = never, A = never> extends Partial<
   readonly drainTimeoutMs?: number;
   /** If a timer runs this many ms late, the node reports `EventLoopStalled`. Default: `heartbeatIntervalMs`. */
   readonly stallThresholdMs?: number;
-  /**
-   * If a write to storage takes this many ms, the node reports `StorageStalled`. In a burst, a write gets up to ten
-   * times as long. Default 1 000.
-   */
+  /** If a write to storage takes this many ms, the node reports `StorageStalled`. Default 1 000. */
   readonly storageStallMs?: number;
   /** The seed of the random election timeouts. Each node needs a different seed. Default: random. */
   readonly seed?: number;

@@ -17,7 +17,9 @@ export class WriteWatch {
   /** All writes that are not complete, oldest first. Writes complete in order. */
   private readonly writes = new Queue<Write>();
   private unwrittenBytes = 0;
-  /** True from the time `check` finds a stalled write until that write completes. */
+  /** True from the time `check` finds that a write has taken `stallMs`, until that write completes. */
+  isSlow = false;
+  /** The same for `limitMs`. */
   isStalled = false;
 
   constructor(private readonly stallMs: number) {}
@@ -30,7 +32,7 @@ export class WriteWatch {
 
   complete(): void {
     this.unwrittenBytes -= this.writes.shift()?.bytes ?? 0;
-    this.isStalled = false;
+    this.isSlow = this.isStalled = false;
   }
 
   /** How long the oldest incomplete write may run before it is stalled. */
@@ -44,14 +46,14 @@ export class WriteWatch {
   }
 
   /**
-   * Returns how long the oldest incomplete write has been running, in ms. Returns 0 if the write is not stalled, or if
-   * this stall was already reported.
-   * @param isFull true if the disk is full, so that no write deserves a grace.
+   * Returns how long the oldest incomplete write has been running, in ms. Returns 0 if that is less than `stallMs`, or
+   * if this write was already reported.
    */
-  check(now: number, isFull = false): number {
-    const write = this.writes.first;
-    if (write === undefined || this.isStalled) return 0;
-    this.isStalled = now - write.startedAt >= (isFull ? this.stallMs : write.limitMs);
-    return this.isStalled ? now - write.startedAt : 0;
+  check(now: number): number {
+    const waitedMs = this.waitedMs(now);
+    this.isStalled = waitedMs >= this.limitMs;
+    if (this.isSlow || waitedMs < this.stallMs) return 0;
+    this.isSlow = true;
+    return waitedMs;
   }
 }

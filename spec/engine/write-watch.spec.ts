@@ -22,19 +22,18 @@ describe("WriteWatch", () => {
     expect(watch.check(10_000)).toBe(0);
   });
 
-  test("a write gets more time for the bytes before it, none for those after it, and none on a full disk", () => {
+  test("a write gets more time for the bytes before it, and none for those after it, but is reported as slow", () => {
     const watch = new WriteWatch(100);
+    const stateAt = (now: number) => [watch.check(now), watch.isStalled];
     watch.begin(0, 100);
     watch.begin(0, 256 << 10);
-    watch.begin(0, 100);
-    expect(watch.check(100)).toBe(100);
+    expect(stateAt(100)).toEqual([100, true]);
     watch.complete();
-    expect([watch.check(299), watch.check(300)]).toEqual([0, 300]);
-    watch.complete();
-    expect([watch.check(299), watch.check(299, true)]).toEqual([0, 299]);
+    expect(stateAt(299)).toEqual([299, false]);
+    expect(stateAt(300)).toEqual([0, true]);
     watch.complete();
     watch.begin(1_000, 100);
-    expect(watch.check(1_100)).toBe(100);
+    expect(stateAt(1_100)).toEqual([100, true]);
   });
 
   test("a disk that hangs is reported as StorageStalled while it hangs, and counted in the metrics", async () => {

@@ -302,6 +302,19 @@ describe("S14 after a long pause of the process, a follower waits for a fresh el
     expect(cluster.status("a").role).toBe(role);
   });
 
+  it("a leader that wakes to an answer which is almost too old still gets its extra time", () => {
+    const cluster = new CoreCluster();
+    cluster.elect("a");
+    cluster.isCut = () => true;
+    const { round } = defined(cluster.node("a").eventsOf("QuorumAcknowledged").at(-1));
+    cluster.timeout("a");
+    cluster.now += MIN_TIMEOUT_MS - 10;
+    cluster.inject("b", "a", { type: "heartbeatReply", term: 2, round: round + 1, willing: true });
+    cluster.now += 60;
+    cluster.tick("a");
+    expect(cluster.status("a").role).toBe("leader");
+  });
+
   it("a follower whose timer is always late still campaigns after one extra election timeout", () => {
     const cluster = new CoreCluster();
     cluster.elect("a");

@@ -183,7 +183,7 @@ export class ClientCalls {
 
   /** Processes the core's decisions about proposals and reads. Called in each turn, after the core has run. */
   settle(output: TurnOutput): void {
-    if (!this.node.core.isLeader) this.intake.lastIndex = 0;
+    this.intake.settle();
     if (this.interruptions.size > 0) this.interruptions.clear();
     this.forwarder.followLeader();
     this.noteRestored();

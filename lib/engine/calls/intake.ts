@@ -32,6 +32,8 @@ export class Intake {
   private readonly seen = new SeenRequests();
   private readonly arrivals: PacedQueue<Arrival>;
   private isClosed = false;
+  /** When commands were last served; null if that was before the previous turn. */
+  private servedAt: number | null = null;
 
   constructor(
     private readonly node: NodeContext,
@@ -47,6 +49,14 @@ export class Intake {
     else if (this.arrivals.waitingBytes >= MAX_WAITING_BYTES)
       this.reply(arrival, refusalOf(new OverloadedError("bytes of forwarded commands", MAX_WAITING_BYTES)));
     else this.arrivals.push(arrival, REQUEST_BYTES + request.payload.length);
+  }
+
+  /** Called in each turn. Work that took no time needs no pause, and a clock that a test holds still would end none. */
+  settle(): void {
+    const { servedAt } = this;
+    this.servedAt = null;
+    if (!this.node.core.isLeader) this.lastIndex = 0;
+    if (servedAt !== null && servedAt === this.node.clock.now()) this.arrivals.resume();
   }
 
   /** Refuses the requests that wait, and all later ones. */
@@ -87,7 +97,8 @@ export class Intake {
     const { request, at } = arrival;
     const { timeoutMs } = request; // use the caller's time limit, not this node's `requestTimeoutMs`
     const { clock, commandCodec, limits } = this.node;
-    if (clock.now() - at > timeoutMs) throw new TimeoutError("propose", timeoutMs);
+    this.servedAt = clock.now();
+    if (this.servedAt - at > timeoutMs) throw new TimeoutError("propose", timeoutMs);
     const payloads = splitCommands(request);
     // The limits on pending proposals don't apply, because a proposal is pending here for just one turn.
     for (const payload of payloads) {

@@ -82,6 +82,16 @@ describe("forwarding", () => {
     await expect(follower.node.read("")).resolves.toEqual(["one", "two"]);
   });
 
+  test("forwarded commands need no pause while a test holds its clock still", async () => {
+    await open();
+    await follower.node.propose("first");
+    const pause = jest.spyOn(cluster.clock, "yield").mockImplementation(() => undefined);
+    const calls = Array.from({ length: 20 }, () => outcomeOf(follower.node.propose("x".repeat(50_000))));
+    await new Promise((resolve) => setImmediate(resolve));
+    pause.mockRestore();
+    expect(new Set(calls.map(({ state }) => state))).toEqual(new Set(["resolved"]));
+  });
+
   test("a follower applies its forwarded command at once, without waiting for the next entry or a timer", async () => {
     await open({ commitNoticeDelayMs: 1000 });
     const { index } = await follower.node.propose("one");
