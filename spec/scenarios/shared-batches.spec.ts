@@ -189,7 +189,7 @@ describe("bursts of large commands on both followers, whose slow leader needs 30
     });
     const command = "x".repeat(50_000);
     const calls = followers.flatMap(({ node }) => wordsOf(100).map(() => node.propose(command, { timeoutMs })));
-    return { cluster, leader, term, outcomes: Promise.allSettled(calls) };
+    return { cluster, leader, follower: followers[0], term, outcomes: Promise.allSettled(calls) };
   }
 
   it("cost no election", async () => {
@@ -207,14 +207,14 @@ describe("bursts of large commands on both followers, whose slow leader needs 30
   });
 
   it("get a definite answer from a leader that stops", async () => {
-    const { cluster, leader, outcomes } = await burst(60_000);
+    const { cluster, leader, follower, outcomes } = await burst(60_000);
     await cluster.clock.advance(500);
     await cluster.result(leader.node.stop());
     const results = await cluster.result(outcomes);
     const errors = results.flatMap((result) => (result.status === "rejected" ? [(result.reason as Error).name] : []));
     expect(new Set(errors)).toEqual(new Set(["StoppedError"]));
     await cluster.clock.advance(3_000);
-    expect(await cluster.result(cluster.members[1].node.read("all"))).toHaveLength(200 - errors.length);
+    expect(await cluster.result(follower.node.read("all"))).toHaveLength(200 - errors.length);
   });
 });
 
