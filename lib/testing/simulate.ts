@@ -222,7 +222,9 @@ async function converge(cluster: SimulatedCluster): Promise<void> {
         // With a thread, either of the two may be ahead.
         Math.min(run.node.metrics.value.applied.index, cluster.invariants.appliedIndexOf(id)) >= target,
     );
-  await cluster.runUntil(() => cluster.clock.now() > deadline || isEverywhereApplied());
+  // A change that was waiting may become joint just as the wait ends. It has until the deadline too.
+  do await cluster.runUntil(() => cluster.clock.now() > deadline || isEverywhereApplied());
+  while (cluster.clock.now() <= deadline && isJoint(cluster.configuration));
   if (isJoint(cluster.configuration))
     throw new Error(`liveness: without faults the joint configuration did not end by ${deadline.toFixed(0)} ms`);
   cluster.invariants.everyMemberHasApplied(target);

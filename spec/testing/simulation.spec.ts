@@ -90,6 +90,7 @@ test.each([
   ["a backlog refuses a forwarded command that arrives twice", 380249370],
   ["a founder loses its first entry, and writes a different one", 380249456],
   ["a leader has stopped, and its busy application has not heard of that", 642724750],
+  ["a change becomes joint just as all members have caught up", 865518982],
 ])("the invariants hold when %s", async (_, seed) => {
   await expect(simulate({ seed, turns: 1000 })).resolves.toMatchObject({ seed });
 });
