@@ -7,7 +7,6 @@ import {
   LocalCluster,
   type NodePlan,
   type NodeProcess,
-  poll,
 } from "../../lib/cli/cluster.js";
 import type { HttpClient } from "../../lib/cli/http-client.js";
 import { messageOf } from "../../lib/cli/terminal.js";
@@ -34,8 +33,6 @@ interface ChaosClusterParts {
   readonly onRecord: (record: JobRecord) => void;
   readonly onFinding: (finding: Finding) => void;
 }
-
-const LEADER_TIMEOUT_MS = 30_000;
 
 /** The current members and their processes. Each process is behind a proxy. */
 export class ChaosCluster {
@@ -200,12 +197,6 @@ export class ChaosCluster {
   async leader(): Promise<ChaosMember | null> {
     const found = await leaderOf(this.#parts.client, this.#members);
     return this.#members.find(({ id }) => id === found?.member.id) ?? null;
-  }
-
-  /** Waits for a leader that has a quorum, and returns its term. */
-  async term(): Promise<number> {
-    const ask = (): ReturnType<typeof leaderOf> => leaderOf(this.#parts.client, this.#members);
-    return (await poll(ask, AbortSignal.timeout(LEADER_TIMEOUT_MS), "a leader")).term;
   }
 
   /** Kills every process. No process can be started after that. */

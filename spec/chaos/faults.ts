@@ -88,14 +88,14 @@ const BURST_ERRORS = ["OverloadedError", "TimeoutError", "ProposalIndeterminateE
 const burst: Fault = async (context) => {
   const { cluster } = context;
   const order = { type: "burst", calls: BURST_CALLS } as const;
-  const term = await cluster.term();
   const answers = await Promise.all(cluster.members.map((member) => cluster.askStore(member, order)));
-  if ((await cluster.term()) !== term) context.problem(`a burst has cost an election in term ${term}`);
   let acknowledged = 0;
   for (const answer of answers) {
     if (answer.type !== "burst") context.problem(`a node did not survive a burst: ${JSON.stringify(answer)}`);
     else {
       acknowledged += answer.done;
+      const [before, after] = answer.terms;
+      if (after !== before) context.problem(`a burst has taken the store from term ${before} to ${after}`);
       for (const name of answer.failures.filter((each) => !BURST_ERRORS.includes(each)))
         context.problem(`a call of a burst failed with a ${name}`);
     }

@@ -46,8 +46,13 @@ export type StoreOrder =
 export type StoreAnswer =
   | ({ readonly type: "drawn" } & Drawn)
   | { readonly type: "settled"; readonly state: Tickets }
-  /** `failures` has the name of each kind of error. */
-  | { readonly type: "burst"; readonly done: number; readonly failures: readonly string[] }
+  /** `failures` has the name of each kind of error, and `terms` the store's term before and after. */
+  | {
+      readonly type: "burst";
+      readonly done: number;
+      readonly failures: readonly string[];
+      readonly terms: readonly [number, number];
+    }
   /** `unknown`: the action may have taken effect. */
   | { readonly type: "refused" | "unknown"; readonly why: string };
 
@@ -135,9 +140,17 @@ export class StoreHost {
   }
 
   async #burst(calls: number): Promise<StoreAnswer> {
+    const before = await this.#term();
     const outcomes = await Promise.allSettled(Array.from({ length: calls }, () => this.#store.dispatch(null)));
     const failures = outcomes.flatMap((each) => (each.status === "rejected" ? (each.reason as Error).name : []));
-    return { type: "burst", done: calls - failures.length, failures: [...new Set(failures)] };
+    const terms = [before, await this.#term()] as const;
+    return { type: "burst", done: calls - failures.length, failures: [...new Set(failures)], terms };
+  }
+
+  /** The read waits for an election that is under way. */
+  async #term(): Promise<number> {
+    await this.#store.read();
+    return this.#store.node.metrics.value.term;
   }
 
   async #adopt(members: Readonly<Record<string, string>>): Promise<void> {
